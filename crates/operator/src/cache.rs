@@ -145,7 +145,7 @@ fn watch_news<K: Cacheable>(
             Ok(event) => event,
             Err(error) => {
                 warn!(kind, %error, "watch failed, retrying");
-                return stream::iter(vec![Err(error)]);
+                return stream::iter([Err(error)]).left_stream();
             }
         };
         let old = match &event {
@@ -167,7 +167,7 @@ fn watch_news<K: Cacheable>(
             }
             watcher::Event::InitApply(object) => {
                 if is_news(old.as_deref(), &object) || (old.is_none() && listing.is_repeated) {
-                    listing.news.push(object);
+                    listing.news.push(ObjectRef::from_obj(&object));
                 }
                 Vec::new()
             }
@@ -176,15 +176,19 @@ fn watch_news<K: Cacheable>(
                 listing.complete(&before, &cache)
             }
             watcher::Event::Apply(object) if !is_news(old.as_deref(), &object) => Vec::new(),
-            watcher::Event::Apply(object) | watcher::Event::Delete(object) => vec![object],
+            watcher::Event::Apply(object) | watcher::Event::Delete(object) => vec![Arc::new(object)],
         };
-        stream::iter(news.into_iter().map(Ok).collect::<Vec<_>>())
+        // One copy at a time: a listing may have all objects of the cache.
+        stream::iter(news)
+            .map(Arc::unwrap_or_clone)
+            .map(Ok)
+            .right_stream()
     });
     (reader, news)
 }
 
 fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
-    object.managed_fields_mut().clear();
+    object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {
         trim(object);
     }
@@ -192,13 +196,13 @@ fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
 
 /// What is news in a listing. Reconciles read the cache, which gets the objects when the listing is complete, so the news
 /// are passed on only then.
-struct Listing<K> {
-    news: Vec<Guarded<K>>,
+struct Listing<K: Cacheable> {
+    news: Vec<ObjectRef<Guarded<K>>>,
     /// The watch was interrupted: an object that appears now may have changed since it was created.
     is_repeated: bool,
 }
 
-impl<K> Default for Listing<K> {
+impl<K: Cacheable> Default for Listing<K> {
     fn default() -> Self {
         Self {
             news: Vec::new(),
@@ -209,12 +213,13 @@ impl<K> Default for Listing<K> {
 
 impl<K: Cacheable> Listing<K> {
     /// Returns the news. They include the objects in `before` that were deleted while nobody watched.
-    fn complete(&mut self, before: &[Arc<Guarded<K>>], cache: &Store<Guarded<K>>) -> Vec<Guarded<K>> {
+    fn complete(&mut self, before: &[Arc<Guarded<K>>], cache: &Store<Guarded<K>>) -> Vec<Arc<Guarded<K>>> {
         self.is_repeated = true;
         let is_gone = |object: &&Arc<Guarded<K>>| cache.get(&ObjectRef::from_obj(&***object)).is_none();
-        let gone = before.iter().filter(is_gone).map(|object| (**object).clone());
-        self.news.extend(gone);
-        mem::take(&mut self.news)
+        let listed = mem::take(&mut self.news)
+            .into_iter()
+            .filter_map(|object| cache.get(&object));
+        listed.chain(before.iter().filter(is_gone).cloned()).collect()
     }
 }
 
