@@ -4,7 +4,7 @@
 #
 # Each image contains the static program and the certificates of public CAs, and sets a user. It has no shell.
 FROM rust:1.95-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates protobuf-compiler
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates protobuf-compiler libprotobuf-dev
 WORKDIR /src
 COPY . .
 ARG PROGRAMS="etcd-controller custodian compaction-controller opstask-controller etcd-steward etcd-launcher druidctl"
