@@ -120,6 +120,11 @@ drill *names: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7
     cargo test --workspace --test steward -- --ignored --nocapture --test-threads 1 {{ prepend("drill_", names) }}
 
+# The same in the dev cluster: every change of an Etcd while the controllers are killed (`changes`), and none (`steady`)
+drill-cluster name="": install
+    DRUID_E2E_STRICT=1 cargo test --workspace --no-fail-fast --test interruptions --test scenarios -- \
+      --ignored --nocapture drill_{{ name }}
+
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 shake runs="20" seed=`date +%s` parallel="4": build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
@@ -135,7 +140,7 @@ shake-slice: build
 # Make random edits of an Etcd while its controllers are killed again and again. `shake-controllers 1 17` repeats seed 17
 shake-controllers runs="20" seed=`date +%s`: install
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} \
-      cargo test --workspace --test interruptions -- --ignored --nocapture --exact edits::shake_controllers
+      cargo test --workspace --test interruptions -- --ignored --nocapture --exact shaker::shake_controllers
 
 # Scenarios with Druid in the cluster
 e2e *args: (lone-scenarios args) (scenarios args)

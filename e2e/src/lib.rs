@@ -2,9 +2,11 @@
 //! certificates, a client that writes all the time, and an API server without a cluster.
 
 pub mod api_server;
+pub mod audit;
 pub mod etcdctl;
 pub mod machine;
 pub mod namespace;
+pub mod node;
 pub mod pki;
 pub mod probe;
 pub mod store;

@@ -3,7 +3,10 @@
 use std::{fmt::Debug, future::Future, time::Duration};
 
 use anyhow::{Context as _, anyhow};
-use api::v1alpha1::{Etcd, EtcdMember, MemberRole, find_condition};
+use api::{
+    labels::annotation,
+    v1alpha1::{Etcd, EtcdMember, LastOperationState, MemberRole, find_condition},
+};
 use k8s_openapi::api::core::v1::{Event, Namespace, Pod};
 use kube::{
     Api, Client, Resource, ResourceExt,
@@ -193,6 +196,36 @@ impl TestNamespace {
         Ok(begun.elapsed())
     }
 
+    /// Waits until an Etcd reports an error that has this text.
+    pub async fn wait_for_error(&self, etcd: &str, text: &str) -> anyhow::Result<Etcd> {
+        self.wait_until(etcd, &format!("report {text:?}"), |etcd: &Etcd| {
+            let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+            errors.any(|error| error.description.contains(text))
+        })
+        .await
+    }
+
+    /// Waits until the image of a member can't be pulled, and returns its name.
+    pub async fn wait_for_missing_image(&self, etcd: &str) -> anyhow::Result<String> {
+        let begun = Instant::now();
+        loop {
+            if let Some(pod) = self.pods(etcd).await?.iter().find(|pod| lacks_image(pod)) {
+                return Ok(pod.name_any());
+            }
+            anyhow::ensure!(begun.elapsed() < WAIT_TIMEOUT, "no pod lacks its image");
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Sets the operation annotation of an Etcd.
+    pub async fn request_operation(&self, etcd: &str, operation: &str) -> anyhow::Result<()> {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::OPERATION: operation}}}));
+        self.api::<Etcd>()
+            .patch(etcd, &PatchParams::default(), &patch)
+            .await?;
+        Ok(())
+    }
+
     /// The members of an Etcd by name.
     pub async fn members(&self, etcd: &str) -> anyhow::Result<Vec<EtcdMember>> {
         let owned = ListParams::default().labels(&format!("{}={etcd}", api::labels::OWNED_BY));
@@ -321,4 +354,24 @@ pub fn has_error(etcd: &Etcd, code: &str) -> bool {
 pub fn has_no_errors(etcd: &Etcd) -> bool {
     let status = etcd.status.as_ref();
     observed(etcd) && status.is_some_and(|status| status.last_errors.is_empty())
+}
+
+/// Whether a change of an Etcd is under way whose description has this text.
+pub fn is_processing(etcd: &Etcd, text: &str) -> bool {
+    let last = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.last_operation.as_ref());
+    last.is_some_and(|last| last.state == LastOperationState::Processing && last.description.contains(text))
+}
+
+/// Whether a container's image can't be pulled.
+fn lacks_image(pod: &Pod) -> bool {
+    let status = pod.status.iter();
+    let mut containers = status.flat_map(|status| status.container_statuses.iter().flatten());
+    containers.any(|container| {
+        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
+        let reason = waiting.and_then(|waiting| waiting.reason.as_deref());
+        matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
+    })
 }

@@ -1,7 +1,7 @@
 //! Writes to a cluster while something happens to it.
 
 use std::{
-    fs,
+    env, fs,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -129,8 +129,12 @@ pub fn max_gap(quiet: Duration) -> Duration {
     }
 }
 
-/// Whether more processes wanted to run in the last minute than could, or want to now.
+/// Whether more processes wanted to run in the last minute than could, or want to now. Never with
+/// `DRUID_E2E_STRICT`, with which the limits of a quiet machine apply whatever the load is.
 pub fn is_overloaded() -> bool {
+    if env::var_os("DRUID_E2E_STRICT").is_some() {
+        return false;
+    }
     // "0.20 0.18 0.12 1/80 11206": the averages of 1, 5 and 15 minutes, and those that run of all.
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let mut fields = load.split([' ', '/']).map(|field| field.parse::<f64>().ok());

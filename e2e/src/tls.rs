@@ -1,15 +1,18 @@
 //! Certificates that the user brings.
 
 use anyhow::Context as _;
-use api::{names, steward};
+use api::{
+    names, steward,
+    v1alpha1::{Etcd, find_condition},
+};
 use etcd_client::{Certificate, Identity, TlsOptions};
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::{ByteString, api::core::v1::Secret};
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use serde_json::{Value, json};
 
-use crate::TestNamespace;
+use crate::{TestNamespace, namespace::observed};
 
 /// The field of an Etcd that refers to the Secrets of [`TestNamespace::certificates`] with this name.
 pub fn tls(name: &str) -> Value {
@@ -18,6 +21,18 @@ pub fn tls(name: &str) -> Value {
         "serverTLSSecretRef": {"name": format!("{name}-server")},
         "clientTLSSecretRef": {"name": format!("{name}-server")},
     })
+}
+
+/// Whether the members use the certificates that the newest spec wants, and no others.
+pub fn has_valid_certificates(etcd: &Etcd) -> bool {
+    let conditions = etcd.status.as_ref().map(|status| &status.conditions[..]);
+    let found = find_condition(conditions.unwrap_or_default(), "TLSReady");
+    observed(etcd) && found.is_some_and(|found| found.reason == "CertificatesValid")
+}
+
+/// The content of a key of a Secret.
+pub fn value<'a>(secret: &'a Secret, key: &str) -> Option<&'a ByteString> {
+    secret.data.as_ref()?.get(key)
 }
 
 impl TestNamespace {

@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use e2e::{
     api_server::ApiServer,
+    audit::NAMESPACE,
     machine::{built_binary, free_port},
 };
 use nix::{
@@ -25,8 +26,6 @@ pub(crate) const CONTROLLERS: [&str; 4] = [
     "compaction-controller",
     "opstask-controller",
 ];
-/// Of the controllers.
-pub(crate) const NAMESPACE: &str = "druid";
 
 /// They are killed when this is dropped.
 pub(crate) struct Controllers {
@@ -57,9 +56,6 @@ impl Controllers {
             .env("KUBECONFIG", kubeconfig)
             .env("POD_NAME", format!("{name}-0"))
             .env("POD_NAMESPACE", NAMESPACE)
-            // As in the chart.
-            .env("MALLOC_ARENA_MAX", "2")
-            .env("MALLOC_MMAP_THRESHOLD_", "65536")
             .stdin(Stdio::null())
             .stdout(File::create(self.folder.path().join(format!("{name}.log")))?)
             .spawn()

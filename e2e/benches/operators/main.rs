@@ -3,7 +3,6 @@
 
 #![expect(clippy::print_stdout, reason = "a program for people")]
 
-mod audit;
 mod controllers;
 mod members;
 mod report;
@@ -15,6 +14,7 @@ use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
     api_server::{ApiServer, install_crds},
+    audit::{AuditLog, NAMESPACE},
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
@@ -24,8 +24,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use self::{
-    audit::AuditLog,
-    controllers::{CONTROLLERS, Controllers, NAMESPACE},
+    controllers::{CONTROLLERS, Controllers},
     report::{Phase, Report},
 };
 
@@ -116,8 +115,7 @@ impl Bench {
 
     async fn restart(&mut self) -> Result<()> {
         self.controllers.stop().await?;
-        self.audit.read()?;
-        self.audit.take();
+        self.audit.skip()?;
         let begin = Timestamp::now();
         self.controllers = Controllers::start(&self.api)?;
         let end = self.audit.wait_until_quiet().await?;

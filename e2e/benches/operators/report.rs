@@ -7,9 +7,8 @@ use std::{
     time::Duration,
 };
 
+use e2e::audit::Request;
 use jiff::SignedDuration;
-
-use crate::audit::Request;
 
 pub(crate) struct Report {
     pub(crate) etcds: usize,

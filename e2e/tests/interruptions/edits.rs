@@ -1,50 +1,54 @@
-//! Edits of an Etcd in an order, and at times, that a seed chooses. Some come while others are under way. In the end, the
-//! cluster is as the last one wants it, and has every write that it has acknowledged.
+//! What users do to an Etcd, and when it is done.
 
-use std::{env, fmt, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::Etcd;
-use e2e::{TestNamespace, WriteProbe, namespace::etcd, store::Store, tls::tls};
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::DeleteParams;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use api::{
+    labels::annotation,
+    names,
+    steward::tls::PEER_CA,
+    v1alpha1::{Etcd, EtcdMember},
+};
+use e2e::{
+    TestNamespace,
+    namespace::{etcd, has, has_no_errors},
+    store::Store,
+    tls::{has_valid_certificates, tls, value},
+};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{PersistentVolumeClaim, Pod, Secret, Service},
+};
+use kube::{ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
-use crate::{delete, run_interrupted, wait_until_settled};
+/// The controllers start again for each step of a change.
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(8);
 
-#[derive(Debug, Clone)]
-enum Edit {
+/// A change of the spec.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Edit {
     Replicas(u8),
-    /// A new pod template.
-    Template(u32),
+    /// A label of the pods, and so a new pod template.
+    Label(u32),
     PeerTls(bool),
+    ManagedPeerTls,
     /// An option of etcd.
     MaxTxnOps(u32),
     /// In GiB.
     Storage(u32),
-    DeletePod(u8),
+    /// The tag of etcd's image.
+    Image(&'static str),
 }
 
 impl Edit {
-    fn random(random: &mut StdRng) -> Self {
-        match random.random_range(0..10) {
-            0..=2 => Self::Replicas([0, 1, 3, 3, 5][random.random_range(0..5)]),
-            3 | 4 => Self::Template(random.random_range(0..1000)),
-            5 | 6 => Self::PeerTls(random.random()),
-            7 => Self::MaxTxnOps(random.random_range(200..300)),
-            8 => Self::Storage(random.random_range(1..9)),
-            _ => Self::DeletePod(random.random_range(0..3)),
-        }
-    }
-
-    fn apply(&self, spec: &mut Value) {
+    fn apply(self, spec: &mut Value) {
         match self {
             Self::Replicas(replicas) => spec["replicas"] = json!(replicas),
-            Self::Template(number) => spec["annotations"] = json!({"number": number.to_string()}),
+            Self::Label(number) => spec["labels"]["number"] = json!(number.to_string()),
             Self::PeerTls(true) => spec["etcd"]["peerUrlTls"] = tls("peer"),
             Self::PeerTls(false) => drop(spec["etcd"].as_object_mut().map(|etcd| etcd.remove("peerUrlTls"))),
+            Self::ManagedPeerTls => spec["etcd"]["peerUrlTls"] = json!({"managed": {}}),
             Self::MaxTxnOps(count) => {
                 spec["etcd"]["extraOptions"] = json!({"max-txn-ops": count.to_string()});
             }
@@ -52,91 +56,144 @@ impl Edit {
                 let text = spec["storageCapacity"].as_str().unwrap_or_default();
                 let now = text.trim_end_matches("Gi").parse().unwrap_or(1);
                 // Volumes can't shrink.
-                spec["storageCapacity"] = json!(format!("{}Gi", now.max(*size)));
+                spec["storageCapacity"] = json!(format!("{}Gi", now.max(size)));
             }
-            Self::DeletePod(_) => {}
+            Self::Image(tag) => spec["etcd"]["image"] = json!(format!("localhost/etcd:{tag}")),
         }
     }
 }
 
-struct Plan(Vec<(Duration, Edit)>);
+/// The Etcd `t1`, with the manifest that was applied last.
+pub(crate) struct TestEtcd {
+    pub(crate) ns: TestNamespace,
+    pub(crate) manifest: Value,
+}
 
-impl Plan {
-    fn from_seed(seed: u64) -> Self {
-        let mut random = StdRng::seed_from_u64(seed);
-        let count = random.random_range(3..7);
-        // Half of the edits come at once, and half while the one before is under way, or after it.
-        let pause =
-            |random: &mut StdRng| Duration::from_secs(random.random_range(0..2) * random.random_range(0..30));
-        let edits = (0..count).map(|_| (pause(&mut random), Edit::random(&mut random)));
-        Self(edits.collect())
+impl TestEtcd {
+    /// One with backups and without members. The first edit creates it.
+    pub(crate) async fn new(ns: TestNamespace) -> anyhow::Result<Self> {
+        let mut backup = ns.backup(Store::S3).await?;
+        backup["deltaSnapshotPeriod"] = json!("10s");
+        ns.certificates("peer", "t1").await?;
+        let manifest = etcd("t1", 0, &backup);
+        Ok(Self { ns, manifest })
+    }
+
+    pub(crate) fn replicas(&self) -> u64 {
+        self.manifest["spec"]["replicas"].as_u64().unwrap_or(0)
+    }
+
+    /// Makes the edits that give it its first members, and writes the keys that it has to keep.
+    pub(crate) async fn start(&mut self, edits: &[Edit]) -> anyhow::Result<()> {
+        self.edit(edits).await?;
+        self.ns.wait_until_ready("t1").await?;
+        self.ns.put_keys("t1-0", "/kept/", 5).await
+    }
+
+    /// Makes all edits with one request.
+    pub(crate) async fn edit(&mut self, edits: &[Edit]) -> anyhow::Result<()> {
+        for edit in edits {
+            edit.apply(&mut self.manifest["spec"]);
+        }
+        let applied = self.ns.apply::<Etcd>(&self.manifest).await;
+        applied.map(drop).with_context(|| format!("{edits:?}"))
+    }
+
+    /// The same, and waits until they are carried out.
+    pub(crate) async fn change(&mut self, edits: &[Edit]) -> anyhow::Result<()> {
+        self.edit(edits).await?;
+        let settled = self.wait_until_settled().await;
+        settled.with_context(|| format!("{edits:?}"))
+    }
+
+    /// Replaces the user's CA of the peers and their certificate at once.
+    pub(crate) async fn replace_certificates(&self) -> anyhow::Result<()> {
+        self.ns.certificates("peer", "t1").await?;
+        self.ns.request_operation("t1", "reconcile").await
+    }
+
+    /// Deletes the claim and the pod of a member, and waits until it serves again.
+    pub(crate) async fn delete_volume(&self, ordinal: u8) -> anyhow::Result<()> {
+        let (claims, pods) = (self.ns.api::<PersistentVolumeClaim>(), self.ns.api::<Pod>());
+        let (pod, params) = (format!("t1-{ordinal}"), DeleteParams::default());
+        let uid = pods.get(&pod).await?.uid();
+        claims.delete(&format!("t1-{pod}"), &params).await?;
+        pods.delete(&pod, &params).await?;
+        self.ns.wait_until_replaced(&pod, uid).await
+    }
+
+    /// Waits until everything is as the manifest wants it.
+    pub(crate) async fn wait_until_settled(&self) -> anyhow::Result<()> {
+        let ns = &self.ns;
+        let etcd = ns
+            .wait_long_until("t1", "settle", SETTLE_TIMEOUT, is_settled)
+            .await?;
+        if etcd.spec.replicas == 0 {
+            return Ok(());
+        }
+        let has_tls = etcd.spec.etcd.peer_url_tls.is_some();
+        if has_tls {
+            self.wait_for_certificates().await?;
+        }
+        ns.check_cluster("t1", usize::try_from(self.replicas())?).await?;
+        for member in ns.members("t1").await? {
+            let status = member.status.context("a status")?;
+            ensure!(status.peer_tls_enabled == Some(has_tls), "{status:?}");
+        }
+        for pod in ns.pods("t1").await? {
+            let label = json!(pod.labels().get("number"));
+            ensure!(
+                label == self.manifest["spec"]["labels"]["number"],
+                "{:?}",
+                pod.metadata
+            );
+        }
+        ensure!(ns.count_keys("t1-0", "/kept/").await? == 5, "keys are missing");
+        Ok(())
+    }
+
+    /// Waits until the members trust the CAs that are wanted, and no others.
+    async fn wait_for_certificates(&self) -> anyhow::Result<()> {
+        let (source, key) = if self.manifest["spec"]["etcd"]["peerUrlTls"]["managed"].is_null() {
+            ("peer-ca".to_owned(), "ca.crt")
+        } else {
+            (names::managed_tls_secret("t1"), PEER_CA)
+        };
+        let (ns, applied) = (&self.ns, names::etcd_tls_secret("t1"));
+        let wanted = ns.api::<Secret>().get(&source).await?;
+        let is_wanted = |secret: &Secret| value(secret, PEER_CA) == value(&wanted, key);
+        ns.wait_until(&applied, "have the CA", is_wanted).await?;
+        let has_rotated = |etcd: &Etcd| has_valid_certificates(etcd) && is_settled(etcd);
+        ns.wait_until("t1", "have rotated", has_rotated).await.map(drop)
+    }
+
+    pub(crate) async fn delete(self) -> anyhow::Result<()> {
+        let ns = self.ns;
+        ns.api::<Etcd>().delete("t1", &DeleteParams::default()).await?;
+        ns.wait_until_deleted::<Etcd>("t1").await?;
+        ns.wait_until_deleted::<StatefulSet>("t1").await?;
+        ns.wait_until_deleted::<Service>("t1-client").await?;
+        ns.wait_until_deleted::<EtcdMember>("t1-0").await
     }
 }
 
-impl fmt::Display for Plan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0
+fn is_settled(etcd: &Etcd) -> bool {
+    let (replicas, status) = (etcd.spec.replicas, etcd.status.clone().unwrap_or_default());
+    let is_idle = has_no_errors(etcd)
+        && !etcd.annotations().contains_key(annotation::OPERATION)
+        && status.replicas == Some(replicas);
+    let tag = etcd
+        .spec
+        .etcd
+        .image
+        .as_ref()
+        .and_then(|image| image.rsplit(':').next());
+    let serves = status.members_ready == Some(format!("{replicas}/{replicas}"))
+        && status
+            .version
+            .is_some_and(|version| version.starts_with(tag.unwrap_or_default()))
+        && ["Ready", "AllMembersReady", "AllMembersUpdated"]
             .iter()
-            .try_for_each(|(pause, edit)| write!(f, " {pause:?} {edit:?};"))
-    }
-}
-
-async fn edit(ns: &TestNamespace, manifest: &mut Value, plan: &Plan) -> anyhow::Result<()> {
-    for (pause, edit) in &plan.0 {
-        sleep(*pause).await;
-        edit.apply(&mut manifest["spec"]);
-        match edit {
-            Edit::DeletePod(ordinal) => {
-                let (pods, pod) = (ns.api::<Pod>(), format!("t1-{ordinal}"));
-                // It may not exist now.
-                let _ = pods.delete(&pod, &DeleteParams::default()).await;
-            }
-            _ => drop(ns.apply::<Etcd>(manifest).await.context(format!("{edit:?}"))?),
-        }
-    }
-    wait_until_settled(ns, manifest).await?;
-    if manifest["spec"]["replicas"] == json!(0) {
-        manifest["spec"]["replicas"] = json!(3);
-        ns.apply::<Etcd>(manifest).await?;
-        wait_until_settled(ns, manifest).await.context("wake up")?;
-    }
-    Ok(())
-}
-
-/// `SHAKE_SEED` repeats a run.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "just shake-controllers"]
-async fn shake_controllers() -> anyhow::Result<()> {
-    let setting = |name: &str| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let (first, runs) = (
-        setting("SHAKE_SEED").unwrap_or(1),
-        setting("SHAKE_RUNS").unwrap_or(1),
-    );
-    for seed in first..first + runs {
-        let plan = Plan::from_seed(seed);
-        eprintln!("seed {seed}:{plan}");
-        let shaken = run_interrupted("edits", |ns| async move {
-            ns.certificates("peer", "t1").await?;
-            let mut manifest = etcd("t1", 3, &ns.backup(Store::S3).await?);
-            ns.apply::<Etcd>(&manifest).await?;
-            wait_until_first_settled(&ns).await?;
-            let probe = WriteProbe::start(&ns, "t1").await?;
-            edit(&ns, &mut manifest, &plan).await?;
-            let acknowledged = probe.finish().await?;
-            let last = ns
-                .etcdctl("t1-0", &["get", "/probe", "--print-value-only"])
-                .await?;
-            let last: u32 = last.trim().parse().context("the last write")?;
-            eprintln!("{acknowledged} writes were acknowledged, the last one is number {last}");
-            ensure!(last + 1 >= acknowledged, "acknowledged writes are lost");
-            delete(&ns).await
-        });
-        shaken.await.with_context(|| format!("seed {seed}"))?;
-    }
-    Ok(())
-}
-
-async fn wait_until_first_settled(ns: &TestNamespace) -> anyhow::Result<()> {
-    ns.wait_until_ready("t1").await?;
-    ns.put_keys("t1-0", "/kept/", 5).await
+            .all(|condition| has(etcd, condition));
+    is_idle && (replicas == 0 || serves)
 }

@@ -1,16 +1,14 @@
 //! What users do to an Etcd, one after the other.
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
-use e2e::{
-    TestNamespace, WriteProbe,
-    namespace::{etcd, has},
-    store::Store,
-    tls::tls,
-};
+use e2e::{TestNamespace, WriteProbe, namespace::has, store::Store};
 use serde_json::json;
 
-use crate::{delete, run_interrupted, wait_until_settled};
+use crate::{
+    edits::{Edit, TestEtcd},
+    run_interrupted,
+};
 
 /// The full snapshots in the store.
 async fn full_snapshots(ns: &TestNamespace) -> anyhow::Result<usize> {
@@ -47,33 +45,17 @@ async fn take_snapshot(ns: &TestNamespace) -> anyhow::Result<()> {
 #[ignore = "needs Druid in the dev cluster: just e2e"]
 async fn e2e_controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
     run_interrupted("flows", |ns| async move {
-        let mut backup = ns.backup(Store::S3).await?;
-        backup["deltaSnapshotPeriod"] = json!("10s");
-        ns.certificates("peer", "t1").await?;
-        let mut manifest = etcd("t1", 1, &backup);
-        ns.apply::<Etcd>(&manifest).await?;
-        ns.wait_until_ready("t1").await?;
-        ns.put_keys("t1-0", "/kept/", 5).await?;
+        let mut etcd = TestEtcd::new(ns.clone()).await?;
+        etcd.start(&[Edit::Replicas(1)]).await?;
         take_snapshot(&ns).await?;
-
         let probe = WriteProbe::start(&ns, "t1").await?;
-        for (change, field, value) in [
-            ("grow", "replicas", json!(3)),
-            ("get a new template", "annotations", json!({"a-new": "template"})),
-            ("use TLS", "etcd", json!({"peerUrlTls": tls("peer")})),
-        ] {
-            manifest["spec"][field] = value;
-            ns.apply::<Etcd>(&manifest).await?;
-            wait_until_settled(&ns, &manifest).await.context(change)?;
+        for edit in [Edit::Replicas(3), Edit::Label(1), Edit::PeerTls(true)] {
+            etcd.change(&[edit]).await?;
         }
         probe.stop().await?;
-        for replicas in [0, 1] {
-            manifest["spec"]["replicas"] = json!(replicas);
-            ns.apply::<Etcd>(&manifest).await?;
-            let settled = wait_until_settled(&ns, &manifest).await;
-            settled.with_context(|| format!("scale to {replicas}"))?;
-        }
-        delete(&ns).await
+        etcd.change(&[Edit::Replicas(0)]).await?;
+        etcd.change(&[Edit::Replicas(1)]).await?;
+        etcd.delete().await
     })
     .await
 }

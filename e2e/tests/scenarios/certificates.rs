@@ -1,19 +1,14 @@
 //! CAs and their certificates are replaced while clients write: those of users in one edit, those of Druid on request.
 
 use anyhow::ensure;
-use api::{
-    labels::annotation,
-    names,
-    steward::tls as keys,
-    v1alpha1::{Etcd, find_condition},
-};
+use api::{labels::annotation, names, steward::tls as keys, v1alpha1::Etcd};
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{etcd, observed, run},
-    tls::tls,
+    namespace::{etcd, run},
+    tls::{has_valid_certificates, tls, value},
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::{ResourceExt, api::Patch, api::PatchParams};
+use kube::ResourceExt as _;
 use serde_json::json;
 
 use crate::examples::example;
@@ -39,7 +34,7 @@ async fn replace(ns: &TestNamespace, port: &str, ca: &str, certificate: &str) ->
         }
     };
     // Secrets aren't watched.
-    request(ns, "t1", "reconcile").await?;
+    ns.request_operation("t1", "reconcile").await?;
     let has = |key: &str, value: Option<ByteString>| {
         let key = key.to_owned();
         move |secret: &Secret| {
@@ -57,36 +52,15 @@ async fn replace(ns: &TestNamespace, port: &str, ca: &str, certificate: &str) ->
     Ok(())
 }
 
-pub(crate) async fn request(ns: &TestNamespace, etcd: &str, operation: &str) -> anyhow::Result<()> {
-    let annotation = json!({"metadata": {"annotations": {annotation::OPERATION: operation}}});
-    let etcds = ns.api::<Etcd>();
-    etcds
-        .patch(etcd, &PatchParams::default(), &Patch::Merge(annotation))
-        .await?;
-    Ok(())
-}
-
-pub(crate) fn has_valid_certificates(etcd: &Etcd) -> bool {
-    let conditions = etcd.status.as_ref().map(|status| &status.conditions[..]);
-    let found = find_condition(conditions.unwrap_or_default(), "TLSReady");
-    observed(etcd) && found.is_some_and(|found| found.reason == "CertificatesValid")
-}
-
-async fn uids(ns: &TestNamespace, etcd: &str) -> anyhow::Result<Vec<Option<String>>> {
-    let mut uids: Vec<_> = ns.pods(etcd).await?.iter().map(ResourceExt::uid).collect();
-    uids.sort();
-    Ok(uids)
-}
-
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster: just e2e"]
 async fn e2e_tls_06_certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<()> {
     run("peer-rotation", |ns| async move {
         start(&ns, "peer", "peerUrlTls").await?;
-        let (pods, probe) = (uids(&ns, "t1").await?, WriteProbe::start(&ns, "t1").await?);
+        let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(&ns, "t1").await?);
         replace(&ns, "peer", keys::PEER_CA, keys::PEER_CERT).await?;
         probe.stop().await?;
-        ensure!(uids(&ns, "t1").await? == pods, "pods were replaced");
+        ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
         ns.check_cluster("t1", 3).await
     })
     .await
@@ -99,12 +73,12 @@ async fn e2e_tls_06_certificates_for_clients_are_replaced_under_load() -> anyhow
     run("client-rotation", |ns| async move {
         start(&ns, "client", "clientUrlTls").await?;
         let (pods, probe) = (
-            uids(&ns, "t1").await?,
+            ns.pod_uids("t1").await?,
             WriteProbe::start_with_tls(&ns, "t1").await?,
         );
         replace(&ns, "client", keys::CLIENT_CA, keys::CLIENT_SERVER_CERT).await?;
         probe.stop().await?;
-        ensure!(uids(&ns, "t1").await? == pods, "pods were replaced");
+        ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
         ns.check_cluster("t1", 3).await
     })
     .await
@@ -123,14 +97,14 @@ async fn e2e_tls_08_managed_certificates_are_replaced_under_load() -> anyhow::Re
         ns.wait_until(NAME, "have certificates", has_valid_certificates)
             .await?;
         let (pods, probe) = (
-            uids(&ns, NAME).await?,
+            ns.pod_uids(NAME).await?,
             WriteProbe::start_with_tls(&ns, NAME).await?,
         );
         let (managed, applied) = (names::managed_tls_secret(NAME), names::etcd_tls_secret(NAME));
         let old = ns.api::<Secret>().get(&managed).await?;
 
         for operation in ["rotate-ca", "drop-old-ca"] {
-            request(&ns, NAME, operation).await?;
+            ns.request_operation(NAME, operation).await?;
             ns.wait_until(NAME, "have read the request", |etcd: &Etcd| {
                 !etcd.annotations().contains_key(annotation::OPERATION)
             })
@@ -158,12 +132,8 @@ async fn e2e_tls_08_managed_certificates_are_replaced_under_load() -> anyhow::Re
         }
         ns.wait_until_ready(NAME).await?;
         probe.stop().await?;
-        ensure!(uids(&ns, NAME).await? == pods, "pods were replaced");
+        ensure!(ns.pod_uids(NAME).await? == pods, "pods were replaced");
         ns.check_cluster(NAME, 3).await
     })
     .await
-}
-
-pub(crate) fn value<'a>(secret: &'a Secret, key: &str) -> Option<&'a ByteString> {
-    secret.data.as_ref()?.get(key)
 }

@@ -4,7 +4,12 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
 use api::{names, steward::tls as keys, v1alpha1::Etcd};
-use e2e::{TestNamespace, WriteProbe, machine::tool, namespace::run};
+use e2e::{
+    TestNamespace, WriteProbe,
+    machine::tool,
+    namespace::run,
+    tls::{has_valid_certificates, value},
+};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
     Api,
@@ -13,10 +18,7 @@ use kube::{
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use crate::{
-    certificates::{has_valid_certificates, request, value},
-    examples::example,
-};
+use crate::examples::example;
 
 const NAME: &str = "etcd-cert-manager";
 
@@ -93,7 +95,7 @@ async fn e2e_certificates_of_an_issuer_are_renewed_under_load() -> anyhow::Resul
         })
         .await?;
         // Secrets aren't watched.
-        request(&ns, NAME, "reconcile").await?;
+        ns.request_operation(NAME, "reconcile").await?;
         ns.wait_until(&applied, "have the new certificate", move |secret: &Secret| {
             value(secret, keys::PEER_CERT) != old.as_ref()
         })

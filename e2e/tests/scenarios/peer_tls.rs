@@ -1,10 +1,10 @@
 //! TLS between the peers of a running cluster is switched on and off.
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::{Etcd, LastOperationState};
+use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{etcd, has, observed, run},
+    namespace::{etcd, has, is_processing, observed, run},
     tls::tls,
 };
 use kube::ResourceExt;
@@ -31,14 +31,6 @@ async fn wait_until_switched(ns: &TestNamespace, size: usize, on: bool) -> anyho
     ns.check_cluster("t1", size).await
 }
 
-fn is_under_way(etcd: &Etcd) -> bool {
-    let last = etcd
-        .status
-        .as_ref()
-        .and_then(|status| status.last_operation.as_ref());
-    last.is_some_and(|last| last.state == LastOperationState::Processing && last.description.contains("TLS"))
-}
-
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster: just e2e"]
 async fn e2e_tls_02_peer_tls_is_switched_under_load() -> anyhow::Result<()> {
@@ -52,7 +44,8 @@ async fn e2e_tls_02_peer_tls_is_switched_under_load() -> anyhow::Result<()> {
         encrypted["spec"]["etcd"] = json!({"peerUrlTls": tls("peer")});
 
         ns.apply::<Etcd>(&encrypted).await?;
-        ns.wait_until("t1", "begin to switch", is_under_way).await?;
+        ns.wait_until("t1", "begin to switch", |etcd| is_processing(etcd, "TLS"))
+            .await?;
         ns.apply::<Etcd>(&plain).await?;
         wait_until_switched(&ns, 3, false).await.context("take it back")?;
         ns.apply::<Etcd>(&encrypted).await?;

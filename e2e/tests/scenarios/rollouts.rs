@@ -34,17 +34,6 @@ fn is_ready(pod: &Pod) -> bool {
         .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// Whether a container's image can't be pulled.
-fn lacks_image(pod: &Pod) -> bool {
-    let status = pod.status.iter();
-    let mut containers = status.flat_map(|status| status.container_statuses.iter().flatten());
-    containers.any(|container| {
-        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
-        let reason = waiting.and_then(|waiting| waiting.reason.as_deref());
-        matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
-    })
-}
-
 /// The image of a new template doesn't exist: one member is down, and the others are left alone. A third template
 /// reaches the broken one first (UPG-02, STS-01), and no restart changes the membership (SCL-09).
 #[tokio::test]
@@ -59,7 +48,7 @@ async fn e2e_upg_02_sts_01_scl_09_a_template_is_corrected_while_a_member_is_brok
         let mut broken = plain.clone();
         broken["spec"]["etcd"] = json!({"image": "localhost/etcd:missing"});
         ns.apply::<Etcd>(&broken).await?;
-        let victim = wait_for_broken_pod(&ns).await?;
+        let victim = ns.wait_for_missing_image("t1").await?;
         tokio::time::sleep(QUIET).await;
         let changed = ns
             .pod_uids("t1")
@@ -106,14 +95,4 @@ async fn e2e_upg_02_sts_01_scl_09_a_template_is_corrected_while_a_member_is_brok
         probe.stop().await
     })
     .await
-}
-
-async fn wait_for_broken_pod(ns: &TestNamespace) -> anyhow::Result<String> {
-    for _ in 0..2400 {
-        if let Some(pod) = ns.pods("t1").await?.iter().find(|pod| lacks_image(pod)) {
-            return Ok(pod.name_any());
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    anyhow::bail!("no pod has the missing image")
 }

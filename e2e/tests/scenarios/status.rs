@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::ensure;
 use api::v1alpha1::Etcd;
-use e2e::namespace::{WAIT_TIMEOUT, etcd, run};
+use e2e::{
+    audit::{self, AuditLog},
+    namespace::{WAIT_TIMEOUT, etcd, has, run},
+    store::{Store, state_dir},
+};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -60,6 +64,46 @@ async fn e2e_sta_01_sta_02_a_steady_etcd_is_not_written() -> anyhow::Result<()> 
         let owners = owners(&after);
         ensure!(owners.len() > 10, "{owners:?}");
         ensure!(owners.values().all(|managers| managers.len() == 1), "{owners:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Counts the requests of the controllers and the stewards for five minutes, in the audit log of the dev cluster.
+#[tokio::test]
+#[ignore = "takes six minutes on a quiet machine: just drill-cluster"]
+async fn drill_steady() -> anyhow::Result<()> {
+    run("quiet", |ns| async move {
+        ns.start_etcd(&etcd("t1", 3, &ns.backup(Store::S3).await?))
+            .await?;
+        ns.wait_until("t1", "have its backups ready", |etcd| has(etcd, "BackupReady"))
+            .await?;
+        // Members report how they started.
+        sleep(Duration::from_secs(30)).await;
+        let mut log = AuditLog::new(state_dir().join("logs/audit.log"));
+        log.skip()?;
+        sleep(Duration::from_mins(5)).await;
+        log.read()?;
+
+        let mut counts = BTreeMap::<_, usize>::new();
+        for request in log.take() {
+            if [ns.name.as_str(), audit::NAMESPACE, ""].contains(&request.namespace.as_str()) {
+                *counts.entry(request.kind).or_default() += 1;
+            }
+        }
+        eprintln!("requests in five minutes: {counts:?}");
+        ensure!(
+            counts.remove("patch leases").is_some(),
+            "members send no heartbeats"
+        );
+        ensure!(
+            counts.remove("update leases").is_some(),
+            "no controller renews its leader lease"
+        );
+        let writes = counts.remove("patch etcds/status").unwrap_or(0);
+        ensure!(writes <= 2, "the Etcd was written {writes} times");
+        counts.retain(|kind, _| !kind.starts_with("watch "));
+        ensure!(counts.is_empty(), "other requests: {counts:?}");
         Ok(())
     })
     .await

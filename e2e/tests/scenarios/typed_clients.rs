@@ -1,10 +1,15 @@
 //! The flows of etcd-druid's own end-to-end tests, with objects as its typed Go client sends them: with empty fields, and
 //! as a whole for each change.
 
-use std::time::{Duration, Instant};
+use std::{
+    env, fs,
+    os::unix::fs::{MetadataExt as _, chown},
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::Etcd;
+use api::v1alpha1::{Etcd, EtcdMember};
 use e2e::{
     TestNamespace, WriteProbe,
     namespace::{WAIT_TIMEOUT, has, observed, run},
@@ -13,8 +18,8 @@ use e2e::{
     tls::tls,
 };
 use http::{Method, Request};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::{ResourceExt as _, api::DeleteParams};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::{Api, ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -185,7 +190,33 @@ async fn lose(ns: &TestNamespace, pods: &[u32], claims: &[u32]) -> anyhow::Resul
     Ok(())
 }
 
+/// Overwrites the database of a member and restarts its pod. It has to get its data from the others, as a new member.
+async fn corrupt(ns: &TestNamespace, ordinal: u32) -> anyhow::Result<()> {
+    if env::var_os("DRUID_KUBECONFIG").is_some() {
+        eprintln!("left out: the volumes of another cluster can't be damaged");
+        return Ok(());
+    }
+    let name = format!("t1-{ordinal}");
+    let id = |member: &EtcdMember| member.status.as_ref()?.id.clone();
+    let old_id = id(&ns.api().get(&name).await?);
+    let claim: PersistentVolumeClaim = ns.api().get(&format!("t1-{name}")).await?;
+    let volume = claim.spec.and_then(|spec| spec.volume_name).context("a volume")?;
+    let volume: PersistentVolume = Api::all(ns.client.clone()).get(&volume).await?;
+    let folder = volume.spec.and_then(|spec| spec.local).context("a folder")?.path;
+    let db = Path::new(&folder).join("new.etcd/member/snap/db");
+    // In a new file, because etcd still writes to the old one.
+    let old = db.metadata()?;
+    fs::remove_file(&db)?;
+    fs::write(&db, vec![0xA5; 32 << 10])?;
+    chown(&db, Some(old.uid()), Some(old.gid()))?;
+    lose(ns, &[ordinal], &[]).await?;
+    ns.wait_until(&name, "be a new member", |member| id(member) != old_id)
+        .await?;
+    ns.check_cluster("t1", 3).await
+}
+
 /// From no member to three, all with TLS. Pods are deleted, also all at once, and volumes as long as a quorum has its data.
+/// At last, the data of one member is corrupt.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster: just e2e"]
 async fn e2e_a_typed_client_loses_pods_and_volumes() -> anyhow::Result<()> {
@@ -209,7 +240,7 @@ async fn e2e_a_typed_client_loses_pods_and_volumes() -> anyhow::Result<()> {
             let lost = lose(&ns, pods, claims).await;
             lost.with_context(|| format!("pods {pods:?}, volumes {claims:?}"))?;
         }
-        Ok(())
+        corrupt(&ns, 0).await.context("corrupt data")
     })
     .await
 }

@@ -86,11 +86,7 @@ async fn e2e_upg_05_upg_07_upg_21_etcd_changes_its_version_under_load() -> anyho
 
         let before: Vec<_> = ns.pods("t1").await?.iter().map(ResourceExt::uid).collect();
         want(&ns, &mut manifest, "3.5").await?;
-        ns.wait_until("t1", "refuse etcd 3.5", |etcd: &Etcd| {
-            let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
-            errors.any(|error| error.description.contains("one minor version at a time"))
-        })
-        .await?;
+        ns.wait_for_error("t1", "one minor version at a time").await?;
         let after: Vec<_> = ns.pods("t1").await?.iter().map(ResourceExt::uid).collect();
         ensure!(before == after, "a pod was replaced");
 

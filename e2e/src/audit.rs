@@ -1,4 +1,4 @@
-//! The requests of the controllers, from the audit log of the API server.
+//! The requests of Druid, from the audit log of the API server.
 
 use std::{
     fs::File,
@@ -13,23 +13,29 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use crate::controllers::NAMESPACE;
+/// The namespace of the controllers.
+pub const NAMESPACE: &str = "druid-system";
 
 /// The controllers are quiet if they have sent nothing for so long.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) struct AuditLog {
+/// Reads the log from its beginning.
+#[derive(Debug)]
+pub struct AuditLog {
     path: PathBuf,
     read_until: u64,
     requests: Vec<Request>,
 }
 
+/// An entry of the log.
 #[derive(Debug, Clone)]
-pub(crate) struct Request {
-    pub(crate) at: Timestamp,
+pub struct Request {
+    pub at: Timestamp,
     /// Verb and resource.
-    pub(crate) kind: String,
-    pub(crate) is_election: bool,
+    pub kind: String,
+    /// Empty for all namespaces.
+    pub namespace: String,
+    pub is_election: bool,
 }
 
 #[derive(Deserialize)]
@@ -51,7 +57,8 @@ struct ObjectRef {
 }
 
 impl AuditLog {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    /// The log in this file.
+    pub fn new(path: PathBuf) -> Self {
         Self {
             path,
             read_until: 0,
@@ -59,8 +66,15 @@ impl AuditLog {
         }
     }
 
+    /// Leaves out the entries that the log has now.
+    pub fn skip(&mut self) -> Result<()> {
+        self.read_until = self.path.metadata()?.len();
+        self.requests.clear();
+        Ok(())
+    }
+
     /// Reads the new entries.
-    pub(crate) fn read(&mut self) -> Result<()> {
+    pub fn read(&mut self) -> Result<()> {
         let (mut file, mut text) = (File::open(&self.path)?, String::new());
         file.seek(SeekFrom::Start(self.read_until))?;
         file.read_to_string(&mut text)?;
@@ -74,12 +88,12 @@ impl AuditLog {
     }
 
     /// The requests since the last call.
-    pub(crate) fn take(&mut self) -> Vec<Request> {
+    pub fn take(&mut self) -> Vec<Request> {
         mem::take(&mut self.requests)
     }
 
     /// Waits until the controllers only renew their leases. Returns when they sent their last other request.
-    pub(crate) async fn wait_until_quiet(&mut self) -> Result<Timestamp> {
+    pub async fn wait_until_quiet(&mut self) -> Result<Timestamp> {
         let begin = Timestamp::now();
         loop {
             self.read()?;
@@ -112,6 +126,7 @@ impl Request {
             at: event.request_received_timestamp,
             is_election: object.resource == "leases" && object.namespace == NAMESPACE,
             kind: format!("{} {}{subresource}", event.verb, object.resource),
+            namespace: object.namespace,
         })
     }
 }
