@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
+use serde_json::json;
 
 use crate::{
     backups::check_chain,
@@ -176,5 +177,27 @@ async fn a_delta_on_demand_fails_while_the_first_full_snapshot_does() -> anyhow:
     .await?;
     let (status, answer) = rig.members[0].call("POST", "/snapshot/delta").await?;
     ensure!(status == 503, "{status}: {answer}");
+    Ok(())
+}
+
+/// An Etcd that hibernates loses its pods after the answer, before a later verification could find anything.
+#[tokio::test]
+async fn a_large_snapshot_on_demand_is_read_back_before_the_answer() -> anyhow::Result<()> {
+    const READ_BACK: &str = r#"etcdbr_verification_duration_seconds_count{kind="Full",succeeded="true"}"#;
+    let mut setup = Setup::single();
+    setup.backup["deltaSnapshotPeriod"] = json!("0s");
+    setup.backup["compression"] = json!({"enabled": false});
+    let rig = Rig::start(setup).await?;
+    let member = &rig.members[0];
+    rig.wait_until("the first snapshot is verified", async || {
+        ensure!(member.metric(CHAIN_VERIFIED).await? > 0.0);
+        Ok(())
+    })
+    .await?;
+    rig.fill("/large/", 65).await?;
+    let before = member.metric(READ_BACK).await?;
+    let (status, answer) = member.call("POST", "/snapshot/full").await?;
+    ensure!(status == 200, "{status}: {answer}");
+    ensure!(member.metric(READ_BACK).await? > before, "it wasn't read back");
     Ok(())
 }

@@ -197,7 +197,8 @@ impl Snapshotter {
     fn start_full(&mut self) {
         if let Some(marks) = self.jobs.fulls.next(self.gap.is_some()) {
             let (context, fence) = (self.context.clone(), self.fence.clone());
-            let upload = take_full(context, fence, marks, self.jobs.deltas.current());
+            let read_back = self.jobs.fulls.read_back();
+            let upload = take_full(context, fence, marks, read_back, self.jobs.deltas.current());
             self.jobs.fulls.start(upload);
         }
     }

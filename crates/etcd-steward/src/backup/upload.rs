@@ -25,8 +25,29 @@ use crate::{
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_mins(1);
-/// Objects up to this size, which includes every delta, are read back before they count as stored.
 const MAX_READ_BACK_BYTES: u64 = 64 << 20;
+
+/// Whether an object is read back before it counts as stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadBack {
+    /// Whoever requests a snapshot may stop the cluster as soon as it is stored.
+    Always,
+    /// Up to [`MAX_READ_BACK_BYTES`]. Larger ones are read only once, by the verification that follows.
+    IfSmall,
+}
+
+impl ReadBack {
+    fn skips(self, stored: &StoredSnapshot) -> bool {
+        self == Self::IfSmall && stored.object.size > MAX_READ_BACK_BYTES
+    }
+}
+
+/// A snapshot that is to be stored.
+struct Upload {
+    name: SnapshotName,
+    metadata: SnapshotMetadata,
+    read_back: ReadBack,
+}
 
 pub(super) type UploadResult = Result<Uploaded, BackupError>;
 
@@ -46,6 +67,7 @@ pub(super) async fn take_full(
     context: BackupContext,
     fence: Fence,
     marks: SnapshotMarks,
+    read_back: ReadBack,
     current_delta: watch::Receiver<u64>,
 ) -> UploadResult {
     let as_of = Timestamp::now();
@@ -69,7 +91,12 @@ pub(super) async fn take_full(
     };
     let path = spooled.file.path().to_owned();
     let body = || async { Ok(throttle::body(&path, current_delta.clone()).await?) };
-    let snapshot = Box::pin(upload(&context, &fence, name, &metadata, body)).await?;
+    let full = Upload {
+        name,
+        metadata,
+        read_back,
+    };
+    let snapshot = Box::pin(upload(&context, &fence, full, body)).await?;
     Ok(Uploaded {
         snapshot,
         size: spooled.summary.db_size,
@@ -101,7 +128,12 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
     let (start, last) = (delta.start, delta.summary.last_revision);
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
     let body = || async { Ok(delta.content.body()) };
-    let snapshot = Box::pin(upload(&context, &fence, name, &context.metadata(), body)).await?;
+    let object = Upload {
+        name,
+        metadata: context.metadata(),
+        read_back: ReadBack::Always,
+    };
+    let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
     Ok(Uploaded {
         snapshot,
         size: delta.summary.len,
@@ -110,18 +142,18 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
 }
 
 /// Uploads until the store has what was sent, or until this member doesn't lead any more.
-#[instrument(skip_all, fields(%name))]
+#[instrument(skip_all, fields(name = %object.name))]
 async fn upload<F, Fut>(
     context: &BackupContext,
     fence: &Fence,
-    mut name: SnapshotName,
-    metadata: &SnapshotMetadata,
+    object: Upload,
     body: F,
 ) -> Result<StoredSnapshot, BackupError>
 where
     F: Fn() -> Fut,
     Fut: Future<Output = Result<Body, BackupError>>,
 {
+    let mut name = object.name;
     let token = format!("{:032x}", rand::random::<u128>());
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
@@ -129,10 +161,9 @@ where
             let digest = body().await?.digest().await;
             digest.map_err(|source| context.store_error(source))
         };
-        let guarded = guarded(body().await?, fence, metadata).with_token(&token);
+        let guarded = guarded(body().await?, fence, &object.metadata).with_token(&token);
         let put = match context.store.put(&name, guarded).await {
-            // Larger snapshots are full ones, which are verified right after this.
-            Ok(stored) if stored.object.size > MAX_READ_BACK_BYTES => Ok(stored),
+            Ok(stored) if object.read_back.skips(&stored) => Ok(stored),
             Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, &sent.await?)).await,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 Box::pin(read_back::find_existing(context, &name, &sent.await?, error)).await

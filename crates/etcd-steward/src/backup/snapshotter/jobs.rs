@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
 use crate::{
-    backup::upload::UploadResult,
+    backup::upload::{ReadBack, UploadResult},
     backup_handle::{BackupError, SnapshotMarks, SnapshotRequest},
 };
 
@@ -145,6 +145,15 @@ impl FullJobs {
         };
         self.waiters = self.requests.drain(..).map(|request| request.done).collect();
         Some(marks)
+    }
+
+    /// How the snapshot that [`Self::next`] has returned is confirmed.
+    pub(super) fn read_back(&self) -> ReadBack {
+        if self.waiters.is_empty() {
+            ReadBack::IfSmall
+        } else {
+            ReadBack::Always
+        }
     }
 
     pub(super) fn start(&mut self, upload: impl Future<Output = UploadResult> + Send + 'static) {
