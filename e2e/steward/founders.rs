@@ -1,5 +1,7 @@
 //! Members whose etcds have run, but never reached each other. No cluster has formed, so nothing can be lost.
 
+use std::fs;
+
 use anyhow::ensure;
 use etcd_client::Member;
 use serde_json::json;
@@ -59,4 +61,21 @@ async fn a_member_that_restarts_before_the_cluster_has_formed_holds_up_no_other(
     let mut rig = unformed().await?;
     rig.start_all()?;
     rig.wait_until_ready().await
+}
+
+/// The store is corrected to one with backups. The first member restores them, although its etcd has run before.
+#[tokio::test]
+async fn backups_are_restored_instead_of_forming_an_empty_cluster() -> anyhow::Result<()> {
+    let mut source = Rig::start(Setup::single()).await?;
+    source.wait_until_reported(source.put("/kept/", 5).await?).await?;
+    source.kill_all();
+    let mut rig = unformed().await?;
+    fs::create_dir_all(rig.store())?;
+    fs::rename(source.store().join("v2"), rig.store().join("v2"))?;
+    rig.change_backup(Setup::default().backup)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let kept = rig.client().await?.get("/kept/4", None).await?;
+    ensure!(kept.count() == 1, "the cluster is empty");
+    Ok(())
 }

@@ -167,9 +167,13 @@ async fn stateful_set(
     // It is added before the StatefulSet is created.
     let mut finalizers = etcd.finalizers().iter();
     let has_finalizer = finalizers.any(|finalizer| finalizer == labels::finalizer::DRUID);
-    let may_start_over = may_be_new && has_finalizer && !is_observed;
+    let cached = caches.stateful_set(etcd);
+    // Members that have just started would be taken for those of an earlier start.
+    let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
+    let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;
+    let may_start_over = may_be_new && has_finalizer && (!is_observed || seems_stopped);
     if !may_start_over {
-        return Ok(caches.stateful_set(etcd));
+        return Ok(cached);
     }
     let api = Api::<StatefulSet>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
     let set = api.get_opt(&names::stateful_set(&etcd.name_any())).await;

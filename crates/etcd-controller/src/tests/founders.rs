@@ -186,3 +186,17 @@ async fn members_start_over_after_a_crash_at_any_write() {
         }
     }
 }
+
+#[tokio::test]
+async fn members_that_the_cache_lacks_keep_running() {
+    let server = forming(|spec| spec["replicas"] = json!(0)).await;
+    edit(&server, |spec| spec["replicas"] = json!(3));
+    let outdated = controller(&server, Config::default(), Arc::default()).await;
+    step(&server).await;
+    run_pods(&server);
+    outdated
+        .reconcile(Arc::new(server.get("main").unwrap()))
+        .await
+        .unwrap();
+    assert_eq!(state(&server), (3, true));
+}

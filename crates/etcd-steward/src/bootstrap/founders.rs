@@ -4,7 +4,11 @@
 
 use etcd_storage::{cluster::NewCluster, validate::DataDir};
 
-use crate::member::MemberContext;
+use super::{
+    decision::input::{DataState, StoredBackups},
+    peer_volumes::PeerVolume,
+};
+use crate::{member::MemberContext, volume::contents::VolumeContents};
 
 /// The cluster that the wanted members would form. `None` if etcd would refuse their list.
 pub(super) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
@@ -13,8 +17,38 @@ pub(super) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
     NewCluster::new(&context.cluster.token, wanted).ok()
 }
 
+/// For data that has only the founders of a cluster that nobody knows of: what it counts as, and why, unless etcd may
+/// start on it. Starting on it forms an empty cluster, so the same must hold as for a member without data.
+pub(super) fn objection(
+    context: &MemberContext,
+    data_dir: &DataDir,
+    peers: &[PeerVolume],
+    backups: StoredBackups,
+) -> Option<(DataState, &'static str)> {
+    let why = match backups {
+        _ if are_outdated(context, data_dir) => {
+            "the cluster never formed, and its members or peer URLs have changed since"
+        }
+        StoredBackups::Present => "the cluster never formed, and the store has backups",
+        StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
+        StoredBackups::Absent | StoredBackups::NoStore => return None,
+    };
+    let silent = peers
+        .iter()
+        .filter(|peer| peer.contents == VolumeContents::Unknown);
+    let founders = data_dir.voters.unwrap_or(peers.len() + 1);
+    Some(if silent.count() > founders / 2 {
+        (
+            DataState::Unconfirmed,
+            "the members that don't answer may have formed its cluster",
+        )
+    } else {
+        (DataState::Missing, why)
+    })
+}
+
 /// Whether the data is of a first start with another list, and has nothing that the member has acknowledged.
-pub(super) fn are_outdated(context: &MemberContext, data_dir: &DataDir) -> bool {
+fn are_outdated(context: &MemberContext, data_dir: &DataDir) -> bool {
     let is_other = |wanted: NewCluster| data_dir.cluster_id != Some(wanted.id());
     data_dir.has_only_founders && wanted_cluster(context).is_some_and(is_other)
 }
@@ -40,6 +74,38 @@ mod tests {
                 ..ClusterConfig::default()
             }),
             ..MemberContext::unreachable()
+        }
+    }
+
+    #[test]
+    fn founders_form_no_cluster_beside_backups_or_silent_members() {
+        use DataState::{Missing, Unconfirmed};
+        use StoredBackups::{Absent, Present};
+        use VolumeContents::{Empty, Starting, Unknown};
+        let urls = ["http://a:2380", "http://b:2380", "http://c:2380"];
+        let data_dir = DataDir {
+            cluster_id: Some(wanted_cluster(&context("same", &urls)).unwrap().id()),
+            has_only_founders: true,
+            ..DataDir::default()
+        };
+        for (token, peers, backups, expected) in [
+            ("same", [Unknown, Unknown], Absent, None),
+            ("same", [Empty, Starting], Present, Some(Missing)),
+            ("same", [Unknown, Unknown], Present, Some(Unconfirmed)),
+            ("same", [Empty, Empty], StoredBackups::Unknown, Some(Unconfirmed)),
+            ("other", [Starting, Unknown], Absent, Some(Missing)),
+            ("other", [Unknown, Unknown], Absent, Some(Unconfirmed)),
+        ] {
+            let peers = peers.map(|contents| PeerVolume {
+                member: String::new(),
+                contents,
+            });
+            let found = objection(&context(token, &urls), &data_dir, &peers, backups);
+            assert_eq!(
+                found.map(|(data, _)| data),
+                expected,
+                "{token} {peers:?} {backups:?}"
+            );
         }
     }
 

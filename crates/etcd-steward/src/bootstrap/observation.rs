@@ -91,7 +91,9 @@ pub(super) async fn observe(
     };
     match (data, &data_dir) {
         (DataState::Valid, Some(data_dir)) => {
-            observation.observe_with_data(context, data_dir, panics).await;
+            observation
+                .observe_with_data(context, backups, data_dir, panics)
+                .await;
             if observation.input.data == DataState::Missing {
                 observation.observe_without_data(context, backups).await;
             }
@@ -153,7 +155,13 @@ impl Observation {
 
     /// Checks that intact data belongs to this Etcd's cluster, and that its log fits that cluster. Data of a
     /// cluster that has never formed, and can't any more, counts as missing.
-    async fn observe_with_data(&mut self, context: &MemberContext, data_dir: &DataDir, panics: u32) {
+    async fn observe_with_data(
+        &mut self,
+        context: &MemberContext,
+        backups: Option<&BackupSource>,
+        data_dir: &DataDir,
+        panics: u32,
+    ) {
         let Some(data_cluster) = data_dir.cluster_id.map(|id| hex_id(id.0)) else {
             // Without a log there is nothing to compare.
             return;
@@ -166,26 +174,25 @@ impl Observation {
         let may_have_formed = data_cluster_runs
             || records.clusters.contains(&data_cluster)
             || peer_volumes::have_data_of(&volumes, &data_cluster);
-        if !may_have_formed && founders::are_outdated(context, data_dir) {
-            self.notes
-                .push("the cluster never formed, and its members or peer URLs have changed since".to_owned());
-            self.input.data = DataState::Missing;
-            return;
+        if !may_have_formed && data_dir.has_only_founders {
+            let backups = stored_backups(backups, &mut self.notes).await;
+            if let Some((data, why)) = founders::objection(context, data_dir, &volumes, backups) {
+                self.notes.push(why.to_owned());
+                self.input.data = data;
+                return;
+            }
         }
         self.cluster = if data_cluster_runs {
             self.find_cluster_of_data(context, clusters, data_dir)
         } else {
             self.select_cluster(context, clusters, &records.clusters)
         };
-        let running_cluster = self.cluster.as_ref().map(|cluster| hex_id(cluster.id));
+        let running_cluster = data_cluster_runs.then(|| data_cluster.clone());
+        let running_cluster = running_cluster.or_else(|| Some(hex_id(self.cluster.as_ref()?.id)));
         let origin_input = OriginInput {
             data_cluster: &data_cluster,
             voters: data_dir.voters,
-            running_cluster: if data_cluster_runs {
-                Some(&data_cluster)
-            } else {
-                running_cluster.as_deref()
-            },
+            running_cluster: running_cluster.as_deref(),
             recorded_clusters: &records.clusters,
             has_all_records: records.is_complete,
             peer_volumes: volumes.iter().map(|volume| &volume.contents).collect(),
@@ -202,15 +209,16 @@ impl Observation {
                 self.input.data = compare_log(context, data_dir, panics, cluster, &mut self.notes).await;
             }
             DataOrigin::ThisEtcd => {}
-            DataOrigin::OtherCluster => {
-                self.input.data = DataState::OtherCluster;
-                self.input.listed_as = self
-                    .cluster
-                    .as_ref()
-                    .map_or(ListedAs::NoQuorum, |cluster| cluster.listed_as(context));
-            }
+            DataOrigin::OtherCluster => self.found_other_cluster(context),
             DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
         }
+    }
+
+    /// The data is of another cluster, so it matters how this Etcd's cluster lists the member.
+    fn found_other_cluster(&mut self, context: &MemberContext) {
+        self.input.data = DataState::OtherCluster;
+        let cluster = self.cluster.as_ref();
+        self.input.listed_as = cluster.map_or(ListedAs::NoQuorum, |cluster| cluster.listed_as(context));
     }
 
     /// The data's own cluster, if it says whether it lists the member.
