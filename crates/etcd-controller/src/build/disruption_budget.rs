@@ -18,7 +18,10 @@ pub fn disruption_budget(cluster: &ValidatedCluster) -> Option<PodDisruptionBudg
     if cluster.voters <= 1 {
         return None;
     }
-    let quorum = i32::try_from(cluster.voters / 2 + 1).unwrap_or(i32::MAX);
+    // The pod of a member that leaves is ready for some time after it has lost its vote, and counts as available.
+    let leaving = u32::from(cluster.leaving.is_some_and(|ordinal| ordinal < cluster.replicas));
+    let quorum = (cluster.voters - leaving) / 2 + 1;
+    let available = i32::try_from(quorum + leaving).unwrap_or(i32::MAX);
     Some(PodDisruptionBudget {
         metadata: meta(
             cluster,
@@ -26,7 +29,7 @@ pub fn disruption_budget(cluster: &ValidatedCluster) -> Option<PodDisruptionBudg
             names::pod_disruption_budget(&cluster.name),
         ),
         spec: Some(PodDisruptionBudgetSpec {
-            min_available: Some(IntOrString::Int(quorum)),
+            min_available: Some(IntOrString::Int(available)),
             selector: Some(LabelSelector {
                 match_labels: Some(labels::of_member_pods(&cluster.name)),
                 ..LabelSelector::default()

@@ -255,6 +255,18 @@ async fn the_disruption_budget_counts_members_that_vote() {
     assert_eq!(budget(&server), Some(json!(3)));
 }
 
+/// PDB-01: with a budget of two, the member that leaves and one of the two that stay would be enough.
+#[tokio::test]
+async fn pdb_01_a_member_that_leaves_does_not_count_for_the_budget() {
+    let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
+    want(&server, 1, |_| ());
+    step(&server, &stewards).await;
+    assert!(stewards.removed.lock().unwrap().is_empty());
+    assert_eq!((replicas(&server), budget(&server)), (3, Some(json!(3))));
+    step(&server, &stewards).await;
+    assert_eq!((replicas(&server), budget(&server)), (2, Some(json!(2))));
+}
+
 #[tokio::test]
 async fn an_etcd_hibernates_after_a_final_snapshot_and_wakes_up_with_all_members() {
     let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
