@@ -102,6 +102,8 @@ pub mod bootstrapped_with_existing_cluster {
 /// `LastSnapshotCompactionSucceeded` of an Etcd, written by the compaction-controller.
 pub mod compaction {
     pub const TYPE: &str = "LastSnapshotCompactionSucceeded";
+    /// The reason of the Event and of the Etcd, whatever reason the condition is False for.
+    pub const FAILED: &str = "CompactionFailed";
     /// True: a Job compacted the snapshots.
     pub const NONE: &str = "None";
     /// True: a full snapshot was taken in place of a compaction.
@@ -122,6 +124,8 @@ pub mod tls_ready {
     pub const VALID: &str = "CertificatesValid";
     /// True: the members replace their certificates, or load other CAs, one after the other.
     pub const ROTATING: &str = "CertificatesRotating";
+    /// True: the members are prepared for switching TLS between them on or off.
+    pub const SWITCHING: &str = "PeerTLSSwitching";
     /// False: a Secret, or a key of it, is missing.
     pub const MISSING: &str = "CertificateMissing";
     /// False: a Secret holds something else than a certificate.

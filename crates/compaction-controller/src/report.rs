@@ -60,7 +60,7 @@ pub async fn publish_result(context: &Context, etcd: &Etcd, result: &JobResult) 
         events.normal(etcd, ACTION, "SnapshotsCompacted", message).await;
     } else {
         let note = format!("{message}. Backups may not restore before it succeeds");
-        events.warning(etcd, ACTION, "CompactionFailed", note).await;
+        events.warning(etcd, ACTION, condition::FAILED, note).await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
     names,
-    v1alpha1::{Etcd, EtcdMember, LastError},
+    v1alpha1::{Etcd, EtcdMember, LastError, LastOperationState},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -127,6 +127,12 @@ impl ObservedCluster {
     pub fn is_spec_reconciled(&self) -> bool {
         let observed = self.etcd.status.as_ref().and_then(|s| s.observed_generation);
         observed >= self.etcd.metadata.generation
+    }
+
+    /// What the etcd-controller is doing, in a change that takes several steps.
+    pub fn current_step(&self) -> Option<&str> {
+        let operation = self.etcd.status.as_ref()?.last_operation.as_ref()?;
+        (operation.state == LastOperationState::Processing).then_some(operation.description.as_str())
     }
 
     /// Why the etcd-controller couldn't do everything for this Etcd.

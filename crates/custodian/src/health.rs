@@ -90,7 +90,12 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
     if !cluster.is_spec_reconciled() {
         return match cluster.reconcile_error() {
             Some(error) => not_reconciled(ConditionStatus::False, error),
-            None => not_updated("the newest spec isn't reconciled yet".to_owned()),
+            None => not_updated(
+                cluster
+                    .current_step()
+                    .unwrap_or("the newest spec isn't reconciled yet")
+                    .to_owned(),
+            ),
         };
     }
     let observed = set.status.as_ref().and_then(|status| status.observed_generation);

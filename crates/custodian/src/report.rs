@@ -2,8 +2,8 @@
 
 use api::{
     conditions::{
-        all_members_ready, all_members_updated, backup_ready, cluster_id_mismatch, data_volumes_ready,
-        member as member_condition, no_alarms, ready, shared, tls_ready,
+        all_members_ready, all_members_updated, backup_ready, cluster_id_mismatch, compaction,
+        data_volumes_ready, member as member_condition, no_alarms, ready, shared, tls_ready,
     },
     v1alpha1::{Condition, ConditionStatus, EtcdStatus, MemberRole, find_condition},
 };
@@ -37,7 +37,7 @@ pub const STATUS_FIELDS: [&str; 12] = [
 
 /// Conditions that need attention in these statuses, the most urgent first. The first of them gives the
 /// status its reason.
-const PRIORITIES: [(&str, &[ConditionStatus]); 15] = [
+const PRIORITIES: [(&str, &[ConditionStatus]); 16] = [
     (cluster_id_mismatch::TYPE, &[ConditionStatus::True]),
     (ready::TYPE, &[ConditionStatus::False, ConditionStatus::Unknown]),
     (no_alarms::TYPE, &[ConditionStatus::False]),
@@ -53,6 +53,7 @@ const PRIORITIES: [(&str, &[ConditionStatus]); 15] = [
         member_condition::SECONDARY_BACKUP_READY,
         &[ConditionStatus::False],
     ),
+    (compaction::TYPE, &[ConditionStatus::False]),
     (all_members_ready::TYPE, &[ConditionStatus::Unknown]),
     (backup_ready::TYPE, &[ConditionStatus::Unknown]),
     (all_members_updated::TYPE, &[ConditionStatus::Unknown]),
@@ -236,14 +237,18 @@ fn peer_tls(members: &[AssessedMember<'_>]) -> Option<bool> {
 /// The reason of the condition that needs attention most; if none does, that of `Ready`.
 fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Option<String> {
     let etcd_conditions = cluster.etcd.status.as_ref().map_or(&[][..], |s| &s.conditions);
-    let tls = find_condition(etcd_conditions, tls_ready::TYPE);
-    let mut all = conditions.iter().chain(tls);
+    let of_others = [tls_ready::TYPE, compaction::TYPE].map(|type_| find_condition(etcd_conditions, type_));
+    let mut all = conditions.iter().chain(of_others.into_iter().flatten());
     let urgent = PRIORITIES
         .iter()
         .find_map(|(type_, bad)| all.clone().find(|c| c.type_ == *type_ && bad.contains(&c.status)));
     urgent
         .or_else(|| all.find(|condition| condition.type_ == ready::TYPE))
-        .map(|condition| condition.reason.clone())
+        .map(|condition| match condition.type_.as_str() {
+            // Its own reasons, like `DeadlineExceeded`, don't say what has failed.
+            compaction::TYPE => compaction::FAILED.to_owned(),
+            _ => condition.reason.clone(),
+        })
 }
 
 #[cfg(test)]

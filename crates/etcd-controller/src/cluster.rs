@@ -210,16 +210,20 @@ impl fmt::Display for Rotation {
 }
 
 impl Tls {
-    /// The switch of TLS between the peers.
-    pub(crate) fn peer_progress(&self) -> Progress {
+    /// The step at which a switch of TLS between the peers is.
+    pub(crate) fn peer_switch(&self) -> Option<String> {
         let step = match (self.peer, self.wanted_peer) {
-            (peer, wanted) if peer == wanted => return Progress::Done,
+            (peer, wanted) if peer == wanted => return None,
             (_, PeerTls::On) => "enabled: first, all members get their certificates",
             _ => "disabled: first, all members serve without TLS, and keep their certificates",
         };
-        Progress::MembersFollow(format!(
+        Some(format!(
             "TLS between the peers is being {step}. They restart their etcd one after the other"
         ))
+    }
+
+    pub(crate) fn peer_progress(&self) -> Progress {
+        self.peer_switch().map_or(Progress::Done, Progress::MembersFollow)
     }
 
     /// Whether the members don't have the certificates yet that the spec names.

@@ -36,7 +36,8 @@ struct Port {
 /// now, if the Etcd is valid.
 pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) -> Option<Condition> {
     let ports = ports(etcd);
-    if ports.is_empty() {
+    let switch = tls.and_then(Tls::peer_switch);
+    if ports.is_empty() && switch.is_none() {
         return None;
     }
     let now = referenced.read_at;
@@ -67,6 +68,8 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
             fault.reason(),
             texts.join("; "),
         )
+    } else if let Some(step) = switch {
+        Condition::new(condition::TYPE, ConditionStatus::True, condition::SWITCHING, step)
     } else if let Some(rotation) = rotation {
         let message = rotation.to_string();
         Condition::new(

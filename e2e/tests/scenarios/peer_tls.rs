@@ -44,8 +44,14 @@ async fn e2e_tls_02_peer_tls_is_switched_under_load() -> anyhow::Result<()> {
         encrypted["spec"]["etcd"] = json!({"peerUrlTls": tls("peer")});
 
         ns.apply::<Etcd>(&encrypted).await?;
-        ns.wait_until("t1", "begin to switch", |etcd| is_processing(etcd, "TLS"))
+        let switching = ns
+            .wait_until("t1", "begin to switch", |etcd| is_processing(etcd, "TLS"))
             .await?;
+        let conditions = switching.status.context("a status")?.conditions;
+        ensure!(
+            conditions.iter().any(|found| found.reason == "PeerTLSSwitching"),
+            "{conditions:?}"
+        );
         ns.apply::<Etcd>(&plain).await?;
         wait_until_switched(&ns, 3, false).await.context("take it back")?;
         ns.apply::<Etcd>(&encrypted).await?;

@@ -93,3 +93,32 @@ fn sta_13_members_that_do_not_run_the_wanted_version_are_not_updated() {
     let expected = ("True", "AllMembersUpdated");
     assert_condition(&with_image(Value::Null), all_members_updated::TYPE, expected);
 }
+
+#[test]
+fn the_step_of_a_change_is_the_message_of_the_condition() {
+    let mut cluster = TestCluster::new(3);
+    for (state, expected) in [
+        ("Processing", "main-3 leaves"),
+        ("Succeeded", "the newest spec isn't reconciled yet"),
+    ] {
+        let operation = json!({
+            "type": "Reconcile", "state": state, "description": "main-3 leaves", "runID": "1", "lastUpdateTime": now(),
+        });
+        cluster.etcd_status = json!({"observedGeneration": 3, "lastOperation": operation});
+        let status = cluster.status();
+        let condition = find_condition(&status.conditions, all_members_updated::TYPE).unwrap();
+        assert_eq!(condition.message, expected);
+    }
+}
+
+#[test]
+fn a_failed_compaction_is_the_reason_if_nothing_is_more_urgent() {
+    let mut cluster = TestCluster::new(3);
+    for (status, expected) in [("True", "Quorate"), ("False", "CompactionFailed")] {
+        cluster.etcd_status["conditions"] =
+            json!([{"type": compaction::TYPE, "status": status, "reason": "Unknown"}]);
+        assert_eq!(cluster.status().reason.as_deref(), Some(expected));
+    }
+    let status = cluster.set(2, POD, Value::Null).status();
+    assert_eq!(status.reason.as_deref(), Some("NotAllMembersReady"));
+}
