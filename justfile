@@ -81,7 +81,7 @@ cluster-members *args: up
       cargo test --workspace --test steward -- --ignored cluster_ {{ args }}
 
 [private]
-cluster-objects *args: up
+cluster-objects *args: build up
     {{ cluster }}/build.sh etcd-3.6
     cargo test --workspace --tests --no-fail-fast -- --ignored cluster_ --skip etcd_members:: {{ args }}
 
@@ -116,7 +116,7 @@ bench-operators etcds="200" profile="dev":
     cargo bench --profile {{ profile }} --workspace --bench operators -- {{ etcds }}
 
 # Scenarios that take minutes on a quiet machine: long outages, large databases, much load. `drill load` runs one of them
-drill *names: build
+drill *names: build stores
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7
     cargo test --workspace --test steward -- --ignored --nocapture --test-threads 1 {{ prepend("drill_", names) }}
 

@@ -3,12 +3,14 @@
 
 pub mod api_server;
 pub mod audit;
+pub mod controllers;
 pub mod etcdctl;
 pub mod machine;
 pub mod namespace;
 pub mod node;
 pub mod pki;
 pub mod probe;
+pub mod simulation;
 pub mod store;
 pub mod tls;
 

@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{Event, Namespace, Pod};
 use kube::{
     Api, Client, Resource, ResourceExt,
     api::{
-        ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, ObjectMeta, Patch,
-        PatchParams, PostParams,
+        ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
+        PostParams,
     },
     core::NamespaceResourceScope as Scoped,
     runtime::wait::await_condition,
@@ -57,22 +57,7 @@ where
         .context("KUBECONFIG must name a cluster with Druid: ./run e2e")?;
     let namespace = format!("e2e-{name}-{:04x}", rand::random::<u16>());
     let api = Api::<Namespace>::all(client.clone());
-    let meta = ObjectMeta {
-        name: Some(namespace.clone()),
-        ..ObjectMeta::default()
-    };
-    api.create(
-        &PostParams::default(),
-        &Namespace {
-            metadata: meta,
-            ..Namespace::default()
-        },
-    )
-    .await?;
-    let ns = TestNamespace {
-        client,
-        name: namespace.clone(),
-    };
+    let ns = TestNamespace::create(&client, &namespace).await?;
     scenario(ns)
         .await
         .with_context(|| format!("in namespace {namespace}, which wasn't deleted"))?;
@@ -81,6 +66,16 @@ where
 }
 
 impl TestNamespace {
+    /// Creates a namespace.
+    pub async fn create(client: &Client, name: impl Into<String>) -> anyhow::Result<Self> {
+        let (client, name) = (client.clone(), name.into());
+        let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
+        Api::<Namespace>::all(client.clone())
+            .create(&PostParams::default(), &namespace)
+            .await?;
+        Ok(Self { client, name })
+    }
+
     /// API for a kind of objects in the namespace.
     pub fn api<K>(&self) -> Api<K>
     where

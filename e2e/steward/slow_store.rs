@@ -93,6 +93,14 @@ impl SlowStore {
         self.rig.wait_until(&what, is_stored).await
     }
 
+    /// Takes a full snapshot, and waits for some time after it.
+    async fn take_full(&self, after: Duration) -> anyhow::Result<()> {
+        let (status, answer) = self.rig.members[0].call("POST", "/snapshot/full").await?;
+        ensure!(status == 200, "{status}: {answer}");
+        sleep(after).await;
+        Ok(())
+    }
+
     /// Polls the store until an operation is done.
     async fn observe_during(
         &self,
@@ -212,11 +220,7 @@ async fn store_s3_deltas_are_stored_during_a_full_snapshot() -> anyhow::Result<(
     let mut slow = SlowStore::start(Setup::single()).await?;
     let writer = Writer::start(&slow.rig, Duration::from_millis(20)).await?;
     slow.proxy.limit_total_upload(RATE);
-    let full = async {
-        let (status, answer) = slow.rig.members[0].call("POST", "/snapshot/full").await?;
-        ensure!(status == 200, "{status}: {answer}");
-        Ok(())
-    };
+    let full = slow.take_full(Duration::ZERO);
     let observed = slow.observe_during(&writer, full).await?;
     println!("while a full snapshot is stored: {observed:?}");
     ensure!(
@@ -236,16 +240,34 @@ async fn store_s3_one_full_snapshot_is_enough_when_history_is_compacted_meanwhil
     let mut slow = SlowStore::start(short_history()).await?;
     let writer = Writer::start(&slow.rig, Duration::from_millis(20)).await?;
     slow.proxy.limit_total_upload(RATE);
-    let full = async {
-        let (status, answer) = slow.rig.members[0].call("POST", "/snapshot/full").await?;
-        ensure!(status == 200, "{status}: {answer}");
-        sleep(Duration::from_secs(25)).await;
-        Ok(())
-    };
+    let full = slow.take_full(Duration::from_secs(25));
     let observed = slow.observe_during(&writer, full).await?;
     println!("with a full snapshot that outlasts the history: {observed:?}");
     ensure!(observed.fulls == 1 && observed.deltas >= 15, "{observed:?}");
     slow.check(writer).await
+}
+
+/// Both with a full snapshot of 50 seconds: no write is without a backup for more than two delta periods.
+#[tokio::test]
+#[ignore = "takes minutes on a quiet machine: just drill"]
+async fn drill_slow_store() -> anyhow::Result<()> {
+    let run = async |what: &str, setup: Setup, after: Duration| {
+        let mut slow = SlowStore::start(setup).await?;
+        let writer = Writer::start(&slow.rig, Duration::from_millis(20)).await?;
+        slow.proxy.limit_total_upload(RATE / 4);
+        let observed = slow.observe_during(&writer, slow.take_full(after)).await?;
+        println!("{what}: {observed:?}");
+        ensure!(
+            observed.fulls == 1 && observed.uncovered <= Duration::from_secs(2),
+            "{observed:?}"
+        );
+        slow.check(writer).await
+    };
+    tokio::try_join!(
+        Box::pin(run("long history", Setup::single(), Duration::from_secs(1))),
+        Box::pin(run("short history", short_history(), Duration::from_secs(100))),
+    )
+    .map(drop)
 }
 
 /// The same for the first full snapshot of a chain. Events that are collected meanwhile are stored after it.

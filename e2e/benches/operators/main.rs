@@ -3,8 +3,6 @@
 
 #![expect(clippy::print_stdout, reason = "a program for people")]
 
-mod controllers;
-mod members;
 mod report;
 
 use std::{env, time::Duration};
@@ -15,22 +13,17 @@ use e2e::{
     TestNamespace,
     api_server::{ApiServer, install_crds},
     audit::{AuditLog, NAMESPACE},
+    controllers::{CONTROLLERS, Controllers},
+    simulation::{self, ETCD},
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Namespace, Secret, Service};
-use kube::{Api, Client, ResourceExt as _, api::DeleteParams};
-use serde_json::json;
+use k8s_openapi::api::core::v1::Service;
+use kube::{ResourceExt as _, api::DeleteParams};
 use tokio::time::{Instant, sleep};
 
-use self::{
-    controllers::{CONTROLLERS, Controllers},
-    report::{Phase, Report},
-};
+use self::report::{Phase, Report};
 
-/// The name of each Etcd in its namespace.
-const ETCD: &str = "main";
-const MEMBERS: usize = 3;
 const IDLE_TIME: Duration = Duration::from_mins(1);
 /// Deleted Services, one after the other.
 const REPAIRS: usize = 20;
@@ -61,17 +54,17 @@ impl Bench {
         let api = ApiServer::start(&CONTROLLERS).await?;
         let client = api.client().await?;
         install_crds(&client).await?;
-        create_namespace(&client, NAMESPACE).await?;
+        TestNamespace::create(&client, NAMESPACE).await?;
         let names = (0..number).map(|number| format!("shoot-{number:04}"));
         let namespaces = stream::iter(names)
-            .map(|name| create_namespace(&client, name))
+            .map(|name| TestNamespace::create(&client, name))
             .buffered(PARALLEL)
             .try_collect()
             .await?;
         Ok(Self {
             namespaces,
             audit: AuditLog::new(api.audit_log()),
-            controllers: Controllers::start(&api)?,
+            controllers: Controllers::start(&api, &[])?,
             report: Report {
                 etcds: number,
                 phases: Vec::new(),
@@ -83,11 +76,12 @@ impl Bench {
     async fn run(&mut self) -> Result<()> {
         self.audit.wait_until_quiet().await?;
         let namespaces = self.namespaces.clone();
-        self.measure("create", for_each(&namespaces, create)).await?;
-        self.idle("idle, members don't run").await?;
-        self.measure("all members start", for_each(&namespaces, members::start))
+        self.measure("create", for_each(&namespaces, simulation::create))
             .await?;
-        let heartbeats = tokio::spawn(members::send_heartbeats(namespaces.clone()));
+        self.idle("idle, members don't run").await?;
+        self.measure("all members start", for_each(&namespaces, simulation::start))
+            .await?;
+        let heartbeats = tokio::spawn(simulation::send_heartbeats(namespaces.clone()));
         self.idle("idle, members serve").await?;
         let repaired = self.namespaces.iter().take(REPAIRS).cloned().collect::<Vec<_>>();
         self.measure("Services deleted", repair(&repaired)).await?;
@@ -117,7 +111,7 @@ impl Bench {
         self.controllers.stop().await?;
         self.audit.skip()?;
         let begin = Timestamp::now();
-        self.controllers = Controllers::start(&self.api)?;
+        self.controllers = Controllers::start(&self.api, &[])?;
         let end = self.audit.wait_until_quiet().await?;
         self.add_phase("restart", end.duration_since(begin), Duration::ZERO)
     }
@@ -136,15 +130,6 @@ impl Bench {
     }
 }
 
-async fn create_namespace(client: &Client, name: impl Into<String>) -> Result<TestNamespace> {
-    let name = name.into();
-    let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
-    let api = Api::<Namespace>::all(client.clone());
-    api.create(&kube::api::PostParams::default(), &namespace).await?;
-    let client = client.clone();
-    Ok(TestNamespace { client, name })
-}
-
 async fn for_each<'a, F>(namespaces: &'a [TestNamespace], work: impl Fn(&'a TestNamespace) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>>,
@@ -154,28 +139,6 @@ where
         .buffer_unordered(PARALLEL)
         .try_collect()
         .await
-}
-
-/// Creates an Etcd with backups and without TLS.
-async fn create(ns: &TestNamespace) -> Result<()> {
-    let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "backup"}, "stringData": {"accessKeyID": "a"},
-    });
-    ns.apply::<Secret>(&secret).await?;
-    let store = json!({
-        "provider": "S3", "container": "backups", "prefix": ns.name, "secretRef": {"name": "backup"},
-    });
-    let etcd = json!({
-        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {"name": ETCD},
-        "spec": {"replicas": MEMBERS, "backup": {"store": store}},
-    });
-    ns.apply::<Etcd>(&etcd).await?;
-    let is_observed = |etcd: &Etcd| {
-        let observed = etcd.status.as_ref().and_then(|status| status.observed_generation);
-        observed == etcd.metadata.generation
-    };
-    ns.wait_until(ETCD, "be observed", is_observed).await?;
-    Ok(())
 }
 
 async fn delete(ns: &TestNamespace) -> Result<()> {

@@ -22,6 +22,8 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use e2e::{
+    audit::NAMESPACE,
+    controllers::CONTROLLERS,
     machine::{built_binary, free_port, write_kubeconfig},
     namespace::{WAIT_TIMEOUT, reach_condition},
     store::state_dir,
@@ -42,14 +44,6 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
-
-const CONTROLLERS: [&str; 4] = [
-    "etcd-controller",
-    "custodian",
-    "compaction-controller",
-    "opstask-controller",
-];
-const NAMESPACE: &str = "druid-system";
 
 /// The controllers, instead of those that are installed.
 pub(crate) struct Controllers {

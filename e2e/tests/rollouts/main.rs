@@ -2,6 +2,7 @@
 
 mod kept_pods;
 mod lost_volumes;
+mod other_controllers;
 mod stand_ins;
 
 use std::time::Duration;

@@ -7,11 +7,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use e2e::{
-    api_server::ApiServer,
-    audit::NAMESPACE,
-    machine::{built_binary, free_port},
-};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, SysconfVar, sysconf},
@@ -19,8 +14,14 @@ use nix::{
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+use crate::{
+    api_server::ApiServer,
+    audit::NAMESPACE,
+    machine::{built_binary, free_port},
+};
+
 /// They are also the users that they connect as.
-pub(crate) const CONTROLLERS: [&str; 4] = [
+pub const CONTROLLERS: [&str; 4] = [
     "etcd-controller",
     "custodian",
     "compaction-controller",
@@ -28,44 +29,48 @@ pub(crate) const CONTROLLERS: [&str; 4] = [
 ];
 
 /// They are killed when this is dropped.
-pub(crate) struct Controllers {
+#[derive(Debug)]
+pub struct Controllers {
     processes: Vec<Child>,
     folder: TempDir,
 }
 
 impl Controllers {
-    pub(crate) fn start(api: &ApiServer) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("bench-operators-").tempdir()?;
+    /// Starts them. Each setting is the name of a controller, and a `KEY=VALUE` of its configuration.
+    pub fn start(api: &ApiServer, settings: &[(&str, &str)]) -> Result<Self> {
+        let folder = tempfile::Builder::new().prefix("druid-controllers-").tempdir()?;
         let mut controllers = Self {
             processes: Vec::new(),
             folder,
         };
         for name in CONTROLLERS {
-            controllers.start_process(api, name)?;
+            controllers.start_process(api, name, settings)?;
         }
         Ok(controllers)
     }
 
-    fn start_process(&mut self, api: &ApiServer, name: &str) -> Result<()> {
+    fn start_process(&mut self, api: &ApiServer, name: &str, settings: &[(&str, &str)]) -> Result<()> {
+        let settings = settings.iter().filter(|(controller, _)| *controller == name);
         let kubeconfig = self.folder.path().join(format!("{name}.kubeconfig"));
         api.write_kubeconfig(name, api.port, &kubeconfig)?;
         let program = built_binary(name)?;
         let process = Command::new(&program)
             .args(["--set", "server.bindAddress=127.0.0.1", "--set"])
             .arg(format!("server.port={}", free_port()?))
+            .args(settings.flat_map(|(_, setting)| ["--set", setting]))
             .env("KUBECONFIG", kubeconfig)
             .env("POD_NAME", format!("{name}-0"))
             .env("POD_NAMESPACE", NAMESPACE)
             .stdin(Stdio::null())
             .stdout(File::create(self.folder.path().join(format!("{name}.log")))?)
             .spawn()
-            .with_context(|| format!("{}: `just bench-operators` builds it", program.display()))?;
+            .with_context(|| format!("{}: `just build` builds it", program.display()))?;
         self.processes.push(process);
         Ok(())
     }
 
     /// Stops them as the kubelet does.
-    pub(crate) async fn stop(&mut self) -> Result<()> {
+    pub async fn stop(&mut self) -> Result<()> {
         for process in &self.processes {
             kill(pid(process)?, Signal::SIGTERM)?;
         }
@@ -78,7 +83,7 @@ impl Controllers {
     }
 
     /// The CPU time that they have used.
-    pub(crate) fn cpu(&self) -> Result<Duration> {
+    pub fn cpu(&self) -> Result<Duration> {
         let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.context("_SC_CLK_TCK")?;
         let mut ticks = 0;
         for process in &self.processes {
@@ -92,7 +97,7 @@ impl Controllers {
     }
 
     /// The resident memory of each, in MiB.
-    pub(crate) fn memory(&self) -> Result<Vec<u64>> {
+    pub fn memory(&self) -> Result<Vec<u64>> {
         let resident = |process: &Child| {
             let status = fs::read_to_string(format!("/proc/{}/status", process.id()))?;
             let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

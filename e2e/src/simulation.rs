@@ -1,4 +1,5 @@
-//! What the StatefulSet controller, the kubelet and the stewards write for members that serve.
+//! An Etcd on an API server without nodes: what the StatefulSet controller, the kubelet and the stewards write for
+//! members that serve.
 
 use std::time::Duration;
 
@@ -7,11 +8,14 @@ use api::{
     conditions::member::{READY, SERVING},
     labels::{self, annotation},
     names,
-    v1alpha1::EtcdMember,
+    v1alpha1::{Etcd, EtcdMember},
 };
-use e2e::TestNamespace;
 use jiff::Timestamp;
-use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease, core::v1::Pod};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    coordination::v1::Lease,
+    core::v1::{Pod, Secret},
+};
 use kube::{
     ResourceExt as _,
     api::{Patch, PatchParams, PostParams},
@@ -19,15 +23,36 @@ use kube::{
 use serde_json::json;
 use tokio::time::interval;
 
-use crate::{ETCD, MEMBERS};
+use crate::{TestNamespace, namespace::observed};
 
+/// The name of each Etcd in its namespace.
+pub const ETCD: &str = "main";
+const MEMBERS: usize = 3;
 /// `spec.etcd.heartbeatDuration`, if it isn't set.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const REVISION: &str = "main-1";
 const CLUSTER_ID: &str = "c1";
 
+/// Creates an Etcd with backups and without TLS.
+pub async fn create(ns: &TestNamespace) -> Result<()> {
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "backup"}, "stringData": {"accessKeyID": "a"},
+    });
+    ns.apply::<Secret>(&secret).await?;
+    let store = json!({
+        "provider": "S3", "container": "backups", "prefix": ns.name, "secretRef": {"name": "backup"},
+    });
+    let etcd = json!({
+        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {"name": ETCD},
+        "spec": {"replicas": MEMBERS, "backup": {"store": store}},
+    });
+    ns.apply::<Etcd>(&etcd).await?;
+    ns.wait_until(ETCD, "be observed", observed).await?;
+    Ok(())
+}
+
 /// Starts the members of an Etcd.
-pub(crate) async fn start(ns: &TestNamespace) -> Result<()> {
+pub async fn start(ns: &TestNamespace) -> Result<()> {
     let set: StatefulSet = ns.api().get(&names::stateful_set(ETCD)).await?;
     for ordinal in 0..MEMBERS {
         start_pod(ns, &set, ordinal).await?;
@@ -98,7 +123,7 @@ async fn report_member(ns: &TestNamespace, ordinal: usize) -> Result<()> {
 }
 
 /// Renews the Leases of all members until it is aborted.
-pub(crate) async fn send_heartbeats(namespaces: Vec<TestNamespace>) -> Result<()> {
+pub async fn send_heartbeats(namespaces: Vec<TestNamespace>) -> Result<()> {
     let mut ticks = interval(HEARTBEAT_INTERVAL);
     loop {
         ticks.tick().await;
