@@ -58,7 +58,8 @@ where
     let namespace = format!("e2e-{name}-{:04x}", rand::random::<u16>());
     let api = Api::<Namespace>::all(client.clone());
     let ns = TestNamespace::create(&client, &namespace).await?;
-    scenario(ns)
+    // Without optimizations, each caller has copies of a future on its stack.
+    Box::pin(scenario(ns))
         .await
         .with_context(|| format!("in namespace {namespace}, which wasn't deleted"))?;
     api.delete(&namespace, &DeleteParams::default()).await?;
@@ -302,7 +303,7 @@ where
     K: Resource + DeserializeOwned + Clone + Debug + Send + 'static,
 {
     loop {
-        match await_condition(api.clone(), name, &condition).await {
+        match Box::pin(await_condition(api.clone(), name, &condition)).await {
             Ok(object) => return object,
             Err(_) => sleep(Duration::from_millis(500)).await,
         }

@@ -97,7 +97,7 @@ impl Flow {
     async fn run(self, etcd: &mut TestEtcd, expected: Pods) -> anyhow::Result<()> {
         let (begun, before) = (Instant::now(), etcd.ns.pod_uids("t1").await?);
         let probe = WriteProbe::start(&etcd.ns, "t1").await?;
-        self.begin(etcd).await?;
+        Box::pin(self.begin(etcd)).await?;
         etcd.wait_until_settled().await?;
         let after = etcd.ns.pod_uids("t1").await?;
         let are_kept = before.iter().zip(&after).all(|(old, new)| old == new);
@@ -121,7 +121,7 @@ async fn drill_changes() -> anyhow::Result<()> {
         // A gap in one flow says nothing about the next one.
         let mut failures = Vec::new();
         for (flow, pods) in FLOWS {
-            if let Err(error) = flow.run(&mut etcd, pods).await {
+            if let Err(error) = Box::pin(flow.run(&mut etcd, pods)).await {
                 failures.push(format!("{flow:?}: {error:#}"));
                 etcd.wait_until_settled().await.context(failures.join("\n"))?;
             }

@@ -21,7 +21,7 @@ where
     run(name, |ns| async move {
         let mut controllers = Controllers::start(&ns.client).await?;
         let result = tokio::select! {
-            result = scenario(ns) => result,
+            result = Box::pin(scenario(ns)) => result,
             error = controllers.ended() => Err(error),
         };
         let kills = controllers.kills();
