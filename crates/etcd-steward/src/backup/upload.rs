@@ -46,6 +46,8 @@ impl ReadBack {
 struct Upload {
     name: SnapshotName,
     metadata: SnapshotMetadata,
+    /// For the digest: what is sent may be throttled.
+    content: Body,
     read_back: ReadBack,
 }
 
@@ -94,6 +96,7 @@ pub(super) async fn take_full(
     let full = Upload {
         name,
         metadata,
+        content: Body::from_file(&path).await?,
         read_back,
     };
     let snapshot = Box::pin(upload(&context, &fence, full, body)).await?;
@@ -131,6 +134,7 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
     let object = Upload {
         name,
         metadata: context.metadata(),
+        content: delta.content.body(),
         read_back: ReadBack::Always,
     };
     let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
@@ -156,17 +160,15 @@ where
     let mut name = object.name;
     let token = format!("{:032x}", rand::random::<u128>());
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    let sent = object.content.digest().await;
+    let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
-        let sent = async {
-            let digest = body().await?.digest().await;
-            digest.map_err(|source| context.store_error(source))
-        };
         let guarded = guarded(body().await?, fence, &object.metadata).with_token(&token);
         let put = match context.store.put(&name, guarded).await {
             Ok(stored) if object.read_back.skips(&stored) => Ok(stored),
-            Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, &sent.await?)).await,
+            Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, &sent)).await,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Box::pin(read_back::find_existing(context, &name, &sent.await?, error)).await
+                Box::pin(read_back::find_existing(context, &name, &sent, error)).await
             }
             Err(error) => Err(error),
         };

@@ -175,6 +175,8 @@ impl Observation {
             || records.clusters.contains(&data_cluster)
             || peer_volumes::have_data_of(&volumes, &data_cluster);
         if !may_have_formed && data_dir.has_only_founders {
+            // A cluster that runs is joined, whatever the store has.
+            let backups = backups.filter(|_| clusters.is_empty());
             let backups = stored_backups(backups, &mut self.notes).await;
             if let Some((data, why)) = founders::objection(context, data_dir, &volumes, backups) {
                 self.notes.push(why.to_owned());

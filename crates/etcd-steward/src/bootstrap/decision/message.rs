@@ -55,8 +55,8 @@ impl fmt::Display for WaitReason {
                  report the same that the rest can't be a quorum"
             }
             Self::DataUnconfirmed => {
-                "the data directory is intact, and could serve without the other members; waiting for them \
-                 to confirm that they have no data of another cluster"
+                "the data directory is intact, but this Etcd may have the data of another cluster; waiting until \
+                 the other members, or the store, rule that out"
             }
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than this Etcd's; it is left as it is, and \
