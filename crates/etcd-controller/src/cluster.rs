@@ -38,7 +38,7 @@ pub struct ValidatedCluster {
     pub owner: OwnerReference,
     /// Members to run now; 0 while the cluster hibernates. `scaling` sets it while it differs from the spec.
     pub replicas: u32,
-    /// Members that vote, or will as soon as the cluster has formed.
+    /// Members that vote, or will as soon as the cluster has formed, without the one that leaves.
     pub voters: u32,
     /// The ordinal of the member that scaling in removes.
     pub leaving: Option<u32>,

@@ -69,7 +69,7 @@ impl EtcdController {
         };
         let is_joining = |ordinal| cluster.has_formed && is_joining(cluster, &members, ordinal, size.running);
         let voters = (0..cluster.replicas)
-            .filter(|ordinal| !is_joining(*ordinal))
+            .filter(|ordinal| !is_joining(*ordinal) && cluster.leaving != Some(*ordinal))
             .count();
         cluster.voters = u32::try_from(voters).unwrap_or(u32::MAX);
         Ok(progress)

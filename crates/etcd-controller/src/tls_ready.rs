@@ -36,7 +36,8 @@ struct Port {
 /// now, if the Etcd is valid.
 pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) -> Option<Condition> {
     let ports = ports(etcd);
-    let switch = tls.and_then(Tls::peer_switch);
+    // Without members, TLS is switched when the cluster wakes up.
+    let switch = tls.and_then(Tls::peer_switch).filter(|_| etcd.spec.replicas > 0);
     if ports.is_empty() && switch.is_none() {
         return None;
     }

@@ -15,12 +15,12 @@ use crate::cluster::ValidatedCluster;
 /// Keeps a quorum when nodes are drained. A single voter gets no budget: it would only keep its node from being
 /// drained. Members that join don't count before they vote.
 pub fn disruption_budget(cluster: &ValidatedCluster) -> Option<PodDisruptionBudget> {
-    if cluster.voters <= 1 {
+    // The pod of a member that leaves is ready for some time after it has lost its vote, and counts as available.
+    let leaving = u32::from(cluster.leaving.is_some());
+    if cluster.voters + leaving <= 1 {
         return None;
     }
-    // The pod of a member that leaves is ready for some time after it has lost its vote, and counts as available.
-    let leaving = u32::from(cluster.leaving.is_some_and(|ordinal| ordinal < cluster.replicas));
-    let quorum = (cluster.voters - leaving) / 2 + 1;
+    let quorum = cluster.voters / 2 + 1;
     let available = i32::try_from(quorum + leaving).unwrap_or(i32::MAX);
     Some(PodDisruptionBudget {
         metadata: meta(

@@ -264,6 +264,14 @@ async fn pdb_01_a_member_that_leaves_does_not_count_for_the_budget() {
     assert!(stewards.removed.lock().unwrap().is_empty());
     assert_eq!((replicas(&server), budget(&server)), (3, Some(json!(3))));
     step(&server, &stewards).await;
+    assert_eq!(
+        (replicas(&server), budget(&server)),
+        (2, Some(json!(3))),
+        "its pod still runs"
+    );
+    report_pods(&server, 2);
+    step(&server, &stewards).await;
+    step(&server, &stewards).await;
     assert_eq!((replicas(&server), budget(&server)), (2, Some(json!(2))));
 }
 
