@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use api::{
     labels::annotation,
     names,
-    steward::tls::PEER_CA,
+    steward::tls::{PEER_CA, PEER_CERT},
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
@@ -152,17 +152,20 @@ impl TestEtcd {
         Ok(())
     }
 
-    /// Waits until the members trust the CAs that are wanted, and no others.
+    /// Waits until the members have the certificate and the CAs that are wanted, and no others.
     async fn wait_for_certificates(&self) -> anyhow::Result<()> {
-        let (source, key) = if self.manifest["spec"]["etcd"]["peerUrlTls"]["managed"].is_null() {
-            ("peer-ca".to_owned(), "ca.crt")
+        let (managed, applied) = (names::managed_tls_secret("t1"), names::etcd_tls_secret("t1"));
+        let sources = if self.manifest["spec"]["etcd"]["peerUrlTls"]["managed"].is_null() {
+            [("peer-server", "tls.crt"), ("peer-ca", "ca.crt")]
         } else {
-            (names::managed_tls_secret("t1"), PEER_CA)
+            [(managed.as_str(), PEER_CERT), (managed.as_str(), PEER_CA)]
         };
-        let (ns, applied) = (&self.ns, names::etcd_tls_secret("t1"));
-        let wanted = ns.api::<Secret>().get(&source).await?;
-        let is_wanted = |secret: &Secret| value(secret, PEER_CA) == value(&wanted, key);
-        ns.wait_until(&applied, "have the CA", is_wanted).await?;
+        let ns = &self.ns;
+        for (key, (source, source_key)) in [PEER_CERT, PEER_CA].into_iter().zip(sources) {
+            let wanted = ns.api::<Secret>().get(source).await?;
+            let is_wanted = |secret: &Secret| value(secret, key) == value(&wanted, source_key);
+            ns.wait_until(&applied, &format!("have {key}"), is_wanted).await?;
+        }
         let has_rotated = |etcd: &Etcd| has_valid_certificates(etcd) && is_settled(etcd);
         ns.wait_until("t1", "have rotated", has_rotated).await.map(drop)
     }
