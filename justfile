@@ -108,12 +108,12 @@ bench-storage size="1" profile="dev":
     {{ cluster }}/build.sh etcd-3.6
     cargo bench --profile {{ profile }} --workspace --bench storage -- {{ size }}
 
-# Requests, CPU time and memory of the controllers for so many Etcds; `200 release`: as they run in a cluster
-bench-operators etcds="200" profile="dev":
+# Requests, CPU time and memory of the controllers for so many Etcds, built as for their images
+bench-operators etcds="200":
     {{ cluster }}/build.sh etcd-3.6 kube-apiserver kube-controller-manager
-    cargo build --profile {{ profile }} --workspace \
+    cargo build --profile controllers --workspace \
       --bin etcd-controller --bin custodian --bin compaction-controller --bin opstask-controller
-    cargo bench --profile {{ profile }} --workspace --bench operators -- {{ etcds }}
+    DRUID_PROGRAMS=controllers cargo bench --profile dev --workspace --bench operators -- {{ etcds }}
 
 # Scenarios that take minutes on a quiet machine: long outages, large databases, much load. `drill load` runs one of them
 drill *names: build stores

@@ -7,9 +7,12 @@ FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates protobuf-compiler libprotobuf-dev
 WORKDIR /src
 COPY . .
-ARG PROGRAMS="etcd-controller custodian compaction-controller opstask-controller etcd-steward etcd-launcher druidctl"
-RUN cargo build --release --locked $(printf -- '--bin %s ' $PROGRAMS) \
+ARG CONTROLLERS="etcd-controller custodian compaction-controller opstask-controller"
+ARG PROGRAMS="etcd-steward etcd-launcher druidctl"
+RUN cargo build --profile controllers --locked $(printf -- '--bin %s ' $CONTROLLERS) \
+ && cargo build --release --locked $(printf -- '--bin %s ' $PROGRAMS) \
  && mkdir -p /out \
+ && for p in $CONTROLLERS; do strip -o "/out/$p" target/*/controllers/"$p"; done \
  && for p in $PROGRAMS; do strip -o "/out/$p" target/*/release/"$p"; done
 RUN mkdir -p /root-fs/etc/ssl/certs \
  && cp /etc/ssl/certs/ca-certificates.crt /root-fs/etc/ssl/certs/ \

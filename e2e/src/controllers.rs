@@ -61,6 +61,9 @@ impl Controllers {
             .env("KUBECONFIG", kubeconfig)
             .env("POD_NAME", format!("{name}-0"))
             .env("POD_NAMESPACE", NAMESPACE)
+            // As in the chart.
+            .env("MALLOC_ARENA_MAX", "2")
+            .env("MALLOC_MMAP_THRESHOLD_", "65536")
             .stdin(Stdio::null())
             .stdout(File::create(self.folder.path().join(format!("{name}.log")))?)
             .spawn()

@@ -37,11 +37,13 @@ pub fn write_kubeconfig(url: &str, file: &Path) -> anyhow::Result<()> {
     Ok(fs::write(file, text.to_string())?)
 }
 
-/// A program that cargo built into the target folder of this test or bench.
+/// A program that cargo built into the target folder of this test or bench, or with the profile that `DRUID_PROGRAMS`
+/// names.
 pub fn built_binary(name: &str) -> anyhow::Result<PathBuf> {
     let test = env::current_exe()?;
     let folder = test.ancestors().nth(2).context("the target folder")?;
-    Ok(folder.join(name))
+    let profile = env::var_os("DRUID_PROGRAMS").map(|profile| folder.with_file_name(profile));
+    Ok(profile.as_deref().unwrap_or(folder).join(name))
 }
 
 /// A tool, or a folder of tools, that `e2e/cluster/build.sh` has built.

@@ -25,8 +25,9 @@ use tracing::warn;
 
 use crate::reconcile::Guarded;
 
-/// Objects in one page of the first listing, which is decoded as a whole.
-const PAGE_SIZE: u32 = 100;
+/// Objects in one page of the first listing, which is decoded as a whole. That takes 100 KB for a pod, and the
+/// allocator keeps most of it, because cached objects lie in between.
+const PAGE_SIZE: u32 = 20;
 
 /// Objects that carry these labels, in the form `a=1,b=2`.
 fn selected(labels: &str) -> watcher::Config {

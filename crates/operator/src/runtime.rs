@@ -7,7 +7,6 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
 use events::Events;
 use kube::{Api, Client, client::ClientBuilder};
-use mimalloc::MiMalloc;
 use serde::{Serialize, de::DeserializeOwned};
 use service::{
     error_chain,
@@ -25,10 +24,6 @@ use crate::{
     leader::Elector,
     metrics::ControllerMetrics,
 };
-
-/// Returns freed memory to the system soon. After the first listings, glibc's allocator would keep half of it.
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Reconciles that a controller runs at the same time.
 const MAX_CONCURRENT_RECONCILES: u16 = 10;

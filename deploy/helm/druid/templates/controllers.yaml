@@ -69,6 +69,9 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: POD_NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        # Otherwise the allocator keeps freed memory: for each thread, and of the pages in which objects are listed.
+        - {name: MALLOC_ARENA_MAX, value: "2"}
+        - {name: MALLOC_MMAP_THRESHOLD_, value: "65536"}
         ports:
         - {name: http, containerPort: 8080}
         livenessProbe:
