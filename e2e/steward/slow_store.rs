@@ -43,6 +43,8 @@ impl SlowStore {
             ..StoreConfig::new(Provider::S3, server.file("bucket")?, new_prefix())
         };
         setup.backup["store"] = spec(&config, &proxy);
+        // `check` needs the deltas of all chains.
+        setup.backup["deltaSnapshotRetentionPeriod"] = json!("1h");
         let mut rig = Rig::new(setup)?;
         for member in &mut rig.members {
             member.set_env("AWS_APPLICATION_CREDENTIALS", secret.clone());
@@ -247,14 +249,14 @@ async fn store_s3_one_full_snapshot_is_enough_when_history_is_compacted_meanwhil
     slow.check(writer).await
 }
 
-/// Both with a full snapshot of 50 seconds: no write is without a backup for more than two delta periods.
+/// Both with a full snapshot of a minute: no write is without a backup for more than two delta periods.
 #[tokio::test]
 #[ignore = "takes minutes on a quiet machine: just drill"]
 async fn drill_slow_store() -> anyhow::Result<()> {
     let run = async |what: &str, setup: Setup, after: Duration| {
         let mut slow = SlowStore::start(setup).await?;
         let writer = Writer::start(&slow.rig, Duration::from_millis(20)).await?;
-        slow.proxy.limit_total_upload(RATE / 4);
+        slow.proxy.limit_total_upload(RATE / 3);
         let observed = slow.observe_during(&writer, slow.take_full(after)).await?;
         println!("{what}: {observed:?}");
         ensure!(

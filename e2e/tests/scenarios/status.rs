@@ -71,15 +71,15 @@ async fn e2e_sta_01_sta_02_a_steady_etcd_is_not_written() -> anyhow::Result<()> 
 
 /// Counts the requests of the controllers and the stewards for five minutes, in the audit log of the dev cluster.
 #[tokio::test]
-#[ignore = "takes six minutes on a quiet machine: just drill-cluster"]
+#[ignore = "takes seven minutes on a quiet machine: just drill-cluster"]
 async fn drill_steady() -> anyhow::Result<()> {
     run("quiet", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &ns.backup(Store::S3).await?))
             .await?;
-        ns.wait_until("t1", "have its backups ready", |etcd| has(etcd, "BackupReady"))
-            .await?;
-        // Members report how they started.
-        sleep(Duration::from_secs(30)).await;
+        // The last thing that a new cluster reports is the first comparison of its members, after two minutes.
+        let is_steady = |etcd: &Etcd| has(etcd, "BackupVerified") && has(etcd, "DataConsistent");
+        ns.wait_until("t1", "be steady", is_steady).await?;
+        sleep(Duration::from_secs(2)).await;
         let mut log = AuditLog::new(state_dir().join("logs/audit.log"));
         log.skip()?;
         sleep(Duration::from_mins(5)).await;
