@@ -156,10 +156,7 @@ fn watch_news<K: Cacheable>(
             }
             _ => None,
         };
-        let before = match event {
-            watcher::Event::InitDone => cache.state(),
-            _ => Vec::new(),
-        };
+        let before = matches!(event, watcher::Event::InitDone).then(|| cache.state());
         writer.apply_watcher_event(&event);
         let news = match event {
             watcher::Event::Init => {
@@ -174,16 +171,14 @@ fn watch_news<K: Cacheable>(
             }
             watcher::Event::InitDone => {
                 readiness.done(&condition);
-                listing.complete(&before, &cache)
+                listing.complete(&before.unwrap_or_default(), &cache)
             }
             watcher::Event::Apply(object) if !is_news(old.as_deref(), &object) => Vec::new(),
             watcher::Event::Apply(object) | watcher::Event::Delete(object) => vec![Arc::new(object)],
         };
         // One copy at a time: a listing may have all objects of the cache.
-        stream::iter(news)
-            .map(Arc::unwrap_or_clone)
-            .map(Ok)
-            .right_stream()
+        let news = news.into_iter().map(Arc::unwrap_or_clone);
+        stream::iter(news).map(Ok).right_stream()
     });
     (reader, news)
 }
