@@ -15,7 +15,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # All that CI checks: style, lints, and all tests
-test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests scenarios helm-lint
+test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests swift-race scenarios helm-lint
 
 [private]
 build-tests:
@@ -37,7 +37,16 @@ cluster-ahead: test-cluster images-ahead
 images-ahead: build (up "3") images
 
 [private]
-store-tests: up test-stores shake-slice
+store-tests: up (test-stores "--skip" swift_race) shake-slice
+
+# Swift doesn't create objects atomically. On a busy machine, an upload may be confirmed before the other one replaces it
+swift_race := "store_swift::one_of_two_uploads_wins"
+
+[private]
+swift-race:
+    if crates/snapstore/tests/stores/swift-server.sh up; then \
+      cargo test --workspace --test stores -- --ignored {{ swift_race }}; \
+    fi
 
 # Builds what later steps need while scenarios wait. It fails where it is needed
 [private]
