@@ -103,6 +103,7 @@ token() { # sets token and url
 }
 
 up() {
+  if token 2>/dev/null; then return; fi # it runs already
   install
   (umask 077 && mkdir -p "$dir"/{etc,data/d1,logs,pids,secret})
   [[ -f $dir/secret/password ]] || (umask 077 && openssl rand -hex 16 | tr -d '\n' >"$dir/secret/password")
