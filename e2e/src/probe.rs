@@ -18,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::TestNamespace;
+use crate::{TestNamespace, namespace::WAIT_TIMEOUT};
 
 /// 20 writes a second.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -245,4 +245,16 @@ pub async fn connect(urls: &[String], tls: Option<TlsOptions>) -> anyhow::Result
         options = options.with_tls(tls);
     }
     Ok(Client::connect(urls, Some(options)).await?)
+}
+
+/// The same as soon as a read succeeds. The nodes send requests to new pods some time after these are ready.
+pub async fn connect_when_served(urls: &[String], tls: Option<TlsOptions>) -> anyhow::Result<Client> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let mut client = connect(urls, tls.clone()).await?;
+        match client.get("/probe", None).await {
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(500)).await,
+            answer => return answer.map(|_| client).map_err(Into::into),
+        }
+    }
 }

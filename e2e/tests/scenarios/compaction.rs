@@ -9,7 +9,7 @@ use api::{
 use e2e::{
     TestNamespace,
     namespace::{etcd, has, run},
-    probe::{client_address, connect},
+    probe::{client_address, connect_when_served},
     store::Store,
 };
 use k8s_openapi::api::batch::v1::Job;
@@ -18,7 +18,7 @@ use serde_json::json;
 /// Writes so many revisions, and returns the last one when it is stored.
 async fn write(ns: &TestNamespace, count: usize) -> anyhow::Result<i64> {
     let url = format!("http://{}:2379", client_address(ns, "t1").await?);
-    let (mut client, mut revision) = (connect(&[url], None).await?, 0);
+    let (mut client, mut revision) = (connect_when_served(&[url], None).await?, 0);
     for number in 0..count {
         let put = client.put("/key", number.to_string(), None).await?;
         revision = put.header().context("a header")?.revision();

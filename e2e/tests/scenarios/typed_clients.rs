@@ -5,15 +5,14 @@ use std::{
     env, fs,
     os::unix::fs::{MetadataExt as _, chown},
     path::Path,
-    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdMember};
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{WAIT_TIMEOUT, has, observed, run},
-    probe::{client_address, connect},
+    namespace::{has, observed, run},
+    probe::{client_address, connect_when_served},
     store::Store,
     tls::tls,
 };
@@ -21,7 +20,6 @@ use http::{Method, Request};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::{Api, ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 /// As etcd-druid's tests build it.
 async fn manifest(ns: &TestNamespace, replicas: u32) -> anyhow::Result<Value> {
@@ -103,15 +101,7 @@ async fn wait_until_updated(ns: &TestNamespace) -> anyhow::Result<()> {
 
 async fn client(ns: &TestNamespace) -> anyhow::Result<etcd_client::Client> {
     let urls = [format!("https://{}:2379", client_address(ns, "t1").await?)];
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let mut client = connect(&urls, Some(ns.client_tls("t1").await?)).await?;
-        // The nodes send requests to new pods some time after these are ready.
-        match client.get("/kept", None).await {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(500)).await,
-            answer => return answer.map(|_| client).map_err(Into::into),
-        }
-    }
+    connect_when_served(&urls, Some(ns.client_tls("t1").await?)).await
 }
 
 /// A cluster grows while it gets TLS between its members. Then clients and stewards get it too, along with a new label, and
