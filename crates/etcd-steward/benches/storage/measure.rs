@@ -1,7 +1,7 @@
 //! Measures programs with `getrusage`.
 
 use std::{
-    array, env,
+    env,
     process::{Command, Stdio},
     time::Instant,
 };
@@ -63,15 +63,16 @@ fn seconds(time: TimeVal) -> f64 {
     time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6
 }
 
-/// The fastest run of each program, with the peak memory of all its runs.
-pub(crate) fn best_of_each<const N: usize>(rounds: &[[Usage; N]]) -> [Usage; N] {
-    array::from_fn(|program| {
-        let runs = || rounds.iter().map(|round| round[program]);
-        let fastest = runs().min_by(|one, other| one.wall_s.total_cmp(&other.wall_s));
-        let rss_mib = runs().map(|run| run.rss_mib).fold(0.0, f64::max);
-        Usage {
-            rss_mib,
-            ..fastest.unwrap()
+/// Repeats a round in which several programs run. Returns the fastest run of each, with the peak memory of all
+/// its runs.
+pub(crate) fn best_of_each(rounds: usize, round: impl Fn() -> Result<Vec<Usage>>) -> Result<Vec<Usage>> {
+    let mut best = round()?;
+    for _ in 1..rounds {
+        for (best, run) in best.iter_mut().zip(round()?) {
+            let rss_mib = best.rss_mib.max(run.rss_mib);
+            let faster = if run.wall_s < best.wall_s { run } else { *best };
+            *best = Usage { rss_mib, ..faster };
         }
-    })
+    }
+    Ok(best)
 }

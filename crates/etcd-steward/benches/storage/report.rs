@@ -11,24 +11,29 @@ pub(crate) struct Report {
     pub(crate) size: f64,
     pub(crate) db_bytes: u64,
     pub(crate) etcdutl_restore: Usage,
-    pub(crate) restore: Usage,
-    pub(crate) compact: Usage,
     /// `etcdctl snapshot save` and pigz.
     pub(crate) save: Usage,
-    pub(crate) snapshot: Usage,
+    pub(crate) current: BuildUsage,
+    pub(crate) baseline: Option<BuildUsage>,
     /// Restore and compaction of a chain with a very large delta and a very large transaction.
     pub(crate) large: [Usage; 2],
+}
+
+/// The usage of one build of `etcd-steward`.
+#[derive(Debug)]
+pub(crate) struct BuildUsage {
+    pub(crate) restore: Usage,
+    pub(crate) compact: Usage,
+    pub(crate) snapshot: Usage,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             etcdutl_restore,
-            restore,
-            compact,
             save,
-            snapshot,
-            large: [large_restore, large_compact],
+            current,
+            large,
             ..
         } = self;
         let db_mib = self.db_bytes >> 20;
@@ -38,17 +43,31 @@ impl fmt::Display for Report {
             "{:<36} {:>8} {:>8} {:>9} {:>6}",
             "", "wall s", "CPU s", "RSS MiB", "ratio"
         )?;
-        for (name, usage, peer) in [
+        let mut compared = vec![
             ("etcdutl snapshot restore", etcdutl_restore, etcdutl_restore),
-            ("restore", restore, etcdutl_restore),
-            ("compact", compact, etcdutl_restore),
+            ("restore", &current.restore, etcdutl_restore),
+            ("compact", &current.compact, etcdutl_restore),
             ("etcdctl snapshot save, pigz", save, save),
-            ("snapshot --once", snapshot, save),
-        ] {
+            ("snapshot --once", &current.snapshot, save),
+        ];
+        if let Some(baseline) = &self.baseline {
+            compared.extend([
+                ("baseline: restore", &baseline.restore, etcdutl_restore),
+                ("baseline: compact", &baseline.compact, etcdutl_restore),
+                ("baseline: snapshot --once", &baseline.snapshot, save),
+            ]);
+        }
+        for (name, usage, peer) in compared {
             line(f, name, usage, Some(ratio(usage, peer)))?;
         }
-        line(f, "restore, large delta and transaction", large_restore, None)?;
-        line(f, "compact, large delta and transaction", large_compact, None)?;
+        line(f, "restore, large delta and transaction", &large[0], None)?;
+        line(f, "compact, large delta and transaction", &large[1], None)?;
+        write!(f, "{}", self.summary())
+    }
+}
+
+impl Report {
+    fn summary(&self) -> serde_json::Value {
         let figures = |usage: &Usage, peer: &Usage| {
             json!({
                 "ratio": rounded(ratio(usage, peer)),
@@ -57,18 +76,17 @@ impl fmt::Display for Report {
                 "cpu_s": rounded(usage.cpu_s),
             })
         };
-        let summary = json!({
+        json!({
             "size": self.size,
-            "db_mib": db_mib,
-            "restore": figures(restore, etcdutl_restore),
-            "compact": figures(compact, etcdutl_restore),
-            "full_snapshot": figures(snapshot, save),
+            "db_mib": self.db_bytes >> 20,
+            "restore": figures(&self.current.restore, &self.etcdutl_restore),
+            "compact": figures(&self.current.compact, &self.etcdutl_restore),
+            "full_snapshot": figures(&self.current.snapshot, &self.save),
             "large": {
-                "restore_rss_mib": rounded(large_restore.rss_mib),
-                "compact_rss_mib": rounded(large_compact.rss_mib),
+                "restore_rss_mib": rounded(self.large[0].rss_mib),
+                "compact_rss_mib": rounded(self.large[1].rss_mib),
             },
-        });
-        write!(f, "{summary}")
+        })
     }
 }
 
