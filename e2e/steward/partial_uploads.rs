@@ -47,9 +47,9 @@ async fn provoke_partial_uploads(
         let error = rig.members[0].backup_status().await?.error.context("no error")?;
         ensure!(error.reason == reason, "{error:?}");
         ensure!(
-            stub.partial_uploads() >= 3,
+            stub.affected_uploads() >= 3,
             "{} partial uploads",
-            stub.partial_uploads()
+            stub.affected_uploads()
         );
         Ok(())
     })

@@ -7,7 +7,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::Context as _;
@@ -23,7 +23,7 @@ use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::task::JoinHandle;
+use tokio::{task::JoinHandle, time::sleep};
 
 use crate::rig::Rig;
 
@@ -53,6 +53,8 @@ pub(crate) enum S3Fault {
     TruncatedListing,
     /// Listings don't have the objects that were stored since the fault began.
     StaleListing,
+    /// Uploads of full snapshots don't end before the fault does.
+    StalledFullUpload,
 }
 
 impl S3Fault {
@@ -87,7 +89,7 @@ struct StubState {
     fault: S3Fault,
     since: SystemTime,
     /// Number of uploads that the fault has affected.
-    partial_uploads: usize,
+    affected_uploads: usize,
     metadata: BTreeMap<String, Metadata>,
 }
 
@@ -98,6 +100,7 @@ struct Metadata {
     token: Option<HeaderValue>,
     /// Size and ETag in responses to `HEAD`, if these aren't the true ones.
     reported: Option<(usize, String)>,
+    is_partial: bool,
 }
 
 impl S3Stub {
@@ -108,7 +111,7 @@ impl S3Stub {
             state: Mutex::new(StubState {
                 fault: S3Fault::None,
                 since: SystemTime::now(),
-                partial_uploads: 0,
+                affected_uploads: 0,
                 metadata: BTreeMap::new(),
             }),
         });
@@ -164,13 +167,20 @@ impl S3Stub {
     /// Sets a fault from now on.
     pub(crate) fn set(&self, fault: S3Fault) {
         if let Ok(mut state) = self.shared.state.lock() {
-            (state.fault, state.since, state.partial_uploads) = (fault, SystemTime::now(), 0);
+            (state.fault, state.since, state.affected_uploads) = (fault, SystemTime::now(), 0);
         }
     }
 
     /// Number of uploads that the present fault has affected.
-    pub(crate) fn partial_uploads(&self) -> usize {
-        self.shared.state.lock().map_or(0, |state| state.partial_uploads)
+    pub(crate) fn affected_uploads(&self) -> usize {
+        self.shared.state.lock().map_or(0, |state| state.affected_uploads)
+    }
+
+    /// Whether only a part was stored of the last upload of a snapshot.
+    pub(crate) fn is_partial(&self, snapshot: &str) -> anyhow::Result<bool> {
+        let state = self.shared.state()?;
+        let metadata = state.metadata.get(&format!("v2/{snapshot}"));
+        Ok(metadata.is_some_and(|metadata| metadata.is_partial))
     }
 }
 
@@ -186,11 +196,28 @@ async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response
     let Ok(body) = to_bytes(body, usize::MAX).await else {
         return StatusCode::BAD_REQUEST.into_response();
     };
+    if parts.method == Method::PUT && parts.uri.path().contains("/Full-") {
+        shared.stall_full_upload().await;
+    }
     let response = shared.respond(&parts.method, &parts.uri, &parts.headers, &body);
     response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
 impl Shared {
+    async fn stall_full_upload(&self) {
+        let stalled = || {
+            self.state()
+                .ok()
+                .filter(|state| state.fault == S3Fault::StalledFullUpload)
+        };
+        if let Some(mut state) = stalled() {
+            state.affected_uploads += 1;
+        }
+        while stalled().is_some() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     fn respond(
         &self,
         method: &Method,
@@ -279,7 +306,7 @@ impl Shared {
         {
             return Ok(StatusCode::PRECONDITION_FAILED.into_response());
         }
-        state.partial_uploads += usize::from(is_partial);
+        state.affected_uploads += usize::from(is_partial);
         let kept = match fault {
             S3Fault::None => &body[..],
             _ => &body[..body.len() / 2],
@@ -288,9 +315,14 @@ impl Shared {
         fs::write(&path, kept)?;
         let reported = (fault == S3Fault::PartialUploadHidden).then(|| (body.len(), etag(body)));
         let token = headers.get(TOKEN).cloned();
-        state
-            .metadata
-            .insert(key.to_owned(), Metadata { token, reported });
+        state.metadata.insert(
+            key.to_owned(),
+            Metadata {
+                token,
+                reported,
+                is_partial,
+            },
+        );
         Ok(match fault {
             S3Fault::PartialUploadError | S3Fault::PartialUploadOverwrite => {
                 StatusCode::INTERNAL_SERVER_ERROR.into_response()
@@ -319,7 +351,7 @@ impl Shared {
         }
         let content = fs::read(&path)?;
         let modified = Timestamp::try_from(fs::metadata(&path)?.modified()?)?;
-        let Metadata { token, reported } = self.state()?.metadata.get(key).cloned().unwrap_or_default();
+        let Metadata { token, reported, .. } = self.state()?.metadata.get(key).cloned().unwrap_or_default();
         let (size, tag) = match reported {
             Some(reported) if is_head => reported,
             _ => (content.len(), etag(&content)),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Backups by etcd-backup-restore, which writes no manifests: revisions 1 to 57.
-const LEGACY_BACKUPS: &str = concat!(
+pub(crate) const LEGACY_BACKUPS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../crates/etcd-storage/tests/fixtures/gzip-basic/store/v2"
 );
@@ -84,7 +84,11 @@ fn enable_backups(
     Ok(())
 }
 
-fn copy_snapshots(store: &Path, from: &Path, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
+pub(crate) fn copy_snapshots(
+    store: &Path,
+    from: &Path,
+    wanted: impl Fn(&str) -> bool,
+) -> anyhow::Result<Vec<String>> {
     let folder = store.join("v2");
     fs::create_dir_all(&folder)?;
     let mut names = Vec::new();

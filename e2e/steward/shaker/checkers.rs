@@ -177,7 +177,8 @@ fn check_earlier_states(run: &Run, log: &Log) -> anyhow::Result<()> {
     if run.store.had_partial_uploads() {
         return Ok(());
     }
-    let stored = run.rig.snapshots()?;
+    let mut stored = run.rig.snapshots()?;
+    stored.retain(|name| !run.other_snapshots.contains(name));
     let (fulls, deltas): (Vec<_>, Vec<_>) = stored.iter().partition(|name| name.starts_with("Full-"));
     let step = deltas.len().div_ceil(MAX_EARLIER_STATES).max(1);
     let fulls = fulls.into_iter().rev().take(MAX_EARLIER_STATES);

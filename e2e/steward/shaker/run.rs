@@ -1,5 +1,7 @@
 //! One run: a cluster under load, its faults, and the time that it has to recover.
 
+mod store_faults;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -43,6 +45,8 @@ pub(crate) struct Run {
     /// Between each member and its peers.
     links: Vec<Link>,
     pub(crate) store: BackupStore,
+    /// Names of the snapshots in the store that another cluster has taken.
+    pub(crate) other_snapshots: Vec<String>,
     objects: Option<KubernetesObjects>,
     /// How often the Etcd was created.
     generation: u32,
@@ -74,6 +78,7 @@ impl Run {
             losses: Vec::new(),
             links,
             store,
+            other_snapshots: Vec::new(),
             objects,
             disks: BTreeMap::new(),
             generation: 1,
@@ -218,6 +223,8 @@ impl Run {
                 self.links[*member].set(LinkMode::Open);
             }
             Fault::Store(fault, time) => self.fail_store(*fault, *time).await?,
+            Fault::StalledFullUpload => self.stall_full_upload().await?,
+            Fault::ReplaceBackups => self.replace_backups().await?,
             Fault::Api(mode, time) => self.fail_api(*mode, *time).await?,
             Fault::DeleteEtcdMember(member) => {
                 let objects = self.objects.as_ref().context("an API server")?;
@@ -265,12 +272,6 @@ impl Run {
             Some((fault, time)) => self.fail_store(fault, time).await,
             None => Ok(()),
         }
-    }
-
-    async fn fail_store(&mut self, fault: StoreFault, time: Duration) -> anyhow::Result<()> {
-        self.store.fail(fault, &self.rig)?;
-        self.keep_running(time).await?;
-        self.store.recover(&self.rig)
     }
 
     async fn fail_api(&mut self, mode: LinkMode, time: Duration) -> anyhow::Result<()> {

@@ -54,6 +54,10 @@ pub(crate) enum Fault {
     Network(usize, LinkMode, Duration),
     /// The store fails.
     Store(StoreFault, Duration),
+    /// The upload of a full snapshot hangs, while the store works otherwise.
+    StalledFullUpload,
+    /// The store has the backups of another cluster instead of this one's, as with a wrong prefix.
+    ReplaceBackups,
     /// The network between the stewards and the API server.
     Api(LinkMode, Duration),
     /// An EtcdMember is deleted.
@@ -158,7 +162,9 @@ impl FaultSchedule {
         let other = (member + random.random_range(1..size.max(2))) % size;
         let duration = random_duration(random);
         match random.random_range(0..42) {
+            1 if self.store == StoreKind::Server => Fault::StalledFullUpload,
             0 | 1 => Fault::KillMember(member),
+            3 => Fault::ReplaceBackups,
             4 | 5 => Fault::KillSteward(member),
             6 => Fault::PauseEtcd(member, duration),
             7 => Fault::PauseSteward(member, duration),

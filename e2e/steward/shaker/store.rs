@@ -1,6 +1,8 @@
 //! The backup store of a run: a folder, or a stub of S3 over that folder, which can fail. The checkers read
 //! the folder.
 
+use anyhow::ensure;
+
 use super::{
     link::{Link, LinkMode},
     schedule::{StoreFault, StoreKind},
@@ -94,18 +96,45 @@ impl BackupStore {
     /// The last revision that is stored: by the names of the snapshots, or by the stewards' status if there
     /// have been partial uploads.
     pub(crate) async fn last_revision(&self, rig: &Rig) -> anyhow::Result<i64> {
-        let mut names = rig.snapshots()?;
-        if self.had_partial_uploads() {
-            names.clear();
-            for member in &rig.members {
-                // Stewards that are down don't count.
-                let Ok(status) = member.backup_status().await else {
-                    continue;
-                };
-                let snapshots = [status.last_full, status.last_delta].into_iter().flatten();
-                names.extend(snapshots.map(|snapshot| snapshot.name));
-            }
-        }
+        let names = if self.had_partial_uploads() {
+            reported_snapshots(rig).await
+        } else {
+            rig.snapshots()?
+        };
         Ok(names.iter().map(|name| revisions(name).1).max().unwrap_or(0))
     }
+
+    /// Number of uploads that the present fault has affected.
+    pub(crate) fn affected_uploads(&self) -> usize {
+        match self {
+            Self::Folder => 0,
+            Self::Server { stub, .. } => stub.affected_uploads(),
+        }
+    }
+
+    /// Checks that no steward takes a partial upload for a backup.
+    pub(crate) async fn check_reported(&self, rig: &Rig) -> anyhow::Result<()> {
+        let Self::Server { stub, .. } = self else {
+            return Ok(());
+        };
+        for name in reported_snapshots(rig).await {
+            ensure!(
+                !stub.is_partial(&name)?,
+                "{name} is reported as stored, and the store has half of it"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The newest snapshots that the stewards report. Those that are down don't count.
+pub(super) async fn reported_snapshots(rig: &Rig) -> Vec<String> {
+    let mut names = Vec::new();
+    for member in &rig.members {
+        if let Ok(status) = member.backup_status().await {
+            let snapshots = [status.last_full, status.last_delta].into_iter().flatten();
+            names.extend(snapshots.map(|snapshot| snapshot.name));
+        }
+    }
+    names
 }
