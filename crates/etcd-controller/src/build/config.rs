@@ -128,8 +128,11 @@ fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember {
 /// The first `replicas` members with their peer URLs, in the form of etcd's option. A new cluster gets its ID from
 /// them.
 pub(crate) fn initial_cluster(cluster: &ValidatedCluster, replicas: u32) -> String {
-    let members = (0..replicas).map(|ordinal| member(cluster, ordinal));
-    let urls = members.flat_map(|member| {
+    initial_cluster_of((0..replicas).map(|ordinal| member(cluster, ordinal)))
+}
+
+pub(crate) fn initial_cluster_of(members: impl IntoIterator<Item = ClusterMember>) -> String {
+    let urls = members.into_iter().flat_map(|member| {
         member
             .peer_urls
             .into_iter()

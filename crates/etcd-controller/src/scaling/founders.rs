@@ -9,7 +9,12 @@ use kube::ResourceExt as _;
 use operator::RequestError;
 
 use super::replicas;
-use crate::{build::config::initial_cluster, cluster::ValidatedCluster, controller::EtcdController};
+use crate::{
+    build::config::{initial_cluster, initial_cluster_of},
+    cluster::ValidatedCluster,
+    controller::EtcdController,
+    dereference::cluster_of,
+};
 
 impl EtcdController {
     /// Whether no member may run, because pods are left that have started with another list, or may have.
@@ -18,9 +23,16 @@ impl EtcdController {
         etcd: &Etcd,
         cluster: &ValidatedCluster,
     ) -> Result<bool, RequestError> {
-        let may_start_over = cluster.is_forming && cluster.replicas > 0;
-        let Some(set) = cluster.applied.as_ref().filter(|_| may_start_over) else {
+        if !cluster.is_forming || cluster.replicas == 0 {
             return Ok(false);
+        }
+        let Some(set) = &cluster.applied else {
+            // Pods outlive a StatefulSet that was deleted without them.
+            let configured = self.caches.applied_config(etcd).as_ref().and_then(cluster_of);
+            let started = configured.map(|configured| initial_cluster_of(configured.members));
+            let differs =
+                started.is_some_and(|started| started != initial_cluster(cluster, cluster.replicas));
+            return Ok(differs && !self.list_pods(etcd).await?.is_empty());
         };
         match replicas(set) {
             0 => Ok(!self.list_pods(etcd).await?.is_empty()),

@@ -134,6 +134,22 @@ async fn members_wait_for_all_earlier_pods_before_they_form_a_cluster() {
 }
 
 #[tokio::test]
+async fn members_without_their_stateful_set_start_over_if_their_list_changes() {
+    let scale_out: Change = |spec| spec["replicas"] = json!(5);
+    let scale_in: Change = |spec| spec["replicas"] = json!(1);
+    for (change, expected) in [(NOTHING, 3), (USE_TLS, 0), (scale_out, 0), (scale_in, 0)] {
+        let server = forming(NOTHING).await;
+        server.remove::<StatefulSet>("main");
+        edit(&server, change);
+        step(&server).await;
+        assert_eq!(replicas(&server), expected);
+        run_pods(&server);
+        step(&server).await;
+        assert!(state(&server).1);
+    }
+}
+
+#[tokio::test]
 async fn fewer_members_are_refused_and_can_be_taken_back() {
     let server = forming(NOTHING).await;
     let list = initial_cluster(&server);
