@@ -46,12 +46,14 @@ fn main() -> Result<()> {
 }
 
 fn bench(work: &Path, size: f64) -> Result<Report> {
-    let programs = [
-        Some(env!("CARGO_BIN_EXE_etcd-steward").to_owned()),
-        env::var("BENCH_BASELINE").ok(),
-    ];
-    let builds = programs.into_iter().flatten();
-    let builds: Vec<_> = builds.map(|program| Steward { program, work }).collect();
+    let current = env!("CARGO_BIN_EXE_etcd-steward");
+    let baseline = env::var("BENCH_BASELINE").ok();
+    // A program is slower after one that has left the kernel much to clean up, so each is first once.
+    let programs = match &baseline {
+        Some(baseline) => vec![current, baseline, baseline, current],
+        None => vec![current],
+    };
+    let builds: Vec<_> = programs.iter().map(|program| Steward { program, work }).collect();
     let address = MemberAddress::new("bench");
     let mut etcd = Etcd::start(MinorVersion::V3_6, &work.join("source"), &address);
     let data = Data::new(work, size);
@@ -70,10 +72,13 @@ fn bench(work: &Path, size: f64) -> Result<Report> {
         builds.iter().map(|build| build.compact(&data.store)).collect()
     })?;
     let large = data.make_large()?;
-    let usage = |build: usize| BuildUsage {
-        restore: restores[build],
-        compact: compactions[build],
-        snapshot: snapshots[build],
+    let usage = |build: usize| {
+        let best = |runs: &[Usage]| runs[build].best(runs[runs.len() - 1 - build]);
+        BuildUsage {
+            restore: best(&restores),
+            compact: best(&compactions),
+            snapshot: best(&snapshots),
+        }
     };
     Ok(Report {
         size,

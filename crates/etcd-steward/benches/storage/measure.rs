@@ -24,6 +24,17 @@ pub(crate) struct Usage {
     pub(crate) rss_mib: f64,
 }
 
+impl Usage {
+    /// The faster of two runs, with the peak memory of both.
+    pub(crate) fn best(self, other: Self) -> Self {
+        let faster = if other.wall_s < self.wall_s { other } else { self };
+        Self {
+            rss_mib: self.rss_mib.max(other.rss_mib),
+            ..faster
+        }
+    }
+}
+
 /// Runs a program through a new process: `getrusage` counts all children of a process together, and the
 /// memory of the parent as the child's.
 pub(crate) fn measure<'a>(program: &str, args: impl IntoIterator<Item = &'a str>) -> Result<Usage> {
@@ -63,15 +74,12 @@ fn seconds(time: TimeVal) -> f64 {
     time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6
 }
 
-/// Repeats a round in which several programs run. Returns the fastest run of each, with the peak memory of all
-/// its runs.
+/// Repeats a round in which several programs run. Returns the best run of each.
 pub(crate) fn best_of_each(rounds: usize, round: impl Fn() -> Result<Vec<Usage>>) -> Result<Vec<Usage>> {
     let mut best = round()?;
     for _ in 1..rounds {
         for (best, run) in best.iter_mut().zip(round()?) {
-            let rss_mib = best.rss_mib.max(run.rss_mib);
-            let faster = if run.wall_s < best.wall_s { run } else { *best };
-            *best = Usage { rss_mib, ..faster };
+            *best = best.best(run);
         }
     }
     Ok(best)

@@ -15,7 +15,7 @@ use crate::{
 
 /// A build of `etcd-steward`.
 pub(crate) struct Steward<'a> {
-    pub(crate) program: String,
+    pub(crate) program: &'a str,
     /// The folder for its temporary files.
     pub(crate) work: &'a Path,
 }
@@ -54,7 +54,7 @@ impl Steward<'_> {
 
     fn run(&self, args: &[&str], store: &Path) -> Result<Usage> {
         let store = ["--store-provider", "Local", "--store-container", text(store)];
-        measure(&self.program, args.iter().copied().chain(store)).context("etcd-steward failed")
+        measure(self.program, args.iter().copied().chain(store)).context("etcd-steward failed")
     }
 }
 
