@@ -115,6 +115,11 @@ pub mod compaction {
     pub const EVICTED: &str = "EvictionByEvictionAPI";
     pub const TERMINATED_BY_KUBELET: &str = "TerminationByKubelet";
     pub const PROCESS_FAILURE: &str = "ProcessFailure";
+    pub const CHAIN_DAMAGED: &str = "ChainDamaged";
+    // False while the Job's pod can't start.
+    pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
+    pub const UNSCHEDULABLE: &str = "Unschedulable";
+    pub const POD_NOT_STARTED: &str = "PodNotStarted";
     pub const UNKNOWN: &str = "Unknown";
 }
 
@@ -218,6 +223,7 @@ pub mod member {
     pub const FIRST_MEMBER_RESTORING: &str = "FirstMemberRestoring";
     pub const NO_CLUSTER_TO_JOIN: &str = "NoClusterToJoin";
     pub const SCALED_IN: &str = "ScaledIn";
+    pub const RECOVERING: &str = "Recovering";
 
     // Of `Initialized`, False: a person has to act.
     pub const DATA_OF_OTHER_CLUSTER: &str = "DataOfOtherCluster";
@@ -238,6 +244,7 @@ pub mod member {
     pub const MANIFEST_PENDING: &str = "ManifestPending";
     pub const RESTORATION_FAILED: &str = "RestorationFailed";
     pub const BROKEN_OFF: &str = "BrokenOff";
+    pub const RECOVERY_SOURCE_UNUSABLE: &str = "RecoverySourceUnusable";
 }
 
 /// Reasons of a member in an Etcd's status, besides those that the member's own conditions give.
@@ -282,4 +289,6 @@ pub mod task {
     pub const CANCELLED: &str = "Cancelled";
     pub const EXECUTION_FAILED: &str = "ExecutionFailed";
     pub const UNSUPPORTED: &str = "Unsupported";
+    pub const ALREADY_RUN: &str = "AlreadyRun";
+    pub const PREEMPTED: &str = "Preempted";
 }

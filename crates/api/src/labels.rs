@@ -42,6 +42,8 @@ pub mod component {
     pub const SERVICE_ACCOUNT: &str = "etcd-service-account";
     pub const STATEFUL_SET: &str = "etcd-statefulset";
     pub const COMPACTION_JOB: &str = "etcd-snapshot-compaction-job";
+    pub const RETENTION_JOB: &str = "etcd-retention-job";
+    pub const TASK_JOB: &str = "etcd-ops-task-job";
     pub const MEMBER: &str = "etcd-member";
     pub const STEWARD_TLS: &str = "etcd-steward-tls";
     pub const ETCD_TLS: &str = "etcd-tls";
@@ -75,6 +77,8 @@ pub mod annotation {
     pub const CREATE_AS_LEARNER: &str = "druid.gardener.cloud/create-as-learner";
     /// On an EtcdMember: scaling in removes the member from its cluster, and it must not join again.
     pub const LEAVES_CLUSTER: &str = "druid.gardener.cloud/leaves-cluster";
+    /// On an EtcdMember: `status.recovery` of its Etcd as JSON, while the member has to stop or to restore for it.
+    pub const RECOVERY: &str = "druid.gardener.cloud/recovery";
     /// On an EtcdMember: the hash of the configuration that its etcd is to run with, as
     /// `status.observedConfigHash`.
     pub const WANTED_CONFIG_HASH: &str = "druid.gardener.cloud/wanted-config-hash";

@@ -115,6 +115,11 @@ pub fn compaction_job(etcd: &str) -> String {
     format!("{etcd}-compactor")
 }
 
+/// The Job that deletes old backups while the Etcd hibernates.
+pub fn retention_job(etcd: &str) -> String {
+    format!("{etcd}-retention")
+}
+
 /// The Job of an EtcdCopyBackupsTask or EtcdOpsTask, by the task's name.
 pub fn task_job(task: &str) -> String {
     format!("{task}-worker")

@@ -16,7 +16,7 @@ mod url;
 pub use condition::{Condition, ConditionStatus, find as find_condition};
 pub use copy::{
     EtcdCopyBackupsConfig, EtcdCopyBackupsTask, EtcdCopyBackupsTaskSpec, EtcdCopyBackupsTaskStatus,
-    WaitForFinalSnapshotSpec,
+    OnFinalSnapshotTimeout, WaitForFinalSnapshotSpec,
 };
 pub use etcd::*;
 pub use member::*;

@@ -2,12 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::{CustomResource, KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Condition, StoreSpec, TaskState, condition::conditions};
-use crate::{duration::GoDuration, schema::labels, tolerant::null_as_default};
+use crate::{
+    duration::GoDuration,
+    open_enum::open_enum,
+    schema::{labels, object_name, resources},
+    tolerant::null_as_default,
+};
 
 /// Both stores of a copy are there.
 fn stores_set() -> Rule {
@@ -36,7 +42,7 @@ fn stores_differ() -> Rule {
 }
 
 /// What to copy, and how much of it.
-#[derive(Clone, CustomResource, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, CustomResource, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[kube(
     group = "druid.gardener.cloud",
     version = "v1alpha1",
@@ -54,26 +60,17 @@ fn stores_differ() -> Rule {
     printcolumn(name = "State", type_ = "string", json_path = ".status.state"),
     printcolumn(name = "Progress", type_ = "string", json_path = ".status.progress"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(
-        name = "Error",
-        type_ = "string",
-        json_path = ".status.lastError",
-        priority = 1
-    )
+    printcolumn(name = "Error", type_ = "string", json_path = ".status.lastError")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskSpec {
-    /// Extra labels for the Job's pod, for example to pass network policies.
-    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "labels")]
-    pub pod_labels: BTreeMap<String, String>,
     /// As in a task with `etcdCopyBackups`.
     #[serde(flatten)]
     pub copy: EtcdCopyBackupsConfig,
 }
 
 /// Copies backups from one store to another. Needs no Etcd.
-#[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = stores_set(),
@@ -95,6 +92,31 @@ pub struct EtcdCopyBackupsConfig {
     /// Waits for the final full snapshot of the source before copying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_for_final_snapshot: Option<WaitForFinalSnapshotSpec>,
+    /// Reads each object back from the target, also those that were there before. If false, the target's manifests are
+    /// trusted. What is read from the source is always verified. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<bool>,
+    /// The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any
+    /// rights, which is created for the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "object_name")]
+    pub service_account_name: Option<String>,
+    /// Extra labels for the Job's pod, for example to pass network policies.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub pod_labels: BTreeMap<String, String>,
+    /// Labels of the nodes that the Job's pod may run on, for example of the one with the folder of a Local store.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub node_selector: BTreeMap<String, String>,
+    /// Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "resources")]
+    pub resources: Option<ResourceRequirements>,
+    /// Secrets with which the image is pulled, besides those that Druid was installed with.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub image_pull_secrets: Vec<LocalObjectReference>,
 }
 
 /// Whether and how long to wait for a final full snapshot.
@@ -103,16 +125,30 @@ pub struct EtcdCopyBackupsConfig {
 pub struct WaitForFinalSnapshotSpec {
     /// Waits if true.
     pub enabled: bool,
-    /// Longest wait. After it, the snapshots that exist are copied. Unset or `0` waits forever.
+    /// Longest wait. Unset or `0` waits as long as the task may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,
+    /// What happens after that time: `Fail` or `Copy`. Default: `Fail` in an EtcdOpsTask, `Copy` in an
+    /// EtcdCopyBackupsTask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_timeout: Option<OnFinalSnapshotTimeout>,
+}
+
+open_enum! {
+    /// What happens if no final snapshot comes.
+    pub enum OnFinalSnapshotTimeout {
+        /// The task fails.
+        Fail,
+        /// The snapshots that exist are copied.
+        Copy,
+    }
 }
 
 /// The state of the copy.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
-    /// `Succeeded` and `Failed` as the Job has them, and `Progressing`.
+    /// Those of an EtcdOpsTask, and `Failed`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,
@@ -126,7 +162,7 @@ pub struct EtcdCopyBackupsTaskStatus {
     /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
-    /// Progress in a few words: `12/40 objects`.
+    /// Progress in a few words: `12 copied, 28 were there`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub progress: Option<String>,

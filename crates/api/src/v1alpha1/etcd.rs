@@ -8,6 +8,7 @@ mod edits;
 mod maintenance;
 mod rules;
 mod status;
+mod tasks;
 mod tls;
 mod volumes;
 
@@ -31,6 +32,7 @@ pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use status::{CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus};
+pub use tasks::{MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent};
 pub use tls::{
     IssuerReference, ManagedTls, PeerTlsConfig, SecretKeyReference, StewardTlsConfig, TlsConfig,
     UnusedSecretReference,

@@ -193,6 +193,26 @@ const MAX_TRANSITIONS: usize = 50;
 const MAX_VOLUME_MISMATCHES: usize = 10;
 
 impl EtcdMemberStatus {
+    /// ID of the member's cluster, if it has made that for the recovery with this UID.
+    pub fn cluster_of_recovery(&self, uid: &str) -> Option<&str> {
+        let restoration = self.last_restoration.as_ref()?;
+        let is_for_it =
+            restoration.recovery_uid.as_deref() == Some(uid) && restoration.cluster_id == self.cluster_id;
+        self.cluster_id.as_deref().filter(|_| is_for_it)
+    }
+
+    /// The cluster that the latest restore of any of these members has made. At first only the restored member records it,
+    /// and the records of the others are outdated.
+    pub fn restored_cluster<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Option<&'a str> {
+        let restored = statuses.into_iter().filter_map(|status| {
+            let restoration = status.last_restoration.as_ref()?;
+            let cluster = restoration.cluster_id.as_deref()?;
+            let is_current = status.cluster_id.as_deref() == Some(cluster);
+            is_current.then_some((restoration.start_time.as_ref()?.0, cluster))
+        });
+        restored.max().map(|(_, cluster)| cluster)
+    }
+
     /// Records a change of state, forgetting the oldest one beyond [`MAX_TRANSITIONS`].
     pub fn transition(&mut self, transition: MemberTransition) {
         self.state = Some(transition.state.clone());

@@ -61,7 +61,10 @@ use crate::{
     ),
     validation = Rule::new("has(self.config.etcdCopyBackups) || (has(self.etcdName) && self.etcdName != '')")
         .field_path(".etcdName")
-        .message("set etcdName: only etcdCopyBackups works without an Etcd")
+        .message("set etcdName: only etcdCopyBackups works without an Etcd"),
+    validation = Rule::new("!has(self.intentGeneration) || (has(self.etcdName) && self.etcdName != '')")
+        .field_path(".intentGeneration")
+        .message("intentGeneration is recorded in the status of an Etcd: set etcdName")
 )]
 pub struct EtcdOpsTaskSpec {
     /// What to do: exactly one of its fields.
@@ -74,6 +77,16 @@ pub struct EtcdOpsTaskSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub etcd_name: Option<String>,
+    /// Longest time from the start of the task to its end, in seconds. Default: an hour for maintenance, three for a
+    /// recovery or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub timeout_seconds: Option<i32>,
+    /// Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected
+    /// if its Etcd has had one with the same name and at least this generation. Raise it to run the task once more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub intent_generation: Option<i64>,
 }
 
 fn default_ttl() -> i32 {
@@ -166,6 +179,9 @@ pub struct TaskStep {
     /// When it was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
+    /// How often it has failed midway, if that is limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<i32>,
     /// What the step did or waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]

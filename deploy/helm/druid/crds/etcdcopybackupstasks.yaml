@@ -27,7 +27,6 @@ spec:
       type: date
     - jsonPath: .status.lastError
       name: Error
-      priority: 1
       type: string
     name: v1alpha1
     schema:
@@ -37,6 +36,23 @@ spec:
           spec:
             description: What to copy, and how much of it.
             properties:
+              imagePullSecrets:
+                description: >-
+                  Secrets with which the image is pulled, besides those that Druid was installed
+                  with.
+                items:
+                  description: >-
+                    LocalObjectReference contains enough information to let you locate the
+                    referenced object inside the same namespace.
+                  properties:
+                    name:
+                      description: "Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names"
+                      type: string
+                  required:
+                  - name
+                  type: object
+                maxItems: 16
+                type: array
               maxBackupAge:
                 description: Copies only backups that are at most this many days old. Unset copies all.
                 format: int64
@@ -49,6 +65,31 @@ spec:
                 maximum: 4294967295.0
                 minimum: 0.0
                 type: integer
+              nodeSelector:
+                additionalProperties:
+                  maxLength: 63
+                  type: string
+                  x-kubernetes-validations:
+                  - message: >-
+                      a label's value must be of letters, digits, dashes, underscores and dots, and
+                      start and end with a letter or digit
+                    rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
+                description: >-
+                  Labels of the nodes that the Job's pod may run on, for example of the one with
+                  the folder of a Local store.
+                maxProperties: 64
+                type: object
+                x-kubernetes-validations:
+                - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                  optionalOldSelf: true
+                  rule: >-
+                    oldSelf.hasValue() || (self.all(name,
+                    name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                  rule: >-
+                    (self.all(name,
+                    name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
+                    name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
               podLabels:
                 additionalProperties:
                   maxLength: 63
@@ -72,6 +113,90 @@ spec:
                     (self.all(name,
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+              resources:
+                description: "Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory."
+                properties:
+                  claims:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        request:
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    type: array
+                  limits:
+                    additionalProperties:
+                      maxLength: 32
+                      x-kubernetes-int-or-string: true
+                      x-kubernetes-validations:
+                      - message: must be an amount like 500m, 2 or 4Gi
+                        rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                    maxProperties: 16
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (self.all(name, name.contains('/') || name in ['cpu',
+                        'memory', 'ephemeral-storage'] || name.startsWith('hugepages-')))
+                    - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                      rule: >-
+                        (self.all(name, name.contains('/') || name in ['cpu', 'memory',
+                        'ephemeral-storage'] || name.startsWith('hugepages-'))) || !(oldSelf.all(name,
+                        name.contains('/') || name in ['cpu', 'memory', 'ephemeral-storage'] ||
+                        name.startsWith('hugepages-')))
+                  requests:
+                    additionalProperties:
+                      maxLength: 32
+                      x-kubernetes-int-or-string: true
+                      x-kubernetes-validations:
+                      - message: must be an amount like 500m, 2 or 4Gi
+                        rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                    maxProperties: 16
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (self.all(name, name.contains('/') || name in ['cpu',
+                        'memory', 'ephemeral-storage'] || name.startsWith('hugepages-')))
+                    - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                      rule: >-
+                        (self.all(name, name.contains('/') || name in ['cpu', 'memory',
+                        'ephemeral-storage'] || name.startsWith('hugepages-'))) || !(oldSelf.all(name,
+                        name.contains('/') || name in ['cpu', 'memory', 'ephemeral-storage'] ||
+                        name.startsWith('hugepages-')))
+                type: object
+                x-kubernetes-validations:
+                - fieldPath: .requests
+                  message: "must not be larger than the limits: raise limits, or lower requests"
+                  optionalOldSelf: true
+                  rule: >-
+                    oldSelf.hasValue() || (!has(self.limits) || !has(self.requests) ||
+                    self.requests.all(name, !(name in self.limits) || [string(self.limits[name]),
+                    string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
+                    !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name])))))
+                - fieldPath: .requests
+                  message: "must not be larger than the limits: raise limits, or lower requests"
+                  rule: >-
+                    (!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in
+                    self.limits) || [string(self.limits[name]),
+                    string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
+                    !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))) || !(!has(oldSelf.limits) ||
+                    !has(oldSelf.requests) || oldSelf.requests.all(name, !(name in oldSelf.limits) ||
+                    [string(oldSelf.limits[name]), string(oldSelf.requests[name])].exists(amount,
+                    !isQuantity(amount)) ||
+                    !quantity(string(oldSelf.limits[name])).isLessThan(quantity(string(oldSelf.requests[name])))))
+              serviceAccountName:
+                description: "The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any rights, which is created for the task."
+                maxLength: 253
+                type: string
+                x-kubernetes-validations:
+                - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                  rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
               sourceStore:
                 description: Where backups are read.
                 properties:
@@ -364,16 +489,23 @@ spec:
                     'local', 'Swift', 'swift', 'openstack'])) || !(!has(oldSelf.immutability) ||
                     !has(oldSelf.provider) || !(oldSelf.provider in ['Local', 'local', 'Swift', 'swift',
                     'openstack']))
+              verify:
+                description: "Reads each object back from the target, also those that were there before. If false, the target's manifests are trusted. What is read from the source is always verified. Default: true."
+                type: boolean
               waitForFinalSnapshot:
                 description: Waits for the final full snapshot of the source before copying.
                 properties:
                   enabled:
                     description: Waits if true.
                     type: boolean
+                  onTimeout:
+                    description: "What happens after that time: `Fail` or `Copy`. Default: `Fail` in an EtcdOpsTask, `Copy` in an EtcdCopyBackupsTask."
+                    enum:
+                    - Fail
+                    - Copy
+                    type: string
                   timeout:
-                    description: >-
-                      Longest wait. After it, the snapshots that exist are copied. Unset or `0` waits
-                      forever.
+                    description: Longest wait. Unset or `0` waits as long as the task may run.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -409,7 +541,7 @@ spec:
             description: The state of the copy.
             properties:
               conditions:
-                description: "`Succeeded` and `Failed` as the Job has them, and `Progressing`."
+                description: Those of an EtcdOpsTask, and `Failed`.
                 items:
                   description: One aspect of an object's state.
                   properties:
@@ -463,7 +595,7 @@ spec:
                 format: int64
                 type: integer
               progress:
-                description: "Progress in a few words: `12/40 objects`."
+                description: "Progress in a few words: `12 copied, 28 were there`."
                 maxLength: 256
                 type: string
               state:

@@ -279,6 +279,10 @@ spec:
                     description: The reason, as one word.
                     maxLength: 1024
                     type: string
+                  recoveryUID:
+                    description: UID of the task that has had it made to recover from the loss of the quorum.
+                    maxLength: 64
+                    type: string
                   revision:
                     description: The revision of the state that was restored.
                     format: int64

@@ -55,6 +55,23 @@ spec:
                   etcdCopyBackups:
                     description: Copies backups from one store to another.
                     properties:
+                      imagePullSecrets:
+                        description: >-
+                          Secrets with which the image is pulled, besides those that Druid was installed
+                          with.
+                        items:
+                          description: >-
+                            LocalObjectReference contains enough information to let you locate the
+                            referenced object inside the same namespace.
+                          properties:
+                            name:
+                              description: "Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names"
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        maxItems: 16
+                        type: array
                       maxBackupAge:
                         description: Copies only backups that are at most this many days old. Unset copies all.
                         format: int64
@@ -67,6 +84,96 @@ spec:
                         maximum: 4294967295.0
                         minimum: 0.0
                         type: integer
+                      nodeSelector:
+                        additionalProperties:
+                          maxLength: 63
+                          type: string
+                          x-kubernetes-validations:
+                          - message: >-
+                              a label's value must be of letters, digits, dashes, underscores and dots, and
+                              start and end with a letter or digit
+                            rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
+                        description: >-
+                          Labels of the nodes that the Job's pod may run on, for example of the one with
+                          the folder of a Local store.
+                        maxProperties: 64
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                          rule: >-
+                            self.all(name,
+                            name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                      podLabels:
+                        additionalProperties:
+                          maxLength: 63
+                          type: string
+                          x-kubernetes-validations:
+                          - message: >-
+                              a label's value must be of letters, digits, dashes, underscores and dots, and
+                              start and end with a letter or digit
+                            rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
+                        description: Extra labels for the Job's pod, for example to pass network policies.
+                        maxProperties: 64
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                          rule: >-
+                            self.all(name,
+                            name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                      resources:
+                        description: "Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory."
+                        properties:
+                          claims:
+                            items:
+                              properties:
+                                name:
+                                  type: string
+                                request:
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            type: array
+                          limits:
+                            additionalProperties:
+                              maxLength: 32
+                              x-kubernetes-int-or-string: true
+                              x-kubernetes-validations:
+                              - message: must be an amount like 500m, 2 or 4Gi
+                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            maxProperties: 16
+                            type: object
+                            x-kubernetes-validations:
+                            - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                              rule: >-
+                                self.all(name, name.contains('/') || name in ['cpu', 'memory',
+                                'ephemeral-storage'] || name.startsWith('hugepages-'))
+                          requests:
+                            additionalProperties:
+                              maxLength: 32
+                              x-kubernetes-int-or-string: true
+                              x-kubernetes-validations:
+                              - message: must be an amount like 500m, 2 or 4Gi
+                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            maxProperties: 16
+                            type: object
+                            x-kubernetes-validations:
+                            - message: "unknown resource: use cpu, memory or ephemeral-storage"
+                              rule: >-
+                                self.all(name, name.contains('/') || name in ['cpu', 'memory',
+                                'ephemeral-storage'] || name.startsWith('hugepages-'))
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .requests
+                          message: "must not be larger than the limits: raise limits, or lower requests"
+                          rule: "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) || [string(self.limits[name]), string(self.requests[name])].exists(amount, !isQuantity(amount)) || !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))"
+                      serviceAccountName:
+                        description: "The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any rights, which is created for the task."
+                        maxLength: 253
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                          rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
                       sourceStore:
                         description: Where backups are read.
                         properties:
@@ -255,16 +362,23 @@ spec:
                         - fieldPath: .immutability
                           message: "providers Local and Swift can't protect objects from deletion: remove immutability"
                           rule: "!has(self.immutability) || !has(self.provider) || !(self.provider in ['Local', 'local', 'Swift', 'swift', 'openstack'])"
+                      verify:
+                        description: "Reads each object back from the target, also those that were there before. If false, the target's manifests are trusted. What is read from the source is always verified. Default: true."
+                        type: boolean
                       waitForFinalSnapshot:
                         description: Waits for the final full snapshot of the source before copying.
                         properties:
                           enabled:
                             description: Waits if true.
                             type: boolean
+                          onTimeout:
+                            description: "What happens after that time: `Fail` or `Copy`. Default: `Fail` in an EtcdOpsTask, `Copy` in an EtcdCopyBackupsTask."
+                            enum:
+                            - Fail
+                            - Copy
+                            type: string
                           timeout:
-                            description: >-
-                              Longest wait. After it, the snapshots that exist are copied. Unset or `0` waits
-                              forever.
+                            description: Longest wait. Unset or `0` waits as long as the task may run.
                             maxLength: 32
                             type: string
                             x-kubernetes-validations:
@@ -290,13 +404,13 @@ spec:
                     description: Compacts etcd's history or defragments its members now.
                     properties:
                       etcdCompaction:
-                        description: Compacts the history up to the current revision.
+                        description: Compacts the history up to the revision before the current one.
                         type: boolean
                       etcdDefragmentation:
                         description: Defragments members one by one, the leader last.
                         type: boolean
                       force:
-                        description: "Continues even if it causes a short outage, as with a single member. Default: false."
+                        description: "Defragments even if clients have to wait: the only member, or one that a full snapshot is being read from. Default: false."
                         type: boolean
                       minQuotaPercent:
                         description: "Skips members whose database is below this share of the quota, in percent. Default: 0."
@@ -402,6 +516,16 @@ spec:
                 description: Name of the Etcd, in the same namespace. Only `etcdCopyBackups` does without.
                 maxLength: 253
                 type: string
+              intentGeneration:
+                description: "Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected if its Etcd has had one with the same name and at least this generation. Raise it to run the task once more."
+                format: int64
+                minimum: 1.0
+                type: integer
+              timeoutSeconds:
+                description: "Longest time from the start of the task to its end, in seconds. Default: an hour for maintenance, three for a recovery or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields."
+                format: int32
+                minimum: 1.0
+                type: integer
               ttlSecondsAfterFinished:
                 default: 3600
                 description: How long the task stays after it has ended, in seconds.
@@ -417,6 +541,9 @@ spec:
             - fieldPath: .etcdName
               message: "set etcdName: only etcdCopyBackups works without an Etcd"
               rule: has(self.config.etcdCopyBackups) || (has(self.etcdName) && self.etcdName != '')
+            - fieldPath: .intentGeneration
+              message: "intentGeneration is recorded in the status of an Etcd: set etcdName"
+              rule: "!has(self.intentGeneration) || (has(self.etcdName) && self.etcdName != '')"
           status:
             description: The state of a task, and its result.
             properties:
@@ -555,8 +682,12 @@ spec:
                         format: int64
                         type: integer
                       finalSnapshot:
-                        description: Whether the final snapshot of the source is among them, where it was waited for.
+                        description: Whether the final snapshot of the source is among them.
                         type: boolean
+                      replaced:
+                        description: Those of the copied objects of which the target had other bytes.
+                        format: int64
+                        type: integer
                       size:
                         description: Bytes that were copied.
                         x-kubernetes-int-or-string: true
@@ -678,6 +809,10 @@ spec:
                         description: ID of the recovered cluster, in hexadecimal.
                         maxLength: 16
                         type: string
+                      keys:
+                        description: The number of keys that were read from the recovered cluster.
+                        format: int64
+                        type: integer
                       options:
                         description: Every source of data that was found.
                         items:
@@ -702,7 +837,7 @@ spec:
                               - Survivor
                               type: string
                             timestamp:
-                              description: When that revision was saved, for a backup.
+                              description: When that revision was saved, or when the survivor's database was last written.
                               format: date-time
                               type: string
                           required:
@@ -711,7 +846,7 @@ spec:
                         maxItems: 32
                         type: array
                       revision:
-                        description: The revision that the recovered cluster began with.
+                        description: The last revision of the data that was recovered.
                         format: int64
                         type: integer
                     type: object
@@ -738,6 +873,10 @@ spec:
                       description: When it was done.
                       format: date-time
                       type: string
+                    failures:
+                      description: How often it has failed midway, if that is limited.
+                      format: int32
+                      type: integer
                     message:
                       description: What the step did or waits for.
                       maxLength: 4096

@@ -528,7 +528,7 @@ spec:
                         minimum: 1.0
                         type: integer
                       resources:
-                        description: "Resources of the Job's container. Default: requests of 600m CPU and 3Gi memory."
+                        description: "Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory."
                         properties:
                           claims:
                             items:
@@ -2326,7 +2326,7 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`), custodian (all others), compaction-controller (its one condition)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`), opstask-controller (`recovery`, `taskIntents`), compaction-controller (its one condition), custodian (all others)."
             properties:
               bootstrapWithExistingCluster:
                 description: The result of joining an existing cluster.
@@ -2617,6 +2617,70 @@ spec:
                   does.
                 maxLength: 1024
                 type: string
+              recovery:
+                description: Set while a task recovers the cluster from the loss of its quorum.
+                properties:
+                  highestRevision:
+                    description: >-
+                      The highest revision that any member or the store has. The new cluster begins
+                      far above it.
+                    format: int64
+                    type: integer
+                  members:
+                    description: >-
+                      The members that take part. The others are too few for a quorum, and join when
+                      they are back.
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 32
+                    type: array
+                  minRevision:
+                    description: Data that ends before this revision isn't used.
+                    format: int64
+                    type: integer
+                  phase:
+                    description: "`Stopping`, `Restoring` or `Joining`."
+                    enum:
+                    - Stopping
+                    - Restoring
+                    - Joining
+                    type: string
+                  restoringMember:
+                    description: The one among them that makes the new cluster.
+                    maxLength: 253
+                    type: string
+                  source:
+                    description: "Where it gets the data from: `Backup`, or its own volume as a `Survivor`."
+                    enum:
+                    - Backup
+                    - Survivor
+                    type: string
+                  sourceClusterID:
+                    description: >-
+                      ID of the cluster that the survivor's data belongs to, in hexadecimal. Empty
+                      with `Backup`.
+                    maxLength: 16
+                    type: string
+                  task:
+                    description: Name of the EtcdOpsTask. Deleting it ends the recovery.
+                    maxLength: 253
+                    type: string
+                  uid:
+                    description: UID of that task.
+                    maxLength: 64
+                    type: string
+                required:
+                - highestRevision
+                - members
+                - minRevision
+                - phase
+                - restoringMember
+                - source
+                - sourceClusterID
+                - task
+                - uid
+                type: object
               replicas:
                 description: Pods that exist.
                 format: int32
@@ -2629,6 +2693,32 @@ spec:
                 description: Version of etcd that the members change to, until all of them run it.
                 maxLength: 64
                 type: string
+              taskIntents:
+                description: >-
+                  The newest tasks with `spec.intentGeneration`, oldest first. They don't run
+                  again if they are created again.
+                items:
+                  description: A task with `spec.intentGeneration` that has had its turn.
+                  properties:
+                    generation:
+                      description: Its `spec.intentGeneration`.
+                      format: int64
+                      type: integer
+                    name:
+                      description: Name of the EtcdOpsTask.
+                      maxLength: 253
+                      type: string
+                    uid:
+                      description: Its UID.
+                      maxLength: 64
+                      type: string
+                  required:
+                  - generation
+                  - name
+                  - uid
+                  type: object
+                maxItems: 100
+                type: array
               version:
                 description: Lowest version of etcd that a member runs.
                 maxLength: 64

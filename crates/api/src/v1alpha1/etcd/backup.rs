@@ -162,7 +162,7 @@ open_enum! {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompactionSpec {
-    /// Resources of the Job's container. Default: requests of 600m CPU and 3Gi memory.
+    /// Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
     pub resources: Option<ResourceRequirements>,

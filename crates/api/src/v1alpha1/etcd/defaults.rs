@@ -93,6 +93,16 @@ impl EtcdSpec {
 }
 
 impl Etcd {
+    /// The recovery that has locked this Etcd.
+    pub fn recovery(&self) -> Option<&super::Recovery> {
+        self.status.as_ref()?.recovery.as_ref()
+    }
+
+    /// A condition in its status.
+    pub fn condition(&self, type_: &str) -> Option<&crate::v1alpha1::Condition> {
+        crate::v1alpha1::find_condition(&self.status.as_ref()?.conditions, type_)
+    }
+
     /// Name of the volume claim template.
     pub fn volume_claim_template(&self) -> &str {
         let own = self.metadata.name.as_deref().unwrap_or_default();

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::BootstrapWithExistingClusterStatus;
+use super::{BootstrapWithExistingClusterStatus, MAX_TASK_INTENTS, Recovery, TaskIntent};
 use crate::{
     open_enum::open_enum,
     schema::embedded,
@@ -14,7 +14,7 @@ use crate::{
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
 /// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`),
-/// custodian (all others), compaction-controller (its one condition).
+/// opstask-controller (`recovery`, `taskIntents`), compaction-controller (its one condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
@@ -96,6 +96,13 @@ pub struct EtcdStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub reason: Option<String>,
+    /// Set while a task recovers the cluster from the loss of its quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+    /// The newest tasks with `spec.intentGeneration`, oldest first. They don't run again if they are created again.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_TASK_INTENTS))]
+    pub task_intents: Vec<TaskIntent>,
 }
 
 /// An object, without its namespace.

@@ -76,6 +76,10 @@ pub struct Restoration {
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
+    /// UID of the task that has had it made to recover from the loss of the quorum.
+    #[serde(rename = "recoveryUID", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub recovery_uid: Option<String>,
     /// The full snapshot that it began with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]

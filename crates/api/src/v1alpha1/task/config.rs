@@ -165,7 +165,7 @@ open_enum! {
     ).message("minReclaimable and minQuotaPercent are about defragmentation: set etcdDefragmentation to true")
 )]
 pub struct OnDemandMaintenanceConfig {
-    /// Compacts the history up to the current revision.
+    /// Compacts the history up to the revision before the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_compaction: Option<bool>,
     /// Defragments members one by one, the leader last.
@@ -179,7 +179,8 @@ pub struct OnDemandMaintenanceConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub min_quota_percent: Option<i32>,
-    /// Continues even if it causes a short outage, as with a single member. Default: false.
+    /// Defragments even if clients have to wait: the only member, or one that a full snapshot is being read from.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
 }

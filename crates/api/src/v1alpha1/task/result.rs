@@ -87,9 +87,12 @@ pub struct QuorumLossRecoveryResult {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub options: Vec<RecoveryOption>,
-    /// The revision that the recovered cluster began with.
+    /// The last revision of the data that was recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
+    /// The number of keys that were read from the recovered cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<i64>,
     /// ID of the recovered cluster, in hexadecimal.
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
@@ -109,7 +112,7 @@ pub struct RecoveryOption {
     /// The last revision that it holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// When that revision was saved, for a backup.
+    /// When that revision was saved, or when the survivor's database was last written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<Time>,
     /// Advantages and disadvantages of this source.
@@ -128,13 +131,16 @@ pub struct CopyBackupsResult {
     /// Objects that the target had already.
     #[serde(default, deserialize_with = "null_as_default")]
     pub skipped: i64,
+    /// Those of the copied objects of which the target had other bytes.
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub replaced: i64,
     /// Bytes that were copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Quantity>,
     /// The last revision that the target holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_revision: Option<i64>,
-    /// Whether the final snapshot of the source is among them, where it was waited for.
+    /// Whether the final snapshot of the source is among them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub final_snapshot: Option<bool>,
 }
