@@ -1,4 +1,4 @@
-//! The commands for backups: `list`, `verify`, `restore`, `compact`, `copy`, `explain` and `dump` need no
+//! The commands for backups: `list`, `verify`, `restore`, `compact`, `copy`, `explain`, `prune` and `dump` need no
 //! running etcd, `snapshot` takes a snapshot of one.
 //!
 //! Results go to standard output, as a table or as one JSON document; progress, warnings and errors go to
@@ -14,7 +14,9 @@ mod interrupt;
 mod list;
 mod output;
 mod progress;
+mod prune;
 mod restore;
+mod retention;
 mod snapshot;
 mod store;
 mod upload;
@@ -26,7 +28,7 @@ use clap::Subcommand;
 use tracing_subscriber::{EnvFilter, fmt};
 
 pub use self::exit::Exit;
-use self::output::Format;
+use self::{interrupt::Interrupt, output::Format};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -42,6 +44,8 @@ pub enum Command {
     Copy(Box<copy::Args>),
     /// Show for every object of a store whether retention keeps it, by which rule and until when.
     Explain(explain::Args),
+    /// Delete old backups of an Etcd whose members don't run.
+    Prune(prune::Args),
     /// Print the records of a database.
     Dump(dump::Args),
     /// Take a full snapshot of a running etcd and store it.
@@ -57,6 +61,7 @@ impl Command {
             Self::Compact(args) => args.common.output.format,
             Self::Copy(args) => args.output.format,
             Self::Explain(args) => args.common.output.format,
+            Self::Prune(args) => args.common.output.format,
             // A stream of records, to which no error can be added.
             Self::Dump(_) => Format::Table,
             Self::Snapshot(args) => args.common.output.format,
@@ -73,8 +78,9 @@ pub async fn run(command: Command) -> ExitCode {
         Command::Verify(args) => verify::run(args).await,
         Command::Restore(args) => restore::run(*args).await,
         Command::Compact(args) => compact::run(args).await,
-        Command::Copy(args) => copy::run(*args).await,
+        Command::Copy(args) => Interrupt::or(copy::run(*args)).await,
         Command::Explain(args) => explain::run(args).await,
+        Command::Prune(args) => Interrupt::or(prune::run(args)).await,
         Command::Dump(args) => dump::run(args),
         Command::Snapshot(args) => snapshot::run(args).await,
     };

@@ -4,6 +4,7 @@
 pub mod backoff;
 pub mod error;
 pub mod health;
+pub mod job_report;
 pub mod metrics;
 pub mod signal;
 pub mod telemetry;

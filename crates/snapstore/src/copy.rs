@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _, future::BoxFuture, stream};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use jiff::{SignedDuration, Timestamp};
 use tracing::{info, warn};
 
@@ -44,14 +44,26 @@ pub struct CopyOptions {
     pub max_age: Option<SignedDuration>,
     /// Wait for the final snapshot of the source's cluster.
     pub wait_for_final: Option<WaitForFinal>,
-    /// Compare snapshots that both stores have by size if they have no manifests. By default their contents
-    /// are compared.
-    pub compare_sizes_only: bool,
+    pub comparison: Comparison,
+    /// Replace objects of the target that differ from intact ones of the source. By default they are reported.
+    pub replace: bool,
     /// Snapshots in this cache aren't compared again.
     pub compared: ComparisonCache,
     /// Keep `.final` in names. By default it is removed, as in etcd-backup-restore: the cluster that uses the
     /// target will take more snapshots.
     pub keep_final: bool,
+}
+
+/// How a snapshot at the target is compared with its original.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Comparison {
+    /// By the hashes in their manifests, or by size if there are none.
+    ManifestOrSize,
+    /// By the hashes in their manifests, or by their contents if there are none.
+    #[default]
+    ManifestOrContent,
+    /// By what is read from the target, also after each upload.
+    ReadBack,
 }
 
 /// The progress of a copy.
@@ -79,6 +91,12 @@ pub struct CopySummary {
     pub bytes: u64,
     /// Snapshots that the target had before.
     pub present: usize,
+    /// Those of the copied snapshots of which the target had other bytes.
+    pub replaced: usize,
+    /// The last revision of the selected snapshots.
+    pub last_revision: Option<i64>,
+    /// Whether a final snapshot is among them.
+    pub has_final: bool,
     /// Skipped because they are too short to be snapshots.
     pub unusable: Vec<SnapshotName>,
     /// Each failure skips the rest of its chain.
@@ -106,6 +124,12 @@ pub async fn copy(
     let unusable = listing.snapshots.iter().filter(|s| !s.excluded && !s.is_usable());
     let unusable = unusable.map(|stored| stored.name.clone()).collect();
     let present = SnapshotIndex::new(&target.list().await?);
+    let selected = || {
+        chains
+            .iter()
+            .flat_map(Chain::snapshots)
+            .map(|stored| &stored.name)
+    };
     let mut transfer = Transfer {
         source,
         target,
@@ -114,6 +138,8 @@ pub async fn copy(
         present,
         summary: CopySummary {
             unusable,
+            last_revision: selected().map(|name| name.last_revision).max(),
+            has_final: selected().any(|name| name.is_final),
             ..CopySummary::default()
         },
     };
@@ -201,17 +227,10 @@ impl Transfer<'_> {
     async fn copy_chain(&mut self, chain: &Chain<'_>) -> Result<()> {
         let mut missing = Vec::new();
         for snapshot in chain.snapshots().filter(|snapshot| snapshot.is_usable()) {
-            match self.present.get(snapshot) {
-                Some(existing) => {
-                    let compared =
-                        compare::compare(self.source, snapshot, self.target, existing, self.options);
-                    let completed = async { self.add_manifest(snapshot, existing).await };
-                    if let Err(error) = compared.and_then(|()| completed).await {
-                        return self.fail(snapshot, error);
-                    }
-                    self.summary.present += 1;
-                }
-                None => missing.push(snapshot),
+            match self.is_present(snapshot).await {
+                Ok(true) => self.summary.present += 1,
+                Ok(false) => missing.push(snapshot),
+                Err(error) => return self.fail(snapshot, error),
             }
         }
         let source = self.source;
@@ -230,12 +249,32 @@ impl Transfer<'_> {
                     info!(name = %snapshot.name, "copied");
                     (self.observer)(CopyEvent::Copied(&snapshot.name));
                     self.summary.snapshots += 1;
+                    if self.present.get(snapshot).is_some() {
+                        self.summary.replaced += 1;
+                    }
                     self.summary.bytes += snapshot.object.size;
                 }
                 Err(error) => return self.fail(snapshot, error),
             }
         }
         Ok(())
+    }
+
+    /// Whether the target has a copy of the snapshot. An object that is to be replaced is none.
+    async fn is_present(&self, snapshot: &StoredSnapshot) -> Result<bool> {
+        let Some(existing) = self.present.get(snapshot) else {
+            return Ok(false);
+        };
+        match compare::compare(self.source, snapshot, self.target, existing, self.options).await {
+            Ok(()) => self.add_manifest(snapshot, existing).await.map(|()| true),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && self.options.replace => {
+                // The original may be the one that is damaged.
+                prepare::check(self.source, snapshot).await?;
+                warn!(name = %snapshot.name, %error, "replacing it");
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Copies the manifest of a snapshot that exists at the target without it: a previous copy was
@@ -253,6 +292,11 @@ impl Transfer<'_> {
 
     async fn send(&self, snapshot: &StoredSnapshot, prepared: PreparedSnapshot) -> Result<()> {
         let body = prepared.into_body(self.source, snapshot).await?;
+        if let Some(replaced) = self.present.get(snapshot) {
+            for object in replaced.manifest.iter().chain([&replaced.object]) {
+                self.target.delete(object).await?;
+            }
+        }
         let observer = Arc::clone(&self.observer);
         let body = body.inspect(move |bytes| observer(CopyEvent::Sent(bytes.len() as u64)));
         let is_final = snapshot.name.is_final && self.options.keep_final;
@@ -260,9 +304,11 @@ impl Transfer<'_> {
             .target
             .put(&snapshot.name.clone().with_final(is_final), body)
             .await;
-        stored
-            .map(drop)
-            .map_err(|error| prepare::upload_error(error, snapshot))
+        let stored = stored.map_err(|error| prepare::upload_error(error, snapshot))?;
+        if self.options.comparison == Comparison::ReadBack {
+            compare::compare(self.source, snapshot, self.target, &stored, self.options).await?;
+        }
+        Ok(())
     }
 
     /// Records the failure of one snapshot. Returns errors that concern a whole store.

@@ -5,21 +5,28 @@ mod job;
 use std::{
     io::{self, Write},
     path::PathBuf,
+    sync::Arc,
 };
 
 use etcd_storage::compression::Compression;
 use indicatif::HumanBytes;
 use serde::Serialize;
+use service::job_report::{self, JobReport};
+use snapstore::{SnapshotStore, StoredSnapshot};
+use tokio::runtime::Handle;
 
 use self::job::CompactionJob;
 use super::{
     error::CliError,
     exit::Exit,
     interrupt::Interrupt,
-    output::{Report, SnapshotView},
+    output::{Report, SnapshotView, write_job_report},
     store::CommonArgs,
 };
-use crate::catalog::{Catalog, Damage, RestorePoint, UnusableSnapshot};
+use crate::{
+    catalog::{Catalog, Damage, RestorePoint, UnusableSnapshot},
+    verify::{Verdict, verify_snapshot},
+};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -37,6 +44,9 @@ pub struct Args {
     /// none, gzip, zlib, lzw or zstd. By default that of the newest snapshot of the chain.
     #[arg(long, value_name = "NAME")]
     compression: Option<Compression>,
+    /// Read the new snapshot back from the store. If it is damaged there, it is deleted.
+    #[arg(long)]
+    verify: bool,
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
@@ -60,7 +70,10 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
             Err(CliError::Engine(error)) if catalog.mark_damaged_by(&error) => {}
             result => {
                 let (made, stored) = result?;
-                let snapshots = catalog.snapshots(&plan.chain);
+                if args.verify {
+                    read_back(&store, &stored).await?;
+                }
+                let snapshots = || catalog.snapshots(&plan.chain);
                 let report = CompactReport {
                     snapshot: SnapshotView::new(&stored),
                     compact_revision: made.compact_revision,
@@ -68,15 +81,36 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
                     records_dropped: made.records_dropped,
                     db_size: made.db_size,
                     sha256: made.sha256.to_string(),
-                    compacted: snapshots.map(|stored| stored.name.to_string()).collect(),
+                    compacted: snapshots().map(|stored| stored.name.to_string()).collect(),
                     left_out: plan.left_out.clone(),
                     warning: made.warnings.text(),
                 };
+                write_job_report(&report.for_job(snapshots().map(|stored| stored.object.size).sum()));
                 args.common.output.print(&report)?;
                 return Ok(Exit::Done);
             }
         }
     }
+}
+
+async fn read_back(store: &Arc<SnapshotStore>, stored: &StoredSnapshot) -> Result<(), CliError> {
+    let mut verdict = verify_snapshot(store, stored, &Handle::current()).await?;
+    if matches!(verdict, Verdict::Damaged { .. }) {
+        // If only the download was bad, retention may have verified the snapshot, and deleted what it replaces.
+        verdict = verify_snapshot(store, stored, &Handle::current()).await?;
+    }
+    let reason = match verdict {
+        Verdict::Intact { .. } => return Ok(()),
+        Verdict::Unknown { reason } => reason,
+        Verdict::Damaged { reason } => {
+            for object in [&stored.object].into_iter().chain(&stored.manifest) {
+                store.delete(object).await?;
+            }
+            format!("{reason}; it was deleted")
+        }
+    };
+    let name = stored.name.clone();
+    Err(CliError::Unverified { name, reason })
 }
 
 fn advice(_: &Damage) -> String {
@@ -102,6 +136,20 @@ struct CompactReport {
     left_out: Vec<UnusableSnapshot>,
     /// What was wrong with the full snapshot, without a loss of data.
     warning: Option<String>,
+}
+
+impl CompactReport {
+    /// `chain_bytes`: the size of the objects that were compacted.
+    fn for_job(&self, chain_bytes: u64) -> JobReport {
+        JobReport::Compacted(job_report::Compacted {
+            name: self.snapshot.name.clone(),
+            revision: self.snapshot.last_revision,
+            created: self.snapshot.created,
+            db_bytes: self.db_size,
+            replaced: self.compacted.len(),
+            saved_bytes: chain_bytes.saturating_sub(self.snapshot.size),
+        })
+    }
 }
 
 impl Report for CompactReport {

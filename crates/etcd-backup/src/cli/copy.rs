@@ -9,20 +9,23 @@ use std::{
 use indicatif::HumanBytes;
 use jiff::SignedDuration;
 use serde::Serialize;
+use service::job_report::{Copied, JobReport};
 use snapstore::{
-    ErrorKind,
-    copy::{self, CopyEvent, CopyOptions, CopySummary, OnTimeout, WaitForFinal},
+    ErrorKind, SnapshotStore,
+    copy::{self, Comparison, CopyEvent, CopyOptions, CopySummary, OnTimeout, WaitForFinal},
 };
 
 use super::{
     error::CliError,
     exit::Exit,
-    output::{Output, Report},
+    output::{Output, Report, write_job_report},
     progress::ProgressBar,
     store::{SourceArgs, StoreArgs},
 };
+use crate::catalog::{Catalog, RestorePoint};
 
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Args {
     #[command(flatten)]
     source: SourceArgs,
@@ -48,6 +51,12 @@ pub struct Args {
     /// Keep .final in the names of copied snapshots.
     #[arg(long)]
     keep_final: bool,
+    /// Read each snapshot back from the target, also those that it had before.
+    #[arg(long)]
+    verify: bool,
+    /// Replace objects of the target that differ from intact ones of the source.
+    #[arg(long)]
+    replace: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -77,6 +86,12 @@ impl Args {
                 .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
             wait_for_final: self.wait_for_final_snapshot.then_some(wait),
             keep_final: self.keep_final,
+            replace: self.replace,
+            comparison: if self.verify {
+                Comparison::ReadBack
+            } else {
+                Comparison::default()
+            },
             ..CopyOptions::default()
         }
     }
@@ -99,6 +114,9 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         snapshots,
         bytes,
         present,
+        replaced,
+        last_revision,
+        has_final,
         unusable,
         mut failed,
     } = copied?;
@@ -115,6 +133,17 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         let total = snapshots + present + failed.len();
         return Err(CliError::Copy { failed, total });
     }
+    if args.verify && last_revision.is_some() {
+        check_restorable(&target).await?;
+    }
+    write_job_report(&JobReport::Copied(Copied {
+        copied: snapshots,
+        bytes,
+        present,
+        replaced,
+        last_revision,
+        has_final,
+    }));
     args.output.print(&CopyReport {
         source: source.location().to_owned(),
         target: target.location().to_owned(),
@@ -123,6 +152,17 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         present,
     })?;
     Ok(Exit::Done)
+}
+
+/// Each snapshot may be intact, and one be missing between them.
+async fn check_restorable(target: &Arc<SnapshotStore>) -> Result<(), CliError> {
+    let mut catalog = Catalog::new(target.list().await?);
+    let plan = catalog.find_plan(target, &RestorePoint::Latest, false).await;
+    plan.map(drop).map_err(|error| {
+        CliError::plan(error, |_| {
+            "; take a full snapshot at the source, and copy again".to_owned()
+        })
+    })
 }
 
 #[derive(Serialize)]

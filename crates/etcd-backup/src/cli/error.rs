@@ -46,6 +46,8 @@ pub(super) enum CliError {
     /// The check of a compacted snapshot found something else than the compaction wrote.
     #[error("the compacted snapshot is not what was computed: {0}")]
     Miscomputed(String),
+    #[error("snapshot {name} isn't verified: {reason}")]
+    Unverified { name: SnapshotName, reason: String },
     #[error("{} of {total} snapshots could not be copied", failed.len())]
     Copy {
         failed: Vec<(SnapshotName, snapstore::Error)>,
@@ -53,6 +55,8 @@ pub(super) enum CliError {
     },
     #[error("{action}")]
     Io { action: String, source: io::Error },
+    #[error("stopped by a signal")]
+    Interrupted,
     #[error("the work was given up")]
     Task(#[from] tokio::task::JoinError),
 }
@@ -100,9 +104,18 @@ impl CliError {
             Self::Plan(_) => "NotInBackups",
             _ => match self.exit() {
                 Exit::Usage => "Usage",
-                Exit::Damaged => "Damaged",
+                Exit::Damaged => service::job_report::DAMAGED,
                 Exit::Done | Exit::Failed => "Failed",
             },
+        }
+    }
+
+    /// Whether the same command may succeed later, although nobody has changed anything.
+    pub(super) fn is_retryable(&self) -> bool {
+        match self {
+            Self::Store(error) => error.is_retryable() || error.kind() == ErrorKind::AlreadyExists,
+            Self::Plan(_) => false,
+            _ => self.exit() == Exit::Failed,
         }
     }
 

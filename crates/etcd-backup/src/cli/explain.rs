@@ -1,18 +1,16 @@
 //! `explain`: what retention would delete and what it would keep, and why.
 
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::io::{self, Write};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::retention::{self, Action, KeepFulls, Policy, Rule};
+use snapstore::retention::{self, Action, Rule};
 
 use super::{
     error::CliError,
     exit::Exit,
     output::{Report, new_table, write_table},
+    retention::RetentionArgs,
     store::CommonArgs,
 };
 
@@ -20,45 +18,14 @@ use super::{
 pub struct Args {
     #[command(flatten)]
     pub(super) common: CommonArgs,
-    /// Which full snapshots are kept.
-    #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
-    garbage_collection_policy: PolicyName,
-    /// How many full snapshots LimitBased keeps.
-    #[arg(long, value_name = "N", default_value_t = 7)]
-    max_backups: u32,
-    /// How long the deltas of older full snapshots are kept, for example 12h.
-    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = go_duration::parse)]
-    delta_snapshot_retention_period: Duration,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum PolicyName {
-    #[value(name = "Exponential", alias = "exponential")]
-    Exponential,
-    #[value(name = "LimitBased", alias = "limitbased")]
-    LimitBased,
-}
-
-impl Args {
-    fn policy(&self) -> Policy {
-        Policy {
-            fulls: match self.garbage_collection_policy {
-                PolicyName::Exponential => KeepFulls::Exponential,
-                PolicyName::LimitBased => KeepFulls::LimitBased {
-                    max_backups: self.max_backups,
-                },
-            },
-            delta_retention: SignedDuration::try_from(self.delta_snapshot_retention_period)
-                .unwrap_or(SignedDuration::MAX),
-            ..Policy::default()
-        }
-    }
+    #[command(flatten)]
+    retention: RetentionArgs,
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
     let listing = store.list().await?;
-    let decisions = retention::plan(&listing, &args.policy(), |_| true, Timestamp::now());
+    let decisions = retention::plan(&listing, &args.retention.policy(), |_| true, Timestamp::now());
     let objects = decisions.iter().map(|decision| DecisionView {
         key: decision.object.key.clone(),
         name: decision.name.map(ToString::to_string),

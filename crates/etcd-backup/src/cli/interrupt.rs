@@ -34,6 +34,13 @@ impl Interrupt {
         Ok(this)
     }
 
+    /// Runs a command that may be given up at any point. As the first process of a container, it would ignore signals
+    /// otherwise.
+    pub(super) async fn or(command: impl Future<Output = Result<Exit, CliError>>) -> Result<Exit, CliError> {
+        let ended = Self::listen()?.0.run_until_cancelled_owned(command).await;
+        ended.ok_or(CliError::Interrupted)?
+    }
+
     /// What the storage engine is to do next.
     pub(super) fn control_flow(&self) -> ControlFlow<()> {
         if self.0.is_cancelled() {

@@ -2,15 +2,19 @@
 
 use std::{
     borrow::Cow,
-    fmt,
+    env, fmt, fs,
     io::{self, Write},
 };
 
 use comfy_table::{Table, presets};
 use jiff::Timestamp;
 use serde::Serialize;
-use service::error_chain;
+use service::{
+    error_chain,
+    job_report::{self, JobReport},
+};
 use snapstore::{Layout, StoredSnapshot};
+use tracing::warn;
 
 use super::{error::CliError, exit::Exit};
 use crate::catalog::{Damage, DamageCause, Fallback, RevisionRange};
@@ -48,6 +52,17 @@ impl Output {
             .and_then(|()| out.write_all(text.as_bytes()))
             .and_then(|()| out.flush())
             .map_err(CliError::io("print the result"))
+    }
+}
+
+/// Leaves a report for the controller, if this command runs in one of its Jobs.
+pub(super) fn write_job_report(report: &JobReport) {
+    let Some(path) = env::var_os(job_report::PATH_ENV) else {
+        return;
+    };
+    let text = serde_json::to_vec(report).map_err(io::Error::from);
+    if let Err(error) = text.and_then(|text| fs::write(path, text)) {
+        warn!(%error, "failed to write the report of the Job");
     }
 }
 
@@ -182,12 +197,21 @@ impl DamageView {
 #[expect(clippy::print_stderr, reason = "that is where errors belong")]
 pub(super) fn print_error(error: &CliError, format: Format) -> Exit {
     let message = error_chain(error);
-    eprintln!("etcd-steward: {}", escape_control(&message));
+    let mut lines = vec![message.clone()];
     if let CliError::Copy { failed, .. } = error {
-        for (name, error) in failed {
-            eprintln!("  {name}: {}", escape_control(&error_chain(error)));
-        }
+        lines.extend(
+            failed
+                .iter()
+                .map(|(name, error)| format!("{name}: {}", error_chain(error))),
+        );
     }
+    eprintln!("etcd-steward: {}", escape_control(&lines.join("\n  ")));
+    let line = lines.join("; ");
+    write_job_report(&JobReport::failed(
+        error.reason(),
+        &escape_control(&line),
+        error.is_retryable(),
+    ));
     if format == Format::Json {
         let view = ErrorView {
             reason: error.reason(),

@@ -1,6 +1,6 @@
 //! Compares snapshots of the same name in both stores.
 
-use super::CopyOptions;
+use super::{Comparison, CopyOptions};
 use crate::{
     error::{Error, ErrorKind, Result},
     listing::StoredSnapshot,
@@ -8,8 +8,7 @@ use crate::{
     snapshot_store::SnapshotStore,
 };
 
-/// Fails if `existing` at the target isn't a copy of `snapshot`. Compares sizes and the hashes in the
-/// manifests, and reads snapshots without a manifest.
+/// Fails if `existing` at the target isn't a copy of `snapshot`.
 pub(super) async fn compare(
     source: &SnapshotStore,
     snapshot: &StoredSnapshot,
@@ -33,9 +32,12 @@ pub(super) async fn compare(
     let source_manifest = manifest(source, snapshot).await?;
     let target_manifest = manifest(target, existing).await?;
     // If the source has a manifest, the target may get it next: then it must match in any case.
-    if source_manifest.is_some() || !options.compare_sizes_only {
+    if source_manifest.is_some() || options.comparison != Comparison::ManifestOrSize {
         let source_hash = hash(source, snapshot, source_manifest).await?;
-        if source_hash != hash(target, existing, target_manifest).await? {
+        let reads_both = options.comparison == Comparison::ReadBack && target_manifest.is_some();
+        if source_hash != hash(target, existing, target_manifest).await?
+            || (reads_both && source_hash != hash(target, existing, None).await?)
+        {
             return differs("the target has other bytes under this name".to_owned());
         }
     }

@@ -46,6 +46,16 @@ pub(super) async fn prepare(source: &SnapshotStore, snapshot: &StoredSnapshot) -
     })
 }
 
+/// Reads a snapshot to its end, and fails if it is damaged.
+pub(super) async fn check(source: &SnapshotStore, snapshot: &StoredSnapshot) -> Result<()> {
+    let body = prepare(source, snapshot)
+        .await?
+        .into_body(source, snapshot)
+        .await?;
+    let read = body.digest().await;
+    read.map(drop).map_err(|error| upload_error(error, snapshot))
+}
+
 impl PreparedSnapshot {
     pub(super) async fn into_body(self, source: &SnapshotStore, snapshot: &StoredSnapshot) -> Result<Body> {
         let body = if let Some(bytes) = self.content {

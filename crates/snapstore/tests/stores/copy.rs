@@ -19,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use sha2::{Digest as _, Sha256};
 use snapstore::{
     ErrorKind, Provider, Result, SnapshotKind, SnapshotName, SnapshotStore, StoreConfig,
-    copy::{CopyEvent, CopyOptions, CopySummary, Observer, OnTimeout, WaitForFinal, copy},
+    copy::{Comparison, CopyEvent, CopyOptions, CopySummary, Observer, OnTimeout, WaitForFinal, copy},
 };
 use tempfile::TempDir;
 
@@ -303,7 +303,7 @@ async fn reports_other_objects_of_the_same_size() {
     assert!(failed[0].1.to_string().contains("other bytes"), "{}", failed[0].1);
     assert_eq!(order, [130, 140, 150, 100, 110]);
     let options = CopyOptions {
-        compare_sizes_only: true,
+        comparison: Comparison::ManifestOrSize,
         ..CopyOptions::default()
     };
     assert_eq!(copied(&source, &target, options).await.0.unwrap().failed.len(), 0);

@@ -1,0 +1,111 @@
+//! `prune`: deletes old backups of an Etcd whose members don't run. Otherwise its backup owner does that, and knows more:
+//! here, nothing is deleted in case of doubt.
+
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
+
+use jiff::Timestamp;
+use serde::Serialize;
+use snapstore::{
+    Listing, SnapshotKind, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata, retention,
+};
+use tokio::runtime::Handle;
+
+use super::{error::CliError, exit::Exit, output::Report, retention::RetentionArgs, store::CommonArgs};
+use crate::verify::{Verdict, verify_snapshot};
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    pub(super) common: CommonArgs,
+    /// Only snapshots whose manifests name the latest cluster of the Etcd with this UID are deleted.
+    #[arg(long, value_name = "UID")]
+    etcd_uid: String,
+    #[command(flatten)]
+    retention: RetentionArgs,
+}
+
+pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
+    let store = args.common.store.open()?;
+    let own = own_snapshots(&store, &args.etcd_uid).await?;
+    let base = trusted_full(&own).cloned();
+    let listing = Listing {
+        snapshots: own.into_iter().map(|(stored, _)| stored).collect(),
+        ..Listing::default()
+    };
+    let (policy, now) = (args.retention.policy(), Timestamp::now());
+    let is_base = |full: &StoredSnapshot| base.as_ref().is_some_and(|base| base.name == full.name);
+    let decisions = retention::plan(&listing, &policy, is_base, now);
+    let is_due = decisions
+        .iter()
+        .any(|decision| decision.action == retention::Action::Delete);
+    let mut report = PruneReport::default();
+    if let Some(base) = base.as_ref().filter(|_| is_due) {
+        if let Verdict::Damaged { reason } | Verdict::Unknown { reason } =
+            verify_snapshot(&store, base, &Handle::current()).await?
+        {
+            let name = base.name.clone();
+            return Err(CliError::Unverified { name, reason });
+        }
+        let summary = retention::collect(store.objects(), &listing, &policy, is_base, now).await;
+        if let Some(failure) = summary.failed.into_iter().next() {
+            return Err(failure.error.into());
+        }
+        (report.fulls, report.deltas) = (summary.fulls, summary.deltas);
+    }
+    args.common.output.print(&report)?;
+    Ok(Exit::Done)
+}
+
+/// The snapshots of the Etcd's latest cluster, oldest first.
+async fn own_snapshots(
+    store: &Arc<SnapshotStore>,
+    etcd_uid: &str,
+) -> Result<Vec<(StoredSnapshot, SnapshotMetadata)>, CliError> {
+    let mut own = Vec::new();
+    for stored in store.list().await?.snapshots {
+        let metadata = store.metadata(&stored).await?.unwrap_or_default();
+        if metadata.etcd_uid.as_deref() == Some(etcd_uid) {
+            own.push((stored, metadata));
+        }
+    }
+    let latest = own.iter().max_by_key(|(_, metadata)| metadata.owner_since);
+    let cluster = latest.and_then(|(_, metadata)| metadata.cluster_id.clone());
+    own.retain(|(_, metadata)| metadata.cluster_id == cluster);
+    Ok(own)
+}
+
+/// The newest full snapshot that may replace those before it. One with less than half of their keys may have lost some.
+fn trusted_full(snapshots: &[(StoredSnapshot, SnapshotMetadata)]) -> Option<&StoredSnapshot> {
+    let fulls = snapshots
+        .iter()
+        .filter(|(stored, _)| stored.name.kind == SnapshotKind::Full && stored.is_usable());
+    let trusted = fulls.reduce(|before, next| {
+        let has_keys = next.1.keys.unwrap_or(0) >= before.1.keys.unwrap_or(0) / 2;
+        if has_keys || next.1.fewer_keys_accepted {
+            next
+        } else {
+            before
+        }
+    });
+    trusted.map(|(stored, _)| stored)
+}
+
+/// Numbers of deleted snapshots.
+#[derive(Default, Serialize)]
+struct PruneReport {
+    fulls: u64,
+    deltas: u64,
+}
+
+impl Report for PruneReport {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(
+            out,
+            "deleted {} full and {} delta snapshots",
+            self.fulls, self.deltas
+        )
+    }
+}
