@@ -16,6 +16,7 @@ mod member_records;
 mod observation;
 mod peer_clusters;
 mod peer_volumes;
+pub mod recovery;
 mod restore;
 mod running_cluster;
 mod validation_cache;
@@ -43,6 +44,8 @@ use self::{
     decision_record::record_decision,
     error::{BootstrapError, MAX_PAUSE},
     observation::{Observation, own_peer_urls},
+    recovery::RecoveryWatch,
+    restore::Occasion,
     validation_cache::ValidationCache,
 };
 use crate::{
@@ -53,7 +56,7 @@ use crate::{
         scheme_of,
     },
     member::{MemberContext, kubernetes::Kubernetes},
-    volume::{self, contents::VolumeContents},
+    volume::{self, contents::VolumeContents, recovery_mark},
 };
 
 /// Doubles with each attempt, up to a limit that depends on the reason.
@@ -123,6 +126,7 @@ impl Bootstrap {
     /// conditions say why. `panics` is how often in a row etcd has panicked just before.
     pub async fn prepare(&self, panics: u32) -> StartConfig {
         let mut attempts = Attempts::new(panics);
+        let mut recovery = RecoveryWatch::new(&self.context);
         loop {
             let (reason, message, max_pause) = match self.attempt(&mut attempts).await {
                 Ok(Attempt::Ready(config)) => {
@@ -143,19 +147,26 @@ impl Bootstrap {
             };
             attempts.pause = attempts.pause.min(max_pause);
             self.report_blocked(&mut attempts, reason, &message).await;
-            sleep(attempts.pause).await;
-            attempts.pause *= 2;
+            let has_changed = recovery.sleep(attempts.pause).await;
+            attempts.pause = if has_changed {
+                FIRST_PAUSE
+            } else {
+                attempts.pause * 2
+            };
         }
     }
 
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Attempt, BootstrapError> {
         let (decision, observation) = self.observe_and_decide(attempts).await;
+        if let Some(recovery) = &observation.recovery {
+            recovery_mark::write(&self.context.volume, &recovery.uid)?;
+        }
         let record = match decision {
             Decision::Wait(why) => return Ok(Attempt::blocked(why.reason(), &why, &observation)),
             Decision::Refuse(why) => return Ok(Attempt::blocked(why.reason(), &why, &observation)),
             Decision::StartOnData => BootstrapDecision::ExistingData,
             Decision::FormCluster => BootstrapDecision::NewCluster,
-            Decision::Restore => BootstrapDecision::Restore,
+            Decision::Restore | Decision::Recover => BootstrapDecision::Restore,
             Decision::StartAsLearner | Decision::Join | Decision::Rejoin if self.is_leaving().await? => {
                 let why = WaitReason::ScaledIn;
                 return Ok(Attempt::blocked(why.reason(), &why, &observation));
@@ -177,6 +188,7 @@ impl Bootstrap {
         let file = context.config_file();
         let config =
             etcd_config::complete(&file, &context.data_dir, &initial_cluster, peer_scheme.as_deref())?;
+        recovery_mark::remove(&context.volume)?;
         if decision != Decision::StartOnData {
             context.volume_contents.set(VolumeContents::Starting);
         }
@@ -254,15 +266,18 @@ impl Bootstrap {
                 let formed = cluster.as_ref();
                 Ok(formed.map_or(InitialCluster::New, |formed| join::as_founder(context, formed)))
             }
-            (Decision::Restore, _) => {
+            (Decision::Restore | Decision::Recover, _) => {
                 let data_loss = describe_data_loss(observation);
-                let still_decided = self.still_restores(attempts);
-                let backups = self.backups.as_ref();
+                let occasion = match &observation.recovery {
+                    Some(recovery) => Occasion::Recovery(recovery),
+                    None => Occasion::NoData(data_loss.as_deref()),
+                };
+                let still_decided = self.still_decides(decision, observation, attempts);
                 // Boxed, since it is much larger than the rest of an attempt.
                 Box::pin(restore::run(
                     context,
-                    backups,
-                    data_loss.as_deref(),
+                    self.backups.as_ref(),
+                    occasion,
                     still_decided,
                 ))
                 .await?;
@@ -277,15 +292,15 @@ impl Bootstrap {
         }
     }
 
-    /// Whether the restored backups are still needed. A restore can take hours: meanwhile, the other members may have got
-    /// their volumes back. It isn't given up because somebody doesn't answer for a moment.
-    async fn still_restores(&self, attempts: &mut Attempts) -> bool {
+    /// Whether the restored data is still needed. A restore can take hours: meanwhile, the other members may have got
+    /// their volumes back, or a recovery may have ended. It isn't given up because somebody doesn't answer for a moment.
+    async fn still_decides(&self, decided: Decision, before: &Observation, attempts: &mut Attempts) -> bool {
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         loop {
-            let (decision, _) = self.observe_and_decide(attempts).await;
-            let is_waiting = matches!(decision, Decision::Wait(_)) && !decision.still_restores();
-            if !is_waiting || Instant::now() >= deadline {
-                return decision.still_restores();
+            let (decision, observation) = self.observe_and_decide(attempts).await;
+            let confirmed = decision.confirms(decided);
+            if confirmed.is_some() || Instant::now() >= deadline {
+                return confirmed == Some(true) && observation.recovery == before.recovery;
             }
             sleep(MAX_PAUSE).await;
         }

@@ -142,7 +142,7 @@ impl Operations {
     /// Cancels an operation. Returns its state from before; `None` if there is no such operation.
     pub fn cancel(&self, id: &str) -> Option<Operation> {
         let entries = self.entries();
-        let entry = entries.by_id.get(id)?;
+        let entry = entries.by_id.get(id).or_else(|| entries.newest_of_request(id))?;
         entry.cancel.cancel();
         Some(entry.operation.borrow().clone())
     }

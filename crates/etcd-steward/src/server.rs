@@ -7,6 +7,7 @@ mod error;
 mod grpc;
 mod http;
 mod members;
+mod recovery;
 pub mod tls;
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};

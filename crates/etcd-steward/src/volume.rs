@@ -3,6 +3,7 @@
 pub mod contents;
 pub mod exit_record;
 pub mod identity;
+pub mod recovery_mark;
 
 use std::{
     fs::{self, File},
@@ -79,7 +80,7 @@ fn rename_aside(data_dir: &Path) -> Result<Option<[PathBuf; 2]>, VolumeError> {
         return Ok(None);
     }
     let aside = new_copy(data_dir);
-    let protected = match read_marker(data_dir)? {
+    let protected = match protected_copy(data_dir)? {
         Some(protected) => protected,
         None => write_marker(data_dir, &aside)?,
     };
@@ -109,7 +110,7 @@ fn remove_older_copies(data_dir: &Path, kept: &[PathBuf]) {
 /// Deletes the copies of data that was moved aside, except the one that is kept until the member votes. Returns whether
 /// there was one.
 pub fn make_room(data_dir: &Path) -> Result<bool, VolumeError> {
-    let protected = read_marker(data_dir)?;
+    let protected = protected_copy(data_dir)?;
     remove_copies_except(data_dir, protected.as_slice())
 }
 
@@ -133,7 +134,7 @@ fn volume_of(data_dir: &Path) -> &Path {
 }
 
 /// The copy that the marker names. The marker is written before the data is moved, so the copy may not exist.
-fn read_marker(data_dir: &Path) -> Result<Option<PathBuf>, VolumeError> {
+pub fn protected_copy(data_dir: &Path) -> Result<Option<PathBuf>, VolumeError> {
     let marker = marker_path(data_dir);
     match SafePath::in_trusted_parent(&marker).read_text(MAX_MARKER_SIZE) {
         Ok(name) => {
@@ -303,7 +304,7 @@ mod tests {
         std::os::unix::fs::symlink(other.path(), volume.data_dir()).unwrap();
         for name in ["../../x", "new.etcd", "/etc", "new.aside-1/.."] {
             fs::write(marker_path(&volume.data_dir()), name).unwrap();
-            assert_eq!(read_marker(&volume.data_dir()).unwrap(), None, "{name}");
+            assert_eq!(protected_copy(&volume.data_dir()).unwrap(), None, "{name}");
         }
         move_aside(&volume.data_dir()).unwrap();
         assert!(
@@ -317,7 +318,7 @@ mod tests {
         let marker = marker_path(&volume.data_dir());
         fs::remove_file(&marker).unwrap();
         std::os::unix::fs::symlink(other.path().join("content"), &marker).unwrap();
-        read_marker(&volume.data_dir()).unwrap_err();
+        protected_copy(&volume.data_dir()).unwrap_err();
     }
 
     #[test]

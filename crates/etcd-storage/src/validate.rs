@@ -26,7 +26,7 @@ use crate::{
     wal::{self, LogPosition},
 };
 
-pub use self::database::StoredDatabase;
+pub use self::database::{DatabaseSummary, StoredDatabase};
 
 /// Pause between two attempts to take the lock, as `flock` has no timeout.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -43,15 +43,13 @@ impl StewardApi for StewardClient {
         request: CreateSnapshotRequest,
     ) -> Result<Operation, StewardError> {
         let response = self.snapshots(target)?.create_snapshot(request).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        carried(target, response.into_inner().operation)
+        carried(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {
         let request = GetOperationRequest { id: id.to_owned() };
         let response = self.operations(target)?.get_operation(request).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        carried(target, response.into_inner().operation)
+        carried(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn watch(
@@ -75,11 +73,10 @@ impl StewardApi for StewardClient {
     async fn cancel(&self, target: &Target, id: &str) -> Result<(), StewardError> {
         let request = CancelOperationRequest { id: id.to_owned() };
         let response = self.operations(target)?.cancel_operation(request).await;
-        response.map_err(|status| StewardError::call(target, status))?;
-        Ok(())
+        StewardError::answer(target, response).map(drop)
     }
 }
 
-fn carried(target: &Target, operation: Option<Operation>) -> Result<Operation, StewardError> {
+pub(crate) fn carried(target: &Target, operation: Option<Operation>) -> Result<Operation, StewardError> {
     operation.ok_or_else(|| StewardError::call(target, Status::internal("the answer carries no operation")))
 }

@@ -2,7 +2,7 @@
 
 use service::{Reason, Retry};
 use steward_proto::error_info;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 use tonic_types::StatusExt as _;
 
 use crate::locator::Target;
@@ -36,6 +36,13 @@ impl StewardError {
             address: target.address.clone(),
             status: Box::new(status),
         }
+    }
+
+    /// The message with which `target` has answered a call.
+    pub(crate) fn answer<T>(target: &Target, response: Result<Response<T>, Status>) -> Result<T, Self> {
+        response
+            .map(Response::into_inner)
+            .map_err(|status| Self::call(target, status))
     }
 
     /// The reason that the steward gave in its error details, if any.

@@ -6,6 +6,7 @@ mod calls;
 mod client;
 mod error;
 pub mod locator;
+mod maintenance;
 pub mod members;
 
 pub use calls::StewardApi;

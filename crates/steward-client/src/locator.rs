@@ -103,7 +103,8 @@ fn ordinal(etcd: &Etcd, member: &str) -> Option<u32> {
     names::ordinal(&etcd.name_any(), etcd.spec.member_name_prefix.as_deref(), member)
 }
 
-fn location(etcd: &Etcd, ordinal: u32) -> Location {
+/// The steward of the member with this ordinal.
+pub fn location(etcd: &Etcd, ordinal: u32) -> Location {
     let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
     let host = names::pod_host(&name, &namespace, ordinal);
     Location {

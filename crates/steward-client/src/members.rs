@@ -79,14 +79,12 @@ async fn first_success<'a, T>(
 impl MembersApi for StewardClient {
     async fn list_members(&self, target: &Target) -> Result<Vec<Member>, StewardError> {
         let response = self.members(target)?.list_members(ListMembersRequest {}).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        Ok(response.into_inner().members)
+        Ok(StewardError::answer(target, response)?.members)
     }
 
     async fn move_leader(&self, target: &Target) -> Result<MoveLeaderResponse, StewardError> {
         let response = self.members(target)?.move_leader(MoveLeaderRequest {}).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        Ok(response.into_inner())
+        StewardError::answer(target, response)
     }
 
     async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError> {
@@ -94,8 +92,7 @@ impl MembersApi for StewardClient {
             name: member.to_owned(),
         };
         let response = self.members(target)?.remove_member(request).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        Ok(response.into_inner().removed)
+        Ok(StewardError::answer(target, response)?.removed)
     }
 
     async fn enable_downgrade(&self, target: &Target, version: &str) -> Result<Vec<String>, StewardError> {
@@ -103,8 +100,7 @@ impl MembersApi for StewardClient {
             version: version.to_owned(),
         };
         let response = self.maintenance(target)?.enable_downgrade(request).await;
-        let response = response.map_err(|status| StewardError::call(target, status))?;
-        Ok(response.into_inner().unconverted_members)
+        Ok(StewardError::answer(target, response)?.unconverted_members)
     }
 
     async fn cancel_downgrade(&self, target: &Target) -> Result<(), StewardError> {
@@ -112,7 +108,6 @@ impl MembersApi for StewardClient {
             .maintenance(target)?
             .cancel_downgrade(CancelDowngradeRequest {})
             .await;
-        response.map_err(|status| StewardError::call(target, status))?;
-        Ok(())
+        StewardError::answer(target, response).map(drop)
     }
 }

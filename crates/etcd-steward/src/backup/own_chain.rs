@@ -218,6 +218,7 @@ mod tests {
         // Without a name, a database was restored.
         let status = |status: RestorationStatus, snapshot: &str, revision, raised_to| EtcdMemberStatus {
             last_restoration: Some(Restoration {
+                recovery_uid: None,
                 type_: RestorationType::FromSnapshot,
                 status,
                 reason: None,

@@ -3,10 +3,10 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use service::{backoff::jitter, error_chain};
 use snapstore::{
-    Error, StoredSnapshot,
+    Error, Listing, StoredSnapshot,
     retention::{RetentionSummary, collect},
 };
 use tokio::time::sleep;
@@ -19,6 +19,8 @@ use super::{
 /// The first run comes at the latest after this time, because another member may lead before a whole period
 /// is over.
 const MAX_FIRST_DELAY: Duration = Duration::from_mins(5);
+/// For this time, the backups of the cluster before a restore are kept. They may have writes that a recovery has given up.
+const PREDECESSOR_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(period) = context.settings.retention_period else {
@@ -36,6 +38,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         };
         let collected = match prefix::collectable(context, &context.store, &context.origins).await {
             Ok(listing) => {
+                let listing = without_recent_predecessors(context, listing);
                 let policy = &context.settings.retention;
                 Ok(collect(&store, &listing, policy, is_verified, Timestamp::now()).await)
             }
@@ -57,6 +60,15 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
             info!(locked, "old backups that the store still protects");
         }
         report_failure(context, &reported, collected).await;
+    }
+}
+
+fn without_recent_predecessors(context: &BackupContext, listing: Listing) -> Listing {
+    match context.origin() {
+        Some(own) if Timestamp::now().duration_since(own.since) < PREDECESSOR_RETENTION => {
+            context.origins.without_others(listing, &own.cluster, |_| false)
+        }
+        _ => listing,
     }
 }
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use service::{Backoff, backoff::jitter, error_chain};
 use snapstore::{
     Error, SnapshotKind, StoredSnapshot,
-    copy::{self, ComparisonCache, CopyEvent, CopyOptions},
+    copy::{self, Comparison, ComparisonCache, CopyEvent, CopyOptions},
     retention::collect,
 };
 use tokio::time::{Instant, sleep};
@@ -119,7 +119,7 @@ impl SecondarySync {
             unverified: context.plausible_fulls.implausible(),
             // Comparing content at every run would cost too much: snapshots with manifests are compared by
             // these, once.
-            compare_sizes_only: true,
+            comparison: Comparison::ManifestOrSize,
             compared: self.compared.clone(),
             ..CopyOptions::default()
         };

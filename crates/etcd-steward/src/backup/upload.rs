@@ -75,6 +75,7 @@ pub(super) async fn take_full(
     let as_of = Timestamp::now();
     let settings = &context.settings;
     let fetched = async {
+        let _reading = ReadingDatabase::new(&context);
         let client = context.connector.local().await?;
         Ok::<_, BackupError>(full::fetch(client, settings.compression, &settings.temp).await?)
     };
@@ -105,6 +106,22 @@ pub(super) async fn take_full(
         size: spooled.summary.db_size,
         as_of,
     })
+}
+
+/// Shows in the state of the backups that etcd is sending a full snapshot, until it is dropped.
+struct ReadingDatabase<'a>(&'a BackupContext);
+
+impl<'a> ReadingDatabase<'a> {
+    fn new(context: &'a BackupContext) -> Self {
+        context.update_state(|state| state.reads_database = true);
+        Self(context)
+    }
+}
+
+impl Drop for ReadingDatabase<'_> {
+    fn drop(&mut self) {
+        self.0.update_state(|state| state.reads_database = false);
+    }
 }
 
 /// A time that no full snapshot has in its name yet. Users and roles change without a new revision, and names

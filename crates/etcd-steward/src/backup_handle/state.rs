@@ -18,6 +18,8 @@ pub struct BackupState {
     pub failures: BackupFailures,
     /// Whether no delta can be stored before the next full snapshot.
     pub awaits_full: bool,
+    /// Whether etcd is sending a full snapshot.
+    pub reads_database: bool,
 }
 
 impl BackupState {

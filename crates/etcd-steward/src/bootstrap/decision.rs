@@ -10,12 +10,14 @@
 //! - Data of another cluster is never started: two clusters behind one Service would both accept writes.
 //! - When all members report that they have no data left, nothing more can be lost, and the backups are
 //!   restored.
+//! - Only a recovery that a person has consented to makes a new cluster while members have data.
 
 pub mod input;
 mod message;
 
 use self::input::{
-    ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, StoredBackups,
+    ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, RecoveryRole,
+    StoredBackups,
 };
 
 /// How to start the member, if it may start.
@@ -27,6 +29,8 @@ pub enum Decision {
     FormCluster,
     /// Restore the backups, and start as a cluster of one.
     Restore,
+    /// The same from the source that a recovery names, whatever data the member has.
+    Recover,
     /// Start without data as the learner that the cluster already lists.
     StartAsLearner,
     /// Have the cluster add this member as a learner, and start without data.
@@ -40,10 +44,16 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// For the decision that is made again when the backups are restored: whether they are still needed. They have just
-    /// been read, so it doesn't matter if the store can't be read now.
-    pub fn still_restores(self) -> bool {
-        matches!(self, Self::Restore | Self::Wait(WaitReason::StoreUnreachable))
+    /// For the decision that is made again when the data is restored: whether `before` still holds. `None` if that isn't
+    /// clear yet.
+    pub fn confirms(self, before: Self) -> Option<bool> {
+        match (before, self) {
+            // The backups have just been read, so it doesn't matter if the store can't be read now.
+            (Self::Restore, Self::Wait(WaitReason::StoreUnreachable)) => Some(true),
+            (Self::Restore, Self::Wait(WaitReason::Recovering)) => Some(false),
+            (Self::Restore, Self::Wait(_)) | (_, Self::Wait(WaitReason::RecoveryUnknown)) => None,
+            _ => Some(self == before),
+        }
     }
 }
 
@@ -70,6 +80,10 @@ pub enum WaitReason {
     NoClusterToJoin,
     /// Scaling in removes the member.
     ScaledIn,
+    /// A recovery has stopped the member.
+    Recovering,
+    /// The same, and it may have ended since.
+    RecoveryUnknown,
 }
 
 /// Why the member must not start.
@@ -106,6 +120,18 @@ impl WaitReason {
 /// Decides. Each `match` lists its combinations, so that a new value of an input doesn't compile before it
 /// has its place.
 pub fn decide(input: &DecisionInput) -> Decision {
+    match (input.recovery, input.data) {
+        // A volume that can't be used is left alone.
+        (RecoveryRole::None, _) | (_, DataState::OtherMember | DataState::Locked | DataState::Unknown) => {
+            without_recovery(input)
+        }
+        (RecoveryRole::Unknown, _) => Decision::Wait(WaitReason::RecoveryUnknown),
+        (RecoveryRole::Stop, _) => Decision::Wait(WaitReason::Recovering),
+        (RecoveryRole::Restore, _) => Decision::Recover,
+    }
+}
+
+fn without_recovery(input: &DecisionInput) -> Decision {
     use MemberPosition::{First, Later, Leaving, Only};
     match (input.data, input.position) {
         (DataState::OtherMember, _) => Decision::Refuse(RefusalReason::WrongVolume),

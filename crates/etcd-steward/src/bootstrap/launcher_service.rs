@@ -91,7 +91,7 @@ impl LauncherService {
                     send(&commands, Command::Start(Start { config, config_hash })).await
                 }
                 SessionEvent::RestartRequested => {
-                    let reason = "a new configuration is to be used".to_owned();
+                    let reason = "it is to start again, with another configuration or other data".to_owned();
                     send(&commands, Command::Stop(Stop { reason })).await
                 }
                 SessionEvent::Message(Ok(Some(message))) => {

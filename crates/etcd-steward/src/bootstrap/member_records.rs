@@ -5,8 +5,10 @@ use std::{collections::BTreeSet, fmt};
 
 use api::{
     conditions::member as condition,
+    labels::annotation,
     v1alpha1::{BootstrapDecision, EtcdMemberStatus, find_condition},
 };
+use kube::ResourceExt as _;
 use service::error_chain;
 use tracing::warn;
 
@@ -34,6 +36,10 @@ pub(super) struct MemberRecords {
     pub(super) created_as_learner: bool,
     /// Whether scaling in removes this member.
     pub(super) is_leaving: bool,
+    /// This member's annotation of a recovery.
+    pub(super) recovery: Option<String>,
+    /// What this member has reported.
+    pub(super) own_status: Option<Box<EtcdMemberStatus>>,
     /// Names of other members that have recorded that they have no data.
     members_without_data: BTreeSet<String>,
     pub(super) uncovered: Option<UncoveredRevisions>,
@@ -74,6 +80,10 @@ impl MemberRecords {
                     status.is_some_and(|status| status.bootstrap.is_some() || status.id.is_some());
                 records.created_as_learner = own.as_ref().is_some_and(Kubernetes::is_created_as_learner);
                 records.is_leaving = own.as_ref().is_some_and(Kubernetes::is_leaving);
+                records.recovery = own
+                    .as_ref()
+                    .and_then(|own| own.annotations().get(annotation::RECOVERY).cloned());
+                records.own_status = own.and_then(|own| own.status).map(Box::new);
                 records
             }
             Err(error) => {
@@ -183,17 +193,10 @@ fn reports_no_data(status: &EtcdMemberStatus) -> bool {
     waits || founds
 }
 
-/// The clusters that members are recorded in. A restore makes a new cluster, which at first only the restored
-/// member records: then the other records are outdated.
+/// The clusters that members are recorded in, without those that a restore has replaced.
 fn current_clusters(statuses: &[EtcdMemberStatus]) -> BTreeSet<String> {
-    let restored = statuses.iter().filter_map(|status| {
-        let restoration = status.last_restoration.as_ref()?;
-        let cluster = restoration.cluster_id.clone()?;
-        let is_current = status.cluster_id.as_ref() == Some(&cluster);
-        is_current.then_some((restoration.start_time.as_ref()?.0, cluster))
-    });
-    match restored.max() {
-        Some((_, newest)) => BTreeSet::from([newest]),
+    match EtcdMemberStatus::restored_cluster(statuses) {
+        Some(restored) => BTreeSet::from([restored.to_owned()]),
         None => statuses
             .iter()
             .filter_map(|status| status.cluster_id.clone())
@@ -253,6 +256,7 @@ mod tests {
         EtcdMemberStatus {
             cluster_id: Some(cluster.to_owned()).filter(|id| !id.is_empty()),
             last_restoration: restored.map(|(second, cluster)| Restoration {
+                recovery_uid: None,
                 type_: RestorationType::FromSnapshot,
                 status: RestorationStatus::Success,
                 reason: None,

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use api::v1alpha1::Recovery;
 use etcd_storage::{cluster::Id, validate::DataDir};
 use service::error_chain;
 use tokio::time::timeout;
@@ -15,7 +16,8 @@ use super::{
     decision::{
         Decision,
         input::{
-            ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, StoredBackups,
+            ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, RecoveryRole,
+            StoredBackups,
         },
     },
     founders,
@@ -23,6 +25,7 @@ use super::{
     member_records::{MemberRecords, UncoveredRevisions, recorded_cluster},
     peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
     peer_volumes::{self, PeerVolume, query_volumes},
+    recovery,
     running_cluster::RunningCluster,
     validation_cache::ValidationCache,
 };
@@ -48,6 +51,8 @@ pub(super) struct Observation {
     pub(super) cluster: Option<RunningCluster>,
     /// The data directory, if it is intact.
     pub(super) data_dir: Option<DataDir>,
+    /// The recovery that this member takes part in.
+    pub(super) recovery: Option<Recovery>,
     /// What a restore can't bring back, as far as it was reported.
     pub(super) uncovered: Option<UncoveredRevisions>,
     /// Details for users, about everything that isn't as it should be.
@@ -83,9 +88,11 @@ pub(super) async fn observe(
                 _ => MemberPosition::Later,
             },
             created_as_learner: false,
+            recovery: RecoveryRole::None,
         },
         cluster: None,
         data_dir: None,
+        recovery: None,
         uncovered: None,
         notes,
     };
@@ -115,6 +122,7 @@ impl Observation {
             stored_backups(backups, &mut self.notes),
             query_volumes(context, VOLUMES_TIMEOUT)
         );
+        (self.input.recovery, self.recovery) = recovery::observe(context, &records, None);
         self.input.formation = records.formation(context.cluster.members.len(), &volumes);
         self.input.created_as_learner = records.created_as_learner;
         self.input.bootstrapped_before |= records.bootstrapped_before;
@@ -124,10 +132,12 @@ impl Observation {
         if records.is_leaving {
             self.input.position = MemberPosition::Leaving;
         }
-        if matches!(
-            self.input.position,
-            MemberPosition::Only | MemberPosition::Leaving
-        ) {
+        if self.input.recovery != RecoveryRole::None
+            || matches!(
+                self.input.position,
+                MemberPosition::Only | MemberPosition::Leaving
+            )
+        {
             return;
         }
         let mut recorded = records.clusters;
@@ -167,6 +177,7 @@ impl Observation {
             return;
         };
         let (records, clusters, volumes) = query_for_valid_data(context, self.input.position).await;
+        (self.input.recovery, self.recovery) = recovery::observe(context, &records, Some(&data_cluster));
         if records.is_leaving {
             self.input.position = MemberPosition::Leaving;
         }
@@ -174,15 +185,10 @@ impl Observation {
         let may_have_formed = data_cluster_runs
             || records.clusters.contains(&data_cluster)
             || peer_volumes::have_data_of(&volumes, &data_cluster);
-        if !may_have_formed && data_dir.has_only_founders {
-            // A cluster that runs is joined, whatever the store has.
-            let backups = backups.filter(|_| clusters.is_empty());
-            let backups = stored_backups(backups, &mut self.notes).await;
-            if let Some((data, why)) = founders::objection(context, data_dir, &volumes, backups) {
-                self.notes.push(why.to_owned());
-                self.input.data = data;
-                return;
-            }
+        // A cluster that runs is joined, whatever the store has.
+        let backups = backups.filter(|_| clusters.is_empty());
+        if !may_have_formed && self.must_not_found(context, backups, data_dir, &volumes).await {
+            return;
         }
         self.cluster = if data_cluster_runs {
             self.find_cluster_of_data(context, clusters, data_dir)
@@ -214,6 +220,26 @@ impl Observation {
             DataOrigin::OtherCluster => self.found_other_cluster(context),
             DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
         }
+    }
+
+    /// Whether the data has only the founders of a cluster, and they must not form it.
+    async fn must_not_found(
+        &mut self,
+        context: &MemberContext,
+        backups: Option<&BackupSource>,
+        data_dir: &DataDir,
+        volumes: &[PeerVolume],
+    ) -> bool {
+        if !data_dir.has_only_founders {
+            return false;
+        }
+        let backups = stored_backups(backups, &mut self.notes).await;
+        let objection = founders::objection(context, data_dir, volumes, backups);
+        if let Some((data, why)) = objection {
+            self.notes.push(why.to_owned());
+            self.input.data = data;
+        }
+        objection.is_some()
     }
 
     /// The data is of another cluster, so it matters how this Etcd's cluster lists the member.
@@ -264,7 +290,7 @@ impl Observation {
     /// cluster, which records the configured ones.
     pub(super) fn recorded_peer_urls(&self, decision: Decision) -> Vec<String> {
         match decision {
-            Decision::Restore | Decision::Wait(_) | Decision::Refuse(_) => Vec::new(),
+            Decision::Restore | Decision::Recover | Decision::Wait(_) | Decision::Refuse(_) => Vec::new(),
             Decision::StartOnData => self.data_dir.iter().flat_map(own_peer_urls).cloned().collect(),
             Decision::FormCluster | Decision::StartAsLearner | Decision::Join | Decision::Rejoin => {
                 let members = self.cluster.iter().flat_map(|cluster| &cluster.members);
@@ -292,7 +318,12 @@ async fn query_for_valid_data(
         };
         tokio::join!(query_peers(context, limit), query_volumes(context, limit))
     };
-    let read_records = timeout(RECORDS_TIMEOUT, MemberRecords::read(context));
+    let limit = if recovery::needs_records(context) {
+        Duration::MAX
+    } else {
+        RECORDS_TIMEOUT
+    };
+    let read_records = timeout(limit, MemberRecords::read(context));
     let (records, (clusters, volumes)) = tokio::join!(read_records, query_others);
     let mut records = records.unwrap_or_default();
     if records.clusters.is_empty()

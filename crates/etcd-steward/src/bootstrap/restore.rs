@@ -4,12 +4,13 @@ mod damaged_data;
 mod engine;
 mod progress;
 mod report;
+mod survivor;
 
 use std::time::Instant;
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{MemberState, MemberSubState, transition_reason as reason},
+    v1alpha1::{MemberState, MemberSubState, Recovery, RecoverySource, transition_reason as reason},
 };
 use etcd_backup::catalog::{Catalog, FindError, PlanError, RestorePlan, RestorePoint};
 use etcd_storage::{assemble, cluster, full::IntegrityOverrides, restore::Restored};
@@ -19,7 +20,7 @@ use tracing::{info, instrument, warn};
 
 use self::{
     damaged_data::NewerDatabase,
-    engine::{NewDataDir, Source, write_data_dir},
+    engine::{FirstRevision, NewDataDir, Source, write_data_dir},
     report::{RestoreReport, RestoredFrom},
 };
 use super::backup_source::BackupSource;
@@ -57,6 +58,8 @@ pub(super) enum RestoreError {
     Record(#[source] Box<kube::Error>),
     #[error("the restore was aborted: {0}")]
     Aborted(String),
+    #[error("the source of the recovery can't be used: {0}")]
+    SourceUnusable(String),
     /// Two clusters might serve.
     #[error(
         "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
@@ -78,6 +81,7 @@ impl RestoreError {
             Self::Volume(error) => error.reason(),
             Self::Record(_) => condition::RECORD_UNWRITABLE,
             Self::Aborted(_) | Self::Superseded => condition::BROKEN_OFF,
+            Self::SourceUnusable(_) => condition::RECOVERY_SOURCE_UNUSABLE,
         }
     }
 
@@ -85,33 +89,52 @@ impl RestoreError {
     pub(super) fn has_downloaded(&self) -> bool {
         matches!(
             self,
-            Self::Engine(_) | Self::Volume(_) | Self::Record(_) | Self::Aborted(_) | Self::Superseded
+            Self::Engine(_)
+                | Self::SourceUnusable(_)
+                | Self::Volume(_)
+                | Self::Record(_)
+                | Self::Aborted(_)
+                | Self::Superseded
         )
     }
 }
 
-/// Restores the newest state as a cluster of this member alone, which the others join. `data_loss` says what
-/// is lost if a cluster has lost all its data. `still_decided` is awaited when the new data is complete: if it returns
-/// false, nothing is changed.
+/// Why a member restores.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    /// No member has usable data. If their cluster had formed, the text says what is lost.
+    NoData(Option<&'a str>),
+    Recovery(&'a Recovery),
+}
+
+/// Restores the newest state as a cluster of this member alone, which the others join. `still_decided` is awaited when the
+/// new data is complete: if it returns false, nothing is changed.
 #[instrument(name = "restore", skip_all, fields(member = context.member.name))]
 pub(super) async fn run(
     context: &MemberContext,
     source: Option<&BackupSource>,
-    data_loss: Option<&str>,
+    occasion: Occasion<'_>,
     still_decided: impl Future<Output = bool>,
 ) -> Result<(), RestoreError> {
-    context.status.transition(
-        MemberState::Initializing,
-        Some(MemberSubState::Restoration),
-        reason::DB_VALIDATION_FAILED,
-        "fills the data directory from the backups",
-    );
-    let report = RestoreReport::start(&context.status);
-    let start = Instant::now();
-    let result = match source {
-        Some(source) => restore(context, source, data_loss, still_decided).await,
-        None => Err(RestoreError::NoStore),
+    let (why, message, recovery_uid) = match occasion {
+        Occasion::NoData(_) => (
+            reason::DB_VALIDATION_FAILED,
+            "fills the data directory from the backups",
+            None,
+        ),
+        Occasion::Recovery(recovery) => (
+            condition::RECOVERING,
+            "makes a new cluster",
+            Some(recovery.uid.clone()),
+        ),
     };
+    let step = Some(MemberSubState::Restoration);
+    context
+        .status
+        .transition(MemberState::Initializing, step, why, message);
+    let report = RestoreReport::start(&context.status, recovery_uid);
+    let start = Instant::now();
+    let result = restore(context, source, occasion, still_decided).await;
     context.metrics.restored(result.is_ok(), start.elapsed());
     match result {
         Ok((restored, from)) => {
@@ -140,24 +163,63 @@ pub(super) async fn run(
 
 async fn restore(
     context: &MemberContext,
-    source: &BackupSource,
-    data_loss: Option<&str>,
+    source: Option<&BackupSource>,
+    occasion: Occasion<'_>,
     still_decided: impl Future<Output = bool>,
 ) -> Result<(Restored, RestoredFrom), RestoreError> {
-    let mut catalog = read_catalog(context, source).await?;
-    let (new, from) = restore_newest(context, source, &mut catalog, data_loss).await?;
+    let (new, from) = match occasion {
+        Occasion::NoData(data_loss) => {
+            restore_newest(context, source.ok_or(RestoreError::NoStore)?, data_loss).await?
+        }
+        Occasion::Recovery(recovery) => Box::pin(recover(context, source, recovery)).await?,
+    };
     if !still_decided.await {
         volume::remove(&new.path)?;
         return Err(RestoreError::Superseded);
     }
-    record_cluster(
-        context,
-        &hex_id(new.restored.cluster_id.0),
-        from.cluster.as_deref(),
-    )
-    .await?;
+    // This process may end before it reports its success.
+    context.status.update(|status| {
+        if let Some(restoration) = &mut status.last_restoration {
+            restoration.revision = Some(new.restored.data_revision);
+        }
+    });
+    let (cluster_id, previous) = (hex_id(new.restored.cluster_id.0), from.cluster.as_deref());
+    let record = record_cluster(context, &cluster_id, previous);
+    match occasion {
+        Occasion::NoData(_) => record.await?,
+        Occasion::Recovery(recovery) => record_unless_aborted(context, recovery, record).await?,
+    }
     volume::replace(&context.data_dir, &new.path)?;
     Ok((new.restored, from))
+}
+
+/// Restores the source that a person has chosen, and no other one.
+async fn recover(
+    context: &MemberContext,
+    backups: Option<&BackupSource>,
+    recovery: &Recovery,
+) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
+    let raised = FirstRevision::Raised(Some(recovery.highest_revision));
+    let (new, from) = match &recovery.source {
+        RecoverySource::Survivor => survivor::restore(context, recovery, raised).await?,
+        RecoverySource::Backup => {
+            let source = backups.ok_or(RestoreError::NoStore)?;
+            restore_backups(context, source, read_catalog(context, source).await?, raised).await?
+        }
+        RecoverySource::Unrecognized(source) => {
+            return Err(RestoreError::SourceUnusable(format!(
+                "this version doesn't know {source:?}"
+            )));
+        }
+    };
+    let (reached, wanted) = (new.restored.data_revision, recovery.min_revision);
+    if reached < wanted {
+        volume::remove(&new.path)?;
+        return Err(RestoreError::SourceUnusable(format!(
+            "it ends at revision {reached}, before {wanted}"
+        )));
+    }
+    Ok((new, from))
 }
 
 async fn read_catalog(context: &MemberContext, source: &BackupSource) -> Result<Catalog, RestoreError> {
@@ -183,16 +245,21 @@ fn store_error(source: &BackupSource, error: snapstore::Error) -> RestoreError {
 async fn restore_newest(
     context: &MemberContext,
     source: &BackupSource,
-    catalog: &mut Catalog,
     data_loss: Option<&str>,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
+    let catalog = read_catalog(context, source).await?;
+    let first_revision = if source.bump_revision {
+        FirstRevision::Raised(None)
+    } else {
+        FirstRevision::Kept
+    };
     let mut unused = None;
-    if let Some(database) = NewerDatabase::find(context, catalog).await? {
+    if let Some(database) = NewerDatabase::find(context, &catalog).await? {
         info!(
             ?database,
             "the damaged data directory has a newer database than the backups"
         );
-        unused = match database.restore(context, source.bump_revision).await? {
+        unused = match database.restore(context, first_revision).await? {
             Ok(new) => return Ok((new, RestoredFrom::database(&database))),
             Err(why) => Some(why),
         };
@@ -203,7 +270,7 @@ async fn restore_newest(
             .warning_event("Restore", condition::ALL_DATA_LOST, data_loss)
             .await;
     }
-    let (new, mut from) = restore_backups(context, source, catalog).await?;
+    let (new, mut from) = restore_backups(context, source, catalog, first_revision).await?;
     from.data_loss = data_loss.map(str::to_owned);
     from.unused_database = unused;
     Ok((new, from))
@@ -213,7 +280,8 @@ async fn restore_newest(
 async fn restore_backups(
     context: &MemberContext,
     source: &BackupSource,
-    catalog: &mut Catalog,
+    mut catalog: Catalog,
+    first_revision: FirstRevision,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let store = &source.store;
     loop {
@@ -225,7 +293,7 @@ async fn restore_backups(
         for snapshot in &plan.left_out {
             warn!(%snapshot, "restores without it, and loses no revision");
         }
-        match restore_plan(context, source, catalog, &plan).await {
+        match restore_plan(context, source, &catalog, &plan, first_revision).await {
             Err(RestoreError::Engine(error)) if catalog.mark_damaged_by(&error) => {
                 warn!(error = error_chain(&error), "a snapshot turned out to be damaged");
             }
@@ -239,6 +307,7 @@ async fn restore_plan(
     source: &BackupSource,
     catalog: &Catalog,
     plan: &RestorePlan,
+    first_revision: FirstRevision,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let from = RestoredFrom::backups(catalog, plan);
     let chain = Source {
@@ -247,7 +316,7 @@ async fn restore_plan(
         covered_until: from.covered_until,
         overrides: IntegrityOverrides::default(),
     };
-    let new = write_data_dir(context, chain, source.bump_revision).await?;
+    let new = write_data_dir(context, chain, first_revision).await?;
     Ok((new, from))
 }
 
@@ -272,6 +341,29 @@ async fn record_cluster(
         reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
     }
     Ok(())
+}
+
+/// Takes the record back unless the recovery is still wanted after it was written. So the members that an abort releases either
+/// find the new cluster in the records, or it never starts.
+async fn record_unless_aborted(
+    context: &MemberContext,
+    recovery: &Recovery,
+    record: impl Future<Output = Result<(), RestoreError>>,
+) -> Result<(), RestoreError> {
+    let identity = context.identity().recorded(&context.volume)?;
+    let ids = context
+        .status
+        .read(|status| (status.id.clone(), status.cluster_id.clone()));
+    let error = match record.await {
+        Ok(()) if super::recovery::is_wanted(context, recovery).await => return Ok(()),
+        Ok(()) => RestoreError::Superseded,
+        Err(error) => error,
+    };
+    context
+        .status
+        .update(|status| (status.id, status.cluster_id) = ids);
+    identity.write(&context.volume)?;
+    Err(error)
 }
 
 #[cfg(test)]

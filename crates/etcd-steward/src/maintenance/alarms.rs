@@ -18,6 +18,7 @@ const MIN_FREE_DIVISOR: u64 = 20;
 const MIN_GAIN: Threshold = Threshold {
     bytes: 1 << 20,
     percent: 0,
+    size: 0,
 };
 
 /// The IDs of the members for which each alarm is raised.
@@ -68,6 +69,19 @@ impl Maintenance {
             info!(%error, revision, "the history can't be compacted any further");
         }
         self.defragment(MIN_GAIN, progress).await?;
+        self.disarm_if_there_is_space(members).await
+    }
+
+    /// Disarms NOSPACE, if it is raised and there is enough space now.
+    pub async fn accept_writes_again(&self) -> Result<(), MaintenanceError> {
+        let raised = self.alarms().await?.no_space;
+        if !raised.is_empty() {
+            self.disarm_if_there_is_space(&raised).await?;
+        }
+        Ok(())
+    }
+
+    async fn disarm_if_there_is_space(&self, members: &[u64]) -> Result<SpaceRecovery, MaintenanceError> {
         let quota_bytes = self.quota_bytes();
         let databases = self.caught_up_members().await?;
         let size_bytes = databases.iter().map(ConnectedMember::db_size).max().unwrap_or(0);
@@ -85,7 +99,7 @@ impl Maintenance {
     }
 
     /// Size of a database at which the running etcd refuses writes.
-    pub(super) fn quota_bytes(&self) -> u64 {
+    pub fn quota_bytes(&self) -> u64 {
         let configured = self.running_config.option("quota-backend-bytes");
         let configured = configured.and_then(|quota| quota.as_u64());
         configured

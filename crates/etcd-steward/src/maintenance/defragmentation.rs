@@ -26,19 +26,23 @@ const MIN_TIMEOUT: Duration = Duration::from_mins(1);
 /// A member may be elected again after it has handed over the leadership. It tries so often in all.
 const MAX_LEADER_MOVES: usize = 5;
 
-/// How much space a defragmentation has to free to be worth the pause. Both conditions must hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How much space a defragmentation has to free to be worth the pause. All conditions must hold.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Threshold {
     pub bytes: u64,
     /// Share of the database file.
     pub percent: u64,
+    /// Size of the database file in bytes.
+    pub size: u64,
 }
 
 impl Threshold {
     /// Whether a database file of `size` bytes, of which `in_use` hold data, reaches the threshold.
     pub fn is_reached(self, size: u64, in_use: u64) -> bool {
         let free = size.saturating_sub(in_use);
-        free >= self.bytes && free.saturating_mul(100) >= size.saturating_mul(self.percent)
+        size >= self.size
+            && free >= self.bytes
+            && free.saturating_mul(100) >= size.saturating_mul(self.percent)
     }
 }
 
@@ -180,17 +184,25 @@ fn timeout_for(size: u64) -> Duration {
 
 fn skipped(member: &ConnectedMember, threshold: Threshold) -> MemberDefragmentation {
     let (size, in_use) = (member.db_size(), member.db_size_in_use());
+    let reason = if size < threshold.size {
+        format!(
+            "its database has {size} bytes; it is worth it from {} bytes on",
+            threshold.size
+        )
+    } else {
+        format!(
+            "{} of {size} bytes would be won; it is worth it from {} bytes and {} % on",
+            size.saturating_sub(in_use),
+            threshold.bytes,
+            threshold.percent
+        )
+    };
     MemberDefragmentation {
         member: member.name.clone(),
         db_size_before_bytes: member.status.db_size(),
         db_size_after_bytes: member.status.db_size(),
         skipped: true,
-        reason: format!(
-            "{} of {size} bytes would be won; it is worth it from {} bytes and {} % on",
-            size.saturating_sub(in_use),
-            threshold.bytes,
-            threshold.percent
-        ),
+        reason,
         duration: None,
     }
 }
@@ -200,10 +212,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_conditions_of_a_threshold_must_hold() {
-        let both = Threshold {
+    fn all_conditions_of_a_threshold_must_hold() {
+        let all = Threshold {
             bytes: 8,
             percent: 10,
+            size: 20,
         };
         for (size, in_use, expected) in [
             (100, 100, false),
@@ -211,11 +224,12 @@ mod tests {
             (100, 90, true),
             (20, 13, false), // 35 percent, 7 bytes
             (20, 12, true),
+            (19, 0, false),
             (10, 20, false), // measured at different times
         ] {
-            assert_eq!(both.is_reached(size, in_use), expected, "{in_use} of {size}");
+            assert_eq!(all.is_reached(size, in_use), expected, "{in_use} of {size}");
         }
-        assert!(Threshold { bytes: 0, percent: 0 }.is_reached(0, 0));
+        assert!(Threshold::default().is_reached(0, 0));
     }
 
     #[test]

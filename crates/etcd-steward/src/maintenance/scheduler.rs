@@ -27,6 +27,7 @@ use crate::{
 const MIN_GAIN: Threshold = Threshold {
     bytes: 4 << 20,
     percent: 10,
+    size: 0,
 };
 /// Between the scheduled times a database is defragmented when it has reached this part of its quota…
 const QUOTA_PRESSURE_PERCENT: u64 = 80;

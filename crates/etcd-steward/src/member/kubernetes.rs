@@ -24,7 +24,10 @@ use kube::{
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Value, json};
 use service::error_chain;
-use tokio::{sync::Mutex, try_join};
+use tokio::{
+    sync::{Mutex, watch},
+    try_join,
+};
 use tracing::{debug, info};
 
 /// Field manager of server-side apply, and the reporting controller of Events.
@@ -53,6 +56,8 @@ pub struct Kubernetes {
     /// Whether this member reports in its Lease, and not in an EtcdMember.
     reports_in_lease: bool,
     report_lock: Arc<Mutex<ReportState>>,
+    /// The annotation of a recovery, as the watch of this member's object has seen it last.
+    recovery: watch::Sender<Option<String>>,
 }
 
 /// Held while the status is written, so that an older status can't overtake a newer one.
@@ -96,7 +101,13 @@ impl Kubernetes {
             name: member.to_owned(),
             reports_in_lease: steward.reports_in_leases,
             report_lock: Arc::default(),
+            recovery: watch::Sender::default(),
         })
+    }
+
+    /// This member's annotation [`labels::annotation::RECOVERY`]. It may be outdated: decisions read the record.
+    pub fn watch_recovery(&self) -> watch::Receiver<Option<String>> {
+        self.recovery.subscribe()
     }
 
     /// What this member has recorded.
@@ -263,6 +274,7 @@ pub(super) mod testing {
             member_names: Arc::default(),
             name: "t1-0".to_owned(),
             reports_in_lease: false,
+            recovery: watch::Sender::default(),
             report_lock: Arc::default(),
         }
     }

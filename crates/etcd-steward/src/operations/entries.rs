@@ -40,6 +40,12 @@ pub(super) struct Entries {
 }
 
 impl Entries {
+    /// Of any type.
+    pub(super) fn newest_of_request(&self, request_id: &str) -> Option<&Entry> {
+        let mut entries = self.order.iter().rev().filter_map(|id| self.by_id.get(id));
+        entries.find(|entry| !request_id.is_empty() && entry.operation.borrow().request_id == request_id)
+    }
+
     /// The operation with the same type and request ID that runs or has succeeded.
     pub(super) fn find(
         &self,

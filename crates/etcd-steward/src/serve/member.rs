@@ -4,6 +4,7 @@ use anyhow::Context as _;
 
 use super::{Setup, tasks::Tasks};
 use crate::{
+    bootstrap::recovery::stop_lost_cluster,
     config,
     member::{
         MemberContext, cluster_record::keep_cluster_recorded, learner_removal::LearnerRemoval,
@@ -27,6 +28,8 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
     };
     tasks.spawn("learners", learner_removal.run(shutdown()));
     tasks.spawn("peer URLs", PeerUrls { context: context() }.run(shutdown()));
+    let recovery = shutdown().run_until_cancelled_owned(stop_lost_cluster(context()));
+    tasks.spawn("recovery", async { recovery.await.unwrap_or(()) });
     let args = &setup.args;
     let changes = config::watch_folders(&[&args.config, &args.etcd_tls, &args.client_tls])?;
     tasks.spawn("rollout", Rollout { context: context() }.run(changes, shutdown()));

@@ -1,8 +1,10 @@
 //! Starts operations, whether they are requested by gRPC or by HTTP.
 
+use api::{quantity, v1alpha1::EtcdMemberStatus};
 use snapstore::{SnapshotKind, StoredSnapshot};
-use steward_proto::v1::{Operation, Snapshot, SnapshotResult, SnapshotType, operation};
+use steward_proto::v1::{DefragmentRequest, Operation, Snapshot, SnapshotResult, SnapshotType, operation};
 use tokio::sync::watch;
+use tracing::warn;
 
 use super::{Api, error::ApiError};
 use crate::{
@@ -39,11 +41,14 @@ impl Api {
             parameters: format!("{} {marks:?}", kind.as_str()),
             request_id,
         };
+        let status = self.context.status.clone();
         let operation = self.operations.start(&request, |_| async move {
             match backups.take(kind, marks).await {
                 Ok(stored) => Ok(operation::Result::Snapshot(SnapshotResult {
                     skipped: stored.is_none(),
-                    snapshot: stored.as_ref().map(snapshot),
+                    snapshot: stored.map(|stored| {
+                        status.read(|status| with_uncompressed_size(snapshot(&stored), status))
+                    }),
                 })),
                 Err(error) => Err(OperationFailure::from(&error)),
             }
@@ -72,27 +77,42 @@ impl Api {
         }
     }
 
-    /// Starts the defragmentation of all members that have at least `min_reclaimable` free bytes in their
-    /// databases.
+    /// Starts the defragmentation of all members that reach the thresholds.
     pub(super) fn start_defragmentation(
         &self,
-        min_reclaimable: i64,
-        request_id: &str,
+        wanted: &DefragmentRequest,
     ) -> Result<watch::Receiver<Operation>, ApiError> {
-        check_request_id(request_id)?;
-        let bytes = non_negative("minReclaimableBytes", min_reclaimable)?;
-        let threshold = Threshold { bytes, percent: 0 };
+        check_request_id(&wanted.request_id)?;
+        if wanted.min_quota_percent > 100 {
+            return Err(invalid("minQuotaPercent", "more than 100"));
+        }
         let maintenance = self.maintenance.clone();
+        let threshold = Threshold {
+            bytes: non_negative("minReclaimableBytes", wanted.min_reclaimable_bytes)?,
+            percent: 0,
+            size: maintenance.quota_bytes() / 100 * u64::from(wanted.min_quota_percent),
+        };
         let request = OperationRequest {
             type_: "Defragment",
-            parameters: min_reclaimable.to_string(),
-            request_id,
+            parameters: format!(
+                "{} {} {}",
+                threshold.bytes, wanted.min_quota_percent, wanted.force
+            ),
+            request_id: &wanted.request_id,
         };
+        let backups = self.backups.clone().filter(|_| !wanted.force);
         let operation = self.operations.start(&request, |progress| async move {
+            if let Some(mut backups) = backups.filter(|backups| backups.state.borrow().reads_database) {
+                progress.report("waits until a full snapshot is read", 0, 0, "members");
+                // Without a sender, there are no backups any more.
+                let _ = backups.state.wait_for(|state| !state.reads_database).await;
+            }
             let result = maintenance.defragment(threshold, &progress).await;
-            result
-                .map(operation::Result::Defragment)
-                .map_err(|error| OperationFailure::from(&error))
+            let result = result.map_err(|error| OperationFailure::from(&error))?;
+            if let Err(error) = maintenance.accept_writes_again().await {
+                warn!(%error, "if the alarm NOSPACE is raised, it is left to the leader's steward");
+            }
+            Ok(operation::Result::Defragment(result))
         });
         Ok(operation?)
     }
@@ -168,5 +188,19 @@ pub(super) fn snapshot(stored: &StoredSnapshot) -> Snapshot {
         create_time: Some(std::time::SystemTime::from(stored.name.created_on).into()),
         size_bytes: i64::try_from(stored.object.size).unwrap_or(i64::MAX),
         r#final: stored.name.is_final,
+        uncompressed_size_bytes: 0,
     }
+}
+
+/// The member reports that size of the snapshots that it has taken last.
+fn with_uncompressed_size(mut snapshot: Snapshot, status: &EtcdMemberStatus) -> Snapshot {
+    let mut newest = status
+        .snapshots
+        .last_full
+        .iter()
+        .chain(&status.snapshots.last_delta);
+    let reported = newest.find(|reported| reported.name == snapshot.name);
+    let size = reported.and_then(|reported| quantity::bytes(reported.size.as_ref()?).ok());
+    snapshot.uncompressed_size_bytes = size.and_then(|size| size.try_into().ok()).unwrap_or(0);
+    snapshot
 }

@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::json;
 use service::error_chain;
 use snapstore::SnapshotKind;
-use steward_proto::v1::{Operation, OperationState, operation::Result as OperationResult};
+use steward_proto::v1::{DefragmentRequest, Operation, OperationState, operation::Result as OperationResult};
 use tokio::sync::watch;
 
 pub(super) use self::problem::Problem;
@@ -78,12 +78,15 @@ async fn reject_bodies(request: Request, next: Next) -> Response {
 /// The parameters of all operations. Each operation ignores those of the others.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "independent parameters")]
 struct Parameters {
     r#final: bool,
     accept_fewer_keys: bool,
     r#async: bool,
     request_id: String,
     min_reclaimable_bytes: i64,
+    min_quota_percent: u32,
+    force: bool,
     revision: i64,
 }
 
@@ -156,7 +159,13 @@ async fn defragment(
     query: ParameterQuery,
 ) -> Result<Response, Problem> {
     let parameters = Parameters::new(query, &headers)?;
-    let operation = api.start_defragmentation(parameters.min_reclaimable_bytes, &parameters.request_id)?;
+    let operation = api.start_defragmentation(&DefragmentRequest {
+        min_reclaimable_bytes: parameters.min_reclaimable_bytes,
+        min_quota_percent: parameters.min_quota_percent,
+        force: parameters.force,
+        request_id: parameters.request_id,
+        r#async: parameters.r#async,
+    })?;
     finish(operation, parameters.r#async, &headers).await
 }
 

@@ -203,7 +203,7 @@ fn last_known(name: &str, status: &EtcdMemberStatus) -> Member {
     member
 }
 
-fn condition(condition: &v1alpha1::Condition) -> Condition {
+pub(super) fn condition(condition: &v1alpha1::Condition) -> Condition {
     let time = |time: &Time| std::time::SystemTime::from(time.0).into();
     Condition {
         r#type: condition.type_.clone(),

@@ -167,7 +167,8 @@ impl Identity {
         recorded.write(volume)
     }
 
-    fn write(&self, volume: &Path) -> Result<(), VolumeError> {
+    /// Replaces what is recorded on the volume.
+    pub fn write(&self, volume: &Path) -> Result<(), VolumeError> {
         let text = serde_json::to_vec(self).map_err(io::Error::from);
         let file = volume.join(FILE);
         text.and_then(|text| files::replace(&file, &text))

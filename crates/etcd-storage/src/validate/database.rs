@@ -14,6 +14,7 @@ use std::{
 
 use super::{Rejection, exists, open, unreadable};
 use crate::{
+    bolt::Db,
     cluster::Id,
     compression::Compression,
     object::{Chain, Object},
@@ -21,6 +22,35 @@ use crate::{
     schema::DbInfo,
     wal,
 };
+
+/// What a data directory has, as read without its lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DatabaseSummary {
+    pub revision: i64,
+    /// From the log.
+    pub cluster_id: Id,
+    /// When etcd last wrote to it.
+    pub modified: SystemTime,
+    /// `None` when the database lists no members.
+    pub voters: Option<usize>,
+}
+
+impl DatabaseSummary {
+    /// `None` if there is no database, if it can't be read, or if no log names its cluster. An etcd may have it open, and
+    /// isn't disturbed. If that writes meanwhile, the summary may be outdated or missing.
+    pub fn read(data_dir: &Path) -> Option<Self> {
+        let member = SafePath::in_trusted_parent(data_dir).join("member");
+        let file = member.join("snap/db").open().ok()?;
+        let modified = file.metadata().ok()?.modified().ok()?;
+        let info = DbInfo::read(&Db::from_file(file).ok()?).ok()?;
+        Some(Self {
+            revision: info.revision,
+            cluster_id: wal::find_cluster(&member.join("wal"))?,
+            modified,
+            voters: info.voters,
+        })
+    }
+}
 
 /// A database with a last revision. Its pages aren't checked yet: a restore does that. No etcd can open it meanwhile.
 #[derive(Debug)]

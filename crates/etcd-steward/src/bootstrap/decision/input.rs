@@ -13,6 +13,20 @@ pub struct DecisionInput {
     pub position: MemberPosition,
     /// Whether the member was created by a scale-out: it has to join the cluster, and must not form one.
     pub created_as_learner: bool,
+    pub recovery: RecoveryRole,
+}
+
+/// What a recovery from the loss of the quorum, to which a person has consented, wants from this member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RecoveryRole {
+    /// There is no recovery, or this member has done its part.
+    None,
+    /// The member has stopped for one, and the records don't say what has become of it.
+    Unknown,
+    /// Its etcd has to stay stopped.
+    Stop,
+    /// It has to make the new cluster.
+    Restore,
 }
 
 /// The state of this member's data directory.

@@ -21,6 +21,7 @@ impl WaitReason {
             Self::FirstMemberRestoring => condition::FIRST_MEMBER_RESTORING,
             Self::NoClusterToJoin => condition::NO_CLUSTER_TO_JOIN,
             Self::ScaledIn => condition::SCALED_IN,
+            Self::Recovering | Self::RecoveryUnknown => condition::RECOVERING,
         }
     }
 }
@@ -64,6 +65,11 @@ impl fmt::Display for WaitReason {
             }
             Self::FirstMemberRestoring => "waiting for the first member to restore the cluster, to join it",
             Self::NoClusterToJoin => "waiting for a running cluster to join as a learner",
+            Self::Recovering => "etcd is stopped, and its data left as it is, while a task recovers the cluster",
+            Self::RecoveryUnknown => {
+                "etcd was stopped for a recovery, and the Kubernetes API doesn't say whether that has made a new \
+                 cluster; trying again"
+            }
             Self::ScaledIn => "the Etcd is scaled in: this member leaves the cluster, and its pod is deleted",
         })
     }

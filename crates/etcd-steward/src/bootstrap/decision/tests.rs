@@ -2,7 +2,7 @@ mod table;
 
 use std::iter::successors;
 
-use self::table::TABLE;
+use self::table::{RECOVERY_TABLE, TABLE};
 use super::{
     Decision::*,
     input::{
@@ -82,6 +82,7 @@ fn all_inputs() -> Vec<DecisionInput> {
                         backups,
                         position,
                         created_as_learner,
+                        recovery: RecoveryRole::None,
                     }),
                 );
             }
@@ -105,6 +106,40 @@ fn every_combination_is_in_the_table_once() {
     }
     let listed: usize = TABLE.iter().map(table::Row::len).sum();
     assert_eq!(listed, inputs.len(), "the table lists nothing else");
+}
+
+#[test]
+fn every_combination_with_a_recovery_is_in_its_table_once() {
+    let roles = values(RecoveryRole::Unknown, |role| match role {
+        RecoveryRole::Unknown => Some(RecoveryRole::Stop),
+        RecoveryRole::Stop => Some(RecoveryRole::Restore),
+        RecoveryRole::Restore | RecoveryRole::None => None,
+    });
+    for (&recovery, &input) in pairs(&roles, &all_inputs()) {
+        let input = DecisionInput { recovery, ..input };
+        let rows = RECOVERY_TABLE
+            .iter()
+            .filter(|(roles, data, _)| roles.contains(&recovery) && data.contains(&input.data));
+        let decisions: Vec<_> = rows.map(|(.., decision)| *decision).collect();
+        assert_eq!(decisions, [decide(&input)], "{input:?}");
+    }
+}
+
+#[test]
+fn restored_data_is_only_used_if_the_decision_still_holds() {
+    for (before, now, expected) in [
+        (Restore, Restore, Some(true)),
+        (Restore, Wait(WaitReason::StoreUnreachable), Some(true)),
+        (Restore, Wait(WaitReason::PeersUnreachable), None),
+        (Restore, Wait(WaitReason::Recovering), Some(false)),
+        (Restore, Recover, Some(false)),
+        (Recover, Recover, Some(true)),
+        (Recover, Wait(WaitReason::RecoveryUnknown), None),
+        (Recover, Wait(WaitReason::StoreUnreachable), Some(false)),
+        (Recover, StartOnData, Some(false)),
+    ] {
+        assert_eq!(now.confirms(before), expected, "{before:?}, then {now:?}");
+    }
 }
 
 /// Whether a founding member, which its cluster lists, starts for the first time.

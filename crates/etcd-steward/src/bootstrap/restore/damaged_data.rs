@@ -1,22 +1,17 @@
 //! The database of the damaged data directory. If only etcd's log is damaged, it may be intact, and have newer writes than
 //! the backups. Then it is restored instead of them.
 
-use std::{io, sync::Arc};
+use std::{io, path::Path};
 
-use etcd_backup::catalog::{Catalog, RemoteChain, is_damage};
-use etcd_storage::{
-    assemble, checksum,
-    cluster::Id,
-    full::{self, IntegrityOverrides},
-    validate::StoredDatabase,
-};
+use etcd_backup::catalog::{Catalog, is_damage};
+use etcd_storage::{assemble, checksum, cluster::Id, full, validate::StoredDatabase};
 use jiff::Timestamp;
 use service::error_chain;
 use tracing::warn;
 
 use super::{
     RestoreError,
-    engine::{NewDataDir, Source, write_data_dir},
+    engine::{FirstRevision, NewDataDir, Source, write_data_dir},
 };
 use crate::{
     bootstrap::data_dir_check::LOCK_TIMEOUT, etcd::hex_id, member::MemberContext, volume::VolumeError,
@@ -38,10 +33,7 @@ impl NewerDatabase {
         context: &MemberContext,
         catalog: &Catalog,
     ) -> Result<Option<Self>, VolumeError> {
-        let data_dir = context.data_dir.clone();
-        let found = tokio::task::spawn_blocking(move || StoredDatabase::find(&data_dir, LOCK_TIMEOUT)).await;
-        let database = found.map_err(io::Error::other).flatten();
-        let database = database.map_err(VolumeError::at("read the database of", &context.data_dir))?;
+        let database = find_database(&context.data_dir).await?;
         let backups_end = catalog.last_revision();
         let Some(database) = database.filter(|database| database.revision > backups_end) else {
             return Ok(None);
@@ -57,7 +49,7 @@ impl NewerDatabase {
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
-        raise_revision: bool,
+        first_revision: FirstRevision,
     ) -> Result<Result<NewDataDir, String>, RestoreError> {
         let revision = self.revision();
         if !self.is_recorded_cluster {
@@ -66,8 +58,8 @@ impl NewerDatabase {
                  it belongs to this cluster"
             )));
         }
-        match write_data_dir(context, self.source(), raise_revision).await {
-            Err(RestoreError::Engine(error)) if is_damage(&error) && !is_unreadable(&error) => {
+        match write_data_dir(context, Source::of_database(&self.database), first_revision).await {
+            Err(RestoreError::Engine(error)) if is_damaged_database(&error) => {
                 let error = error_chain(&error);
                 warn!(error, "the newer database is damaged, too");
                 Ok(Err(format!(
@@ -91,24 +83,13 @@ impl NewerDatabase {
     pub(super) fn covered_until(&self) -> Timestamp {
         Timestamp::try_from(self.database.modified).unwrap_or_default()
     }
+}
 
-    fn source(&self) -> Source {
-        let downloaded = Arc::default();
-        Source {
-            chain: RemoteChain {
-                objects: self.database.chain(&downloaded),
-                size: self.database.size,
-                downloaded,
-            },
-            end: self.revision(),
-            covered_until: self.covered_until(),
-            // Only snapshots end with a checksum.
-            overrides: IntegrityOverrides {
-                skip_hash_check: true,
-                ..IntegrityOverrides::default()
-            },
-        }
-    }
+pub(super) async fn find_database(data_dir: &Path) -> Result<Option<StoredDatabase>, VolumeError> {
+    let path = data_dir.to_owned();
+    let found = tokio::task::spawn_blocking(move || StoredDatabase::find(&path, LOCK_TIMEOUT)).await;
+    let database = found.map_err(io::Error::other).flatten();
+    database.map_err(VolumeError::at("read the database of", data_dir))
 }
 
 /// Whether the volume says that this member was last in the cluster, and its EtcdMember doesn't contradict. An earlier restore
@@ -122,13 +103,14 @@ fn is_recorded(context: &MemberContext, cluster: Option<Id>) -> Result<bool, Vol
     Ok(cluster.is_some() && is_on_volume && is_current)
 }
 
-/// Whether the disk has failed, which says nothing about the data.
-fn is_unreadable(error: &assemble::Error) -> bool {
-    matches!(
-        error,
-        assemble::Error::Base {
-            source: full::Error::Damaged(checksum::Error::Read { .. }),
-            ..
-        }
-    )
+/// A disk that has failed says nothing about the data.
+pub(super) fn is_damaged_database(error: &assemble::Error) -> bool {
+    is_damage(error)
+        && !matches!(
+            error,
+            assemble::Error::Base {
+                source: full::Error::Damaged(checksum::Error::Read { .. }),
+                ..
+            }
+        )
 }

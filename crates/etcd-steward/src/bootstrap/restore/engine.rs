@@ -18,6 +18,7 @@ use etcd_storage::{
     full::IntegrityOverrides,
     object::{Chain, RestoreTarget},
     restore::{Options, Restored},
+    validate::StoredDatabase,
 };
 use jiff::{SignedDuration, Timestamp};
 use service::error_chain;
@@ -45,6 +46,36 @@ pub(super) struct Source {
     pub(super) overrides: IntegrityOverrides,
 }
 
+impl Source {
+    /// The database of a data directory.
+    pub(super) fn of_database(database: &StoredDatabase) -> Self {
+        let downloaded = Arc::default();
+        Self {
+            chain: RemoteChain {
+                objects: database.chain(&downloaded),
+                size: database.size,
+                downloaded,
+            },
+            end: database.revision,
+            covered_until: Timestamp::try_from(database.modified).unwrap_or_default(),
+            // Only snapshots end with a checksum.
+            overrides: IntegrityOverrides {
+                skip_hash_check: true,
+                ..IntegrityOverrides::default()
+            },
+        }
+    }
+}
+
+/// The revision that a restored cluster begins with.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum FirstRevision {
+    /// The last one of its data.
+    Kept,
+    /// One above all that clients can have seen. They may have seen this one, even if the data ends before it.
+    Raised(Option<i64>),
+}
+
 /// A complete data directory that doesn't have its name yet.
 #[derive(Debug)]
 pub(super) struct NewDataDir {
@@ -52,12 +83,11 @@ pub(super) struct NewDataDir {
     pub(super) restored: Restored,
 }
 
-/// Writes the data directory of a new cluster, whose only member is this one. `raise_revision`: above all that clients
-/// can have seen.
+/// Writes the data directory of a new cluster, whose only member is this one.
 pub(super) async fn write_data_dir(
     context: &MemberContext,
     source: Source,
-    raise_revision: bool,
+    first_revision: FirstRevision,
 ) -> Result<NewDataDir, RestoreError> {
     let path = context.data_dir.with_extension("restored");
     let member = &context.member;
@@ -71,10 +101,17 @@ pub(super) async fn write_data_dir(
         target: RestoreTarget::Latest,
         minor: None,
         newest: context.etcd.version().borrow().parse().ok(),
-        bump_revision: raise_revision.then(|| {
-            let uncovered = Timestamp::now().duration_since(source.covered_until);
-            revision_bump(source.end, uncovered, last_bumped_revision(context))
-        }),
+        bump_revision: match first_revision {
+            FirstRevision::Kept => None,
+            FirstRevision::Raised(seen) => {
+                let uncovered = Timestamp::now().duration_since(source.covered_until);
+                Some(revision_bump(
+                    source.end,
+                    uncovered,
+                    last_bumped_revision(context).max(seen),
+                ))
+            }
+        },
         unknown_lease_ttl: None,
         overrides: source.overrides,
     };
@@ -240,7 +277,7 @@ mod tests {
         });
         let abandoned = tokio::spawn({
             let context = context.clone();
-            async move { write_data_dir(&context, first, false).await }
+            async move { write_data_dir(&context, first, FirstRevision::Kept).await }
         });
         // Restores of other tests may come first.
         let begun = tokio::task::spawn_blocking(move || (events.recv(), events));
@@ -251,7 +288,7 @@ mod tests {
         let second = source(move || {
             let _ = log.send("second reads");
         });
-        let second = tokio::spawn(async move { write_data_dir(&context, second, false).await });
+        let second = tokio::spawn(async move { write_data_dir(&context, second, FirstRevision::Kept).await });
         tokio::time::sleep(Duration::from_millis(300)).await;
         drop(unblock);
         let new = second.await.unwrap().unwrap();

@@ -51,6 +51,15 @@ impl RestoredFrom {
         }
     }
 
+    pub(super) fn survivor(cluster: &str, covered_until: Timestamp) -> Self {
+        Self {
+            database: Some(format!("this member's data of cluster {cluster}")),
+            cluster: Some(cluster.to_owned()),
+            covered_until,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn backups(catalog: &Catalog, plan: &RestorePlan) -> Self {
         let names: Vec<_> = catalog
             .snapshots(&plan.chain)
@@ -111,14 +120,16 @@ impl RestoredFrom {
 pub(super) struct RestoreReport<'a> {
     status: &'a Status,
     start_time: Time,
+    recovery_uid: Option<String>,
 }
 
 impl<'a> RestoreReport<'a> {
     /// Reports a restore that is in progress.
-    pub(super) fn start(status: &'a Status) -> Self {
+    pub(super) fn start(status: &'a Status, recovery_uid: Option<String>) -> Self {
         let report = Self {
             status,
             start_time: now(),
+            recovery_uid,
         };
         report.update(|restoration| restoration.message = Some("reads the backups".to_owned()));
         report
@@ -171,6 +182,7 @@ impl<'a> RestoreReport<'a> {
                 start_time: Some(self.start_time.clone()),
                 end_time: None,
                 cluster_id: this.and_then(|this| this.cluster_id),
+                recovery_uid: self.recovery_uid.clone(),
                 snapshot: None,
                 snapshot_sha256: None,
                 deltas: None,

@@ -42,14 +42,16 @@ fn backups(fixture: &str) -> BackupSource {
 async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
     let volume = tempfile::tempdir().unwrap();
     let (context, source) = (member(volume.path()), backups("etcd36"));
-    let result = run(&context, Some(&source), None, async { false }).await;
+    let result = run(&context, Some(&source), Occasion::NoData(None), async { false }).await;
     assert!(matches!(result, Err(RestoreError::Superseded)), "{result:?}");
     assert_eq!(
         fs::read_dir(volume.path()).unwrap().count(),
         0,
         "something was written"
     );
-    run(&context, Some(&source), None, async { true }).await.unwrap();
+    run(&context, Some(&source), Occasion::NoData(None), async { true })
+        .await
+        .unwrap();
     assert!(context.data_dir.join("member/snap/db").exists());
 }
 
@@ -62,9 +64,14 @@ async fn old_data_gives_way_on_a_full_volume() {
     let (context, aside) = (member(volume.path()), volume.path().join("new.aside-1"));
     fs::create_dir(&aside).unwrap();
     SmallVolume::fill(&aside.join("db"));
-    run(&context, Some(&backups("etcd36")), None, async { true })
-        .await
-        .unwrap();
+    run(
+        &context,
+        Some(&backups("etcd36")),
+        Occasion::NoData(None),
+        async { true },
+    )
+    .await
+    .unwrap();
     assert!(!aside.exists());
 }
 
@@ -73,9 +80,14 @@ async fn old_data_gives_way_on_a_full_volume() {
 async fn leases_without_a_known_ttl_are_reported() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
-    run(&context, Some(&backups("leases")), None, async { true })
-        .await
-        .unwrap();
+    run(
+        &context,
+        Some(&backups("leases")),
+        Occasion::NoData(None),
+        async { true },
+    )
+    .await
+    .unwrap();
     let message = context
         .status
         .read(|status| status.last_restoration.clone()?.message);
@@ -93,7 +105,9 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
         ..backups("etcd36")
     };
     let restore = async |source: &BackupSource| {
-        run(&context, Some(source), None, async { true }).await.unwrap();
+        run(&context, Some(source), Occasion::NoData(None), async { true })
+            .await
+            .unwrap();
     };
     restore(&source).await;
     let restored = || {

@@ -190,17 +190,22 @@ impl Kubernetes {
     /// Yields whenever the object in which this member reports was deleted and created again: the new one has no status.
     fn recreations(&self) -> BoxStream<'static, ()> {
         if self.reports_in_lease {
-            recreations(self.watched_leases.clone(), &self.name).boxed()
+            recreations(self.watched_leases.clone(), self).boxed()
         } else {
-            recreations(self.watched_members.clone(), &self.name).boxed()
+            recreations(self.watched_members.clone(), self).boxed()
         }
     }
 }
 
-fn recreations<K>(api: Api<PartialObjectMeta<K>>, name: &str) -> impl Stream<Item = ()> + Send + use<K>
+/// The same watch follows the annotation of a recovery.
+fn recreations<K>(
+    api: Api<PartialObjectMeta<K>>,
+    kubernetes: &Kubernetes,
+) -> impl Stream<Item = ()> + Send + use<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + Send + 'static,
 {
+    let (name, recovery) = (&kubernetes.name, kubernetes.recovery.clone());
     let own = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let objects = watcher(api, own).default_backoff();
     let mut last_uid = None;
@@ -213,6 +218,12 @@ where
                 );
             })
             .ok()
+            .inspect(|object| {
+                let new = object.annotations().get(annotation::RECOVERY);
+                if recovery.borrow().as_ref() != new {
+                    recovery.send_replace(new.cloned());
+                }
+            })
             .and_then(|object| object.metadata.uid);
         let is_new = uid.is_some() && last_uid.is_some() && uid != last_uid;
         if uid.is_some() {

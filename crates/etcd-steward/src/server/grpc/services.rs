@@ -10,13 +10,13 @@ use steward_proto::v1::{
     CompactRequest, CompactResponse, CreateSnapshotRequest, CreateSnapshotResponse, DefragmentRequest,
     DefragmentResponse, EnableDowngradeRequest, EnableDowngradeResponse, GetBackupStatusRequest,
     GetBackupStatusResponse, GetLatestSnapshotsRequest, GetLatestSnapshotsResponse, GetMemberRequest,
-    GetMemberResponse, GetOperationRequest, GetOperationResponse, GetVolumeRequest, GetVolumeResponse,
-    ListMembersRequest, ListMembersResponse, ListOperationsRequest, ListOperationsResponse,
-    ListSnapshotsRequest, ListSnapshotsResponse, MoveLeaderRequest, MoveLeaderResponse, OperationError,
-    RemoveMemberRequest, RemoveMemberResponse, SnapshotType, WaitOperationRequest, WaitOperationResponse,
-    WatchOperationRequest, WatchOperationResponse, maintenance_service_server::MaintenanceService,
-    members_service_server::MembersService, operations_service_server::OperationsService,
-    snapshots_service_server::SnapshotsService,
+    GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
+    GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, ListMembersRequest, ListMembersResponse,
+    ListOperationsRequest, ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse,
+    MoveLeaderRequest, MoveLeaderResponse, OperationError, RemoveMemberRequest, RemoveMemberResponse,
+    SnapshotType, WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
+    maintenance_service_server::MaintenanceService, members_service_server::MembersService,
+    operations_service_server::OperationsService, snapshots_service_server::SnapshotsService,
 };
 use tonic::{Request, Response, Status};
 
@@ -108,7 +108,7 @@ impl MaintenanceService for Api {
     ) -> Result<Response<DefragmentResponse>, Status> {
         let options = CallOptions::new(&request, request.get_ref().r#async);
         let request = request.into_inner();
-        let operation = self.start_defragmentation(request.min_reclaimable_bytes, &request.request_id)?;
+        let operation = self.start_defragmentation(&request)?;
         let operation = Some(self.finish(operation, &options).await?);
         Ok(Response::new(DefragmentResponse { operation }))
     }
@@ -166,6 +166,15 @@ impl MembersService for Api {
     async fn get_volume(&self, _: Request<GetVolumeRequest>) -> Result<Response<GetVolumeResponse>, Status> {
         let volume = Some(self.own_volume());
         Ok(Response::new(GetVolumeResponse { volume }))
+    }
+
+    async fn get_recovery_state(
+        &self,
+        request: Request<GetRecoveryStateRequest>,
+    ) -> Result<Response<GetRecoveryStateResponse>, Status> {
+        Ok(Response::new(
+            self.recovery_state(&request.get_ref().recovery_uid).await,
+        ))
     }
 
     async fn move_leader(

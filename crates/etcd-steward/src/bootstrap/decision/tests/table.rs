@@ -17,6 +17,7 @@ use super::super::{
         ListedAs::{self, NoQuorum, NotListed, Started, UnstartedLearner, UnstartedVoter},
         MemberPosition::{self, *},
         PeerData::{self, AllEmpty, NoneUsable, Usable},
+        RecoveryRole,
         StoredBackups::{self, Absent, NoStore, Present},
     },
 };
@@ -81,6 +82,24 @@ macro_rules! table {
     };
 }
 
+const ANY_RECOVERY: &[RecoveryRole] = &[RecoveryRole::Unknown, RecoveryRole::Stop, RecoveryRole::Restore];
+#[rustfmt::skip]
+const OWN_VOLUME: &[DataState] = &[
+    Missing, Valid, DataState::OtherCluster, DataState::Unconfirmed, Damaged, MemberRemoved, StaleReplaceable, Stale, Ahead,
+];
+
+/// During a recovery, no other input matters.
+#[rustfmt::skip]
+pub(super) const RECOVERY_TABLE: &[(&[RecoveryRole], &[DataState], Decision)] = &[
+    (ANY_RECOVERY, &[OtherMember], Refuse(RefusalReason::WrongVolume)),
+    (ANY_RECOVERY, &[Locked], Wait(WaitReason::DataDirLocked)),
+    (ANY_RECOVERY, &[DataState::Unknown], Wait(WaitReason::DataDirUnreadable)),
+    (&[RecoveryRole::Unknown], OWN_VOLUME, Wait(WaitReason::RecoveryUnknown)),
+    (&[RecoveryRole::Stop], OWN_VOLUME, Wait(WaitReason::Recovering)),
+    (&[RecoveryRole::Restore], OWN_VOLUME, Recover),
+];
+
+/// Without a recovery.
 #[rustfmt::skip]
 pub(super) const TABLE: &[Row] = table! {
     // The state of the data directory decides alone.

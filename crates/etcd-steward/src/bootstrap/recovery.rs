@@ -1,0 +1,152 @@
+//! This member's part in a recovery from the loss of the quorum. The etcd-controller passes the recovery on in an annotation
+//! of the member. See docs/design/0031-quorum-loss-recovery.md.
+
+use std::{collections::BTreeSet, future::pending, time::Duration};
+
+use api::{
+    conditions::member as condition,
+    v1alpha1::{Condition, EtcdMemberStatus, Recovery, RecoveryPhase, find_condition},
+};
+use etcd_storage::validate::DatabaseSummary;
+use service::Backoff;
+use tokio::{sync::watch, time::sleep};
+use tracing::warn;
+
+use super::{
+    decision::input::RecoveryRole,
+    member_records::MemberRecords,
+    peer_clusters::{PeerClusters, query_peers, select_cluster},
+};
+use crate::{
+    etcd::CALL_TIMEOUT,
+    member::{MemberContext, kubernetes::Kubernetes},
+    volume::recovery_mark,
+};
+
+/// While etcd runs without serving, it is checked after these times whether it is still wanted.
+const FIRST_CHECK: Duration = Duration::from_secs(5);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The recovery that the records have, and what it wants from this member. `data_cluster`: that of its intact data.
+pub(super) fn observe(
+    context: &MemberContext,
+    records: &MemberRecords,
+    data_cluster: Option<&str>,
+) -> (RecoveryRole, Option<Recovery>) {
+    let Some(annotation) = &records.recovery else {
+        // The record of another member may have the new cluster.
+        let is_open = !records.is_complete && is_marked(context);
+        return (
+            if is_open {
+                RecoveryRole::Unknown
+            } else {
+                RecoveryRole::None
+            },
+            None,
+        );
+    };
+    let Ok(recovery) = serde_json::from_str::<Recovery>(annotation) else {
+        return (RecoveryRole::Unknown, None);
+    };
+    let own = records.own_status.as_deref();
+    let made = own.and_then(|own| own.cluster_of_recovery(&recovery.uid));
+    let role = if made.is_some() && made == data_cluster {
+        RecoveryRole::None
+    } else if is_restoring_member(context, &recovery) {
+        RecoveryRole::Restore
+    } else {
+        RecoveryRole::Stop
+    };
+    (role, Some(recovery))
+}
+
+/// Whether the API server confirms that this member still has this recovery.
+pub(super) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
+    let annotation = MemberRecords::read(context).await.recovery;
+    annotation
+        .and_then(|annotation| serde_json::from_str(&annotation).ok())
+        .as_ref()
+        == Some(recovery)
+}
+
+/// Whether this member can't decide without the records, however long they take.
+pub(super) fn needs_records(context: &MemberContext) -> bool {
+    is_marked(context) || RecoveryWatch::new(context).stops_member(context)
+}
+
+fn is_marked(context: &MemberContext) -> bool {
+    !matches!(recovery_mark::read(&context.volume), Ok(None))
+}
+
+fn is_restoring_member(context: &MemberContext, recovery: &Recovery) -> bool {
+    recovery.phase == RecoveryPhase::Restoring && recovery.restoring_member == context.member.name
+}
+
+/// Notices when a recovery begins, goes on or ends.
+pub(super) struct RecoveryWatch(Option<watch::Receiver<Option<String>>>);
+
+impl RecoveryWatch {
+    pub(super) fn new(context: &MemberContext) -> Self {
+        Self(context.kubernetes.as_ref().map(Kubernetes::watch_recovery))
+    }
+
+    /// Sleeps, but not beyond the next change. Returns whether there was one.
+    pub(super) async fn sleep(&mut self, time: Duration) -> bool {
+        let changed = async {
+            match &mut self.0 {
+                Some(annotation) => annotation.changed().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = sleep(time) => false,
+            Ok(()) = changed => true,
+        }
+    }
+
+    fn stops_member(&self, context: &MemberContext) -> bool {
+        let annotation = self.0.as_ref().and_then(|annotation| annotation.borrow().clone());
+        let recovery = annotation.and_then(|annotation| serde_json::from_str(&annotation).ok());
+        // The member that restores was stopped before, and runs the new cluster.
+        recovery.is_some_and(|recovery| !is_restoring_member(context, &recovery))
+    }
+}
+
+/// Has etcd stopped, so that the bootstrap decides again, if it runs without serving and a recovery wants that, or has
+/// replaced its cluster while this member was cut off. An etcd that serves is never stopped.
+pub async fn stop_lost_cluster(context: MemberContext) {
+    let serves = |status: &EtcdMemberStatus| {
+        find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
+    };
+    let (mut status, mut recovery) = (context.status.subscribe(), RecoveryWatch::new(&context));
+    while status.wait_for(|status| !serves(status)).await.is_ok() {
+        let check = async {
+            let mut backoff = Backoff::new(FIRST_CHECK, MAX_CHECK_INTERVAL);
+            loop {
+                recovery.sleep(backoff.next_wait()).await;
+                let mut running = context.etcd.running();
+                let runs = running.borrow_and_update().is_some();
+                let is_unwanted = runs && (recovery.stops_member(&context) || is_replaced(&context).await);
+                if is_unwanted && matches!(running.has_changed(), Ok(false)) {
+                    warn!("stopping etcd: its cluster has no quorum, and a new one takes its place");
+                    context.etcd.request_restart();
+                }
+            }
+        };
+        tokio::select! {
+            () = check => {}
+            _ = status.wait_for(serves) => {}
+        }
+    }
+}
+
+/// Whether a quorum of other members runs another cluster than that of this member's data.
+async fn is_replaced(context: &MemberContext) -> bool {
+    let clusters = query_peers(context, CALL_TIMEOUT).await;
+    let PeerClusters::Selected(running) = select_cluster(clusters, &context.cluster, &BTreeSet::new()) else {
+        return false;
+    };
+    let data_dir = context.data_dir.clone();
+    let own = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir)).await;
+    matches!(own, Ok(Some(own)) if own.cluster_id.0 != running.id)
+}

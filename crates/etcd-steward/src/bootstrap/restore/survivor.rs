@@ -1,0 +1,42 @@
+//! Makes a new cluster of this member's own database. Unlike etcd's `--force-new-cluster`, that leaves the old data as it
+//! is, checks every page, and gives the cluster another ID and no other members.
+
+use api::v1alpha1::Recovery;
+use service::error_chain;
+
+use super::{
+    RestoreError,
+    damaged_data::{find_database, is_damaged_database},
+    engine::{FirstRevision, NewDataDir, Source, write_data_dir},
+    report::RestoredFrom,
+};
+use crate::{etcd::hex_id, member::MemberContext, volume};
+
+pub(super) async fn restore(
+    context: &MemberContext,
+    recovery: &Recovery,
+    first_revision: FirstRevision,
+) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
+    let cluster = &recovery.source_cluster_id;
+    // An earlier attempt may have ended just after it had moved the data aside.
+    let moved_aside = volume::protected_copy(&context.data_dir)?;
+    for data_dir in [&context.data_dir].into_iter().chain(&moved_aside) {
+        let database = find_database(data_dir).await?;
+        let Some(database) =
+            database.filter(|found| found.cluster_id.is_some_and(|id| hex_id(id.0) == *cluster))
+        else {
+            continue;
+        };
+        let source = Source::of_database(&database);
+        let from = RestoredFrom::survivor(cluster, source.covered_until);
+        return match write_data_dir(context, source, first_revision).await {
+            Err(RestoreError::Engine(error)) if is_damaged_database(&error) => {
+                Err(RestoreError::SourceUnusable(error_chain(&error)))
+            }
+            new => Ok((new?, from)),
+        };
+    }
+    Err(RestoreError::SourceUnusable(format!(
+        "the volume has no database of cluster {cluster}"
+    )))
+}

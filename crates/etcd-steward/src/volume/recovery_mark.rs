@@ -1,0 +1,34 @@
+//! The file `recovery` on the data volume has the UID of the recovery that the member has stopped for. A member with intact
+//! data usually starts without the Kubernetes API. With this mark it doesn't: a new cluster may have replaced its own.
+
+use std::{io, path::Path};
+
+use etcd_launcher::files;
+use etcd_storage::safe_path::SafePath;
+
+use super::VolumeError;
+
+const FILE: &str = "recovery";
+/// In bytes.
+const MAX_SIZE: u64 = 128;
+
+/// The UID in the mark. Anybody in the pod may have written it, so it must not be shown.
+pub fn read(volume: &Path) -> Result<Option<String>, VolumeError> {
+    match SafePath::new(volume, FILE).read_text(MAX_SIZE) {
+        Ok(uid) => Ok(Some(uid)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(VolumeError::at("read", &volume.join(FILE))(error)),
+    }
+}
+
+pub fn write(volume: &Path, uid: &str) -> Result<(), VolumeError> {
+    if read(volume).is_ok_and(|found| found.as_deref() == Some(uid)) {
+        return Ok(());
+    }
+    let file = volume.join(FILE);
+    files::replace(&file, uid.as_bytes()).map_err(VolumeError::at("write", &file))
+}
+
+pub fn remove(volume: &Path) -> Result<(), VolumeError> {
+    super::remove(&volume.join(FILE))
+}
