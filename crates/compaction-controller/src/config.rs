@@ -17,6 +17,10 @@ pub struct Config {
     pub delta_size_threshold: Option<Quantity>,
     /// How long a Job may take.
     pub active_deadline: Duration,
+    /// After so many failed Jobs in a row, a full snapshot is taken instead.
+    pub max_failed_jobs: u32,
+    /// Least time between two Jobs that delete old backups of an Etcd that hibernates.
+    pub retention_interval: Duration,
 }
 
 impl Default for Config {
@@ -27,6 +31,8 @@ impl Default for Config {
             trigger_full_snapshot_threshold: 3_000_000,
             delta_size_threshold: None,
             active_deadline: std::time::Duration::from_hours(3).into(),
+            max_failed_jobs: 3,
+            retention_interval: std::time::Duration::from_hours(24).into(),
         }
     }
 }
@@ -41,9 +47,8 @@ pub struct Images {
 
 impl Default for Images {
     fn default() -> Self {
-        let version = env!("CARGO_PKG_VERSION");
         Self {
-            steward: format!("druid/etcd-steward:{version}"),
+            steward: operator::pod::default_steward_image(),
         }
     }
 }

@@ -4,31 +4,36 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     conditions::compaction as condition,
+    names,
     v1alpha1::{Etcd, EtcdMember, StoreSpec, UnknownStoreProvider},
 };
 use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
-use kube::runtime::{controller::Action, reflector::Store};
+use kube::{
+    ResourceExt as _,
+    runtime::{controller::Action, reflector::Store},
+};
 use operator::{
     Context, RequestError,
     apply::ApplyError,
-    children::delete,
+    children::{create, delete},
+    job::{JobResult, JobStore, STARTUP_TIME, blocked, host_path, is_ready, pods_of},
     reconcile::{Guarded, Reconciler},
 };
 use service::{Reason, Retry, backoff::until, error_chain};
 use steward_client::{StewardError, backup_owner::SnapshotProgress};
 
 use crate::{
-    apply::replace_job,
     backlog::Backlog,
     config::Config,
-    decision::{Decision, DecisionInput, Thresholds, decide},
+    decision::{Decision, DecisionInput, Thresholds, decide, decide_while_waiting},
     dereference,
+    disruptions::Disruptions,
     full_snapshot::FullSnapshots,
-    job::{self, JobParameters, JobPhase, JobResult},
+    job::{self, JobParameters, JobPhase, LastRun},
     metrics::CompactionMetrics,
-    report,
+    report, retention,
 };
 
 /// Members report a full snapshot that is stored, but not one that failed.
@@ -83,6 +88,7 @@ pub struct CompactionController {
     /// They only exist for members without EtcdMembers.
     pub snapshot_leases: Store<Guarded<Lease>>,
     pub jobs: Store<Guarded<Job>>,
+    pub disruptions: Disruptions,
     pub full_snapshots: FullSnapshots,
     pub metrics: CompactionMetrics,
 }
@@ -93,52 +99,140 @@ impl Reconciler for CompactionController {
     type Object = Etcd;
 
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, CompactionError> {
-        let job = dereference::job(&self.jobs, &etcd);
-        let store = etcd.spec.backup_store()?;
-        let Some((_, store)) = store.filter(|_| etcd.metadata.deletion_timestamp.is_none()) else {
-            return self.clean_up(&etcd, job.as_ref()).await;
+        let store = etcd.spec.backup_store()?.map(|(_, store)| store);
+        let store = store.filter(|_| etcd.metadata.deletion_timestamp.is_none());
+        let retention_at = self.reconcile_retention(&etcd, store).await?;
+        let job = dereference::job(&self.jobs, &etcd, names::compaction_job);
+        let action = match store {
+            None => self.clean_up(&etcd, job.as_ref()).await?,
+            Some(_) if etcd.recovery().is_some() => Action::await_change(),
+            Some(store) => self.reconcile_compaction(&etcd, store, job.as_ref()).await?,
         };
-        let members = dereference::members(&self.members, &etcd);
-        let backlog = dereference::backlog(&self.snapshot_leases, &etcd, &members);
-        self.metrics.observe(&etcd, job.as_ref(), backlog);
+        Ok(match retention_at {
+            Some(time) if action == Action::await_change() => Action::requeue(until(time)),
+            _ => action,
+        })
+    }
+}
+
+impl CompactionController {
+    async fn reconcile_compaction(
+        &self,
+        etcd: &Etcd,
+        store: &StoreSpec,
+        job: Option<&Job>,
+    ) -> Result<Action, CompactionError> {
+        let members = dereference::members(&self.members, etcd);
+        let backlog = dereference::backlog(&self.snapshot_leases, etcd, &members);
+        self.metrics.observe(etcd, job, backlog);
 
         let mut last_run = None;
-        if let Some(job) = &job {
+        if let Some(job) = job {
             match JobPhase::of(job) {
                 JobPhase::Deleting => return Ok(Action::requeue(DELETION_RESYNC)),
-                JobPhase::Running => return Ok(Action::await_change()),
-                JobPhase::Finished => return self.report_result(&etcd, job).await,
+                JobPhase::Running if is_ready(job) => return Ok(Action::await_change()),
+                JobPhase::Running => return self.wait_for_pod(etcd, &members, job, backlog).await,
+                JobPhase::Finished => return self.report_result(etcd, job).await,
                 JobPhase::Reported(run) => last_run = Some(run),
             }
         }
         let Some(backlog) = backlog else {
             return Ok(Action::await_change());
         };
-
-        let input = DecisionInput {
-            backlog,
-            thresholds: Thresholds::of(&etcd, &self.config),
-            last_run,
-            members_run: etcd.spec.replicas > 0,
-            now: Timestamp::now(),
-        };
+        let input = self.input(etcd, backlog, last_run);
         if input.is_included() {
-            self.report_included(&etcd, backlog).await?;
+            self.report_included(etcd, backlog).await?;
         }
         match decide(&input) {
             Decision::Nothing => Ok(Action::await_change()),
             Decision::WaitUntil(time) => Ok(Action::requeue(until(time))),
-            Decision::DeleteJob => self.delete_job(job.as_ref()).await,
-            Decision::Compact { attempt } => self.compact(&etcd, store, job.as_ref(), attempt, backlog).await,
-            Decision::FullSnapshot => {
-                self.take_full_snapshot(&etcd, &members, job.as_ref(), backlog)
-                    .await
-            }
+            Decision::DeleteJob => self.delete_job(job).await,
+            Decision::Compact { attempt } => self.compact(etcd, store, job, attempt, backlog).await,
+            Decision::FullSnapshot => self.take_full_snapshot(etcd, &members, job, backlog).await,
         }
     }
-}
 
-impl CompactionController {
+    fn input(&self, etcd: &Etcd, backlog: Backlog, last_run: Option<LastRun>) -> DecisionInput {
+        DecisionInput {
+            backlog,
+            thresholds: Thresholds::of(etcd, &self.config),
+            last_run,
+            members_run: etcd.spec.replicas > 0,
+            now: Timestamp::now(),
+        }
+    }
+
+    /// Reports why the pod of a Job can't start, unless the Job isn't needed any more.
+    async fn wait_for_pod(
+        &self,
+        etcd: &Etcd,
+        members: &[Arc<EtcdMember>],
+        job: &Job,
+        backlog: Option<Backlog>,
+    ) -> Result<Action, CompactionError> {
+        let client = &self.context.client;
+        let pod = pods_of(client, job).await?.pop();
+        let Some(blocked) = blocked(client, job, pod.as_ref()).await? else {
+            return Ok(Action::requeue(STARTUP_TIME));
+        };
+        if let Some(backlog) = backlog {
+            match decide_while_waiting(&self.input(etcd, backlog, None), job::last_revision(job)) {
+                Decision::FullSnapshot => {
+                    return self.take_full_snapshot(etcd, members, Some(job), backlog).await;
+                }
+                Decision::DeleteJob => return self.delete_job(Some(job)).await,
+                _ => {}
+            }
+        }
+        report::job_blocked(&self.context, etcd, &blocked).await?;
+        Ok(Action::await_change())
+    }
+
+    /// Keeps the Job that deletes old backups while the Etcd hibernates. Returns when the first one is due, if that is later.
+    async fn reconcile_retention(
+        &self,
+        etcd: &Etcd,
+        store: Option<&StoreSpec>,
+    ) -> Result<Option<Timestamp>, CompactionError> {
+        let (client, due_at) = (&self.context.client, retention::due_at(etcd, &self.config));
+        let job = dereference::job(&self.jobs, etcd, names::retention_job);
+        match (store.zip(due_at), job) {
+            (None, job) => {
+                self.delete_job(job.as_ref()).await?;
+            }
+            (Some((_, time)), None) if time > Timestamp::now() => return Ok(Some(time)),
+            (Some((spec, _)), None) => {
+                let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), spec).await?;
+                let store = JobStore {
+                    spec,
+                    host_path: host_path.as_deref(),
+                };
+                create(client, &retention::build(etcd, store, &self.config)?).await?;
+            }
+            (Some(_), Some(job)) => {
+                if let Some((job, result)) = self.unreported_result(&job).await? {
+                    report::record_result(client, &job, &result).await?;
+                    if !result.succeeded {
+                        report::retention_failed(&self.context, etcd, &result).await;
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn unreported_result(&self, cached: &Job) -> Result<Option<(Job, JobResult)>, RequestError> {
+        if JobPhase::of(cached) != JobPhase::Finished {
+            return Ok(None);
+        }
+        let live = dereference::unreported_job(&self.context.client, cached).await?;
+        Ok(live.and_then(|(job, pod)| {
+            let pod = pod.or_else(|| self.disruptions.pod_of(&job));
+            let result = JobResult::of(&job, pod.as_ref(), Timestamp::now())?;
+            Some((job, result))
+        }))
+    }
+
     /// Deletes the Job of an Etcd that is being deleted, or whose backups were switched off.
     async fn clean_up(&self, etcd: &Etcd, job: Option<&Job>) -> Result<Action, CompactionError> {
         self.metrics.remove(etcd);
@@ -154,9 +248,7 @@ impl CompactionController {
 
     async fn report_result(&self, etcd: &Etcd, cached: &Job) -> Result<Action, CompactionError> {
         let client = &self.context.client;
-        if let Some((job, pod)) = dereference::unreported_job(client, cached).await?
-            && let Some(result) = JobResult::of(&job, pod.as_ref(), Timestamp::now())
-        {
+        if let Some((job, result)) = self.unreported_result(cached).await? {
             report::job_result(&self.context, etcd, &result).await?;
             // What comes before the record may happen twice, what comes after it may not.
             report::record_result(client, &job, &result).await?;
@@ -175,17 +267,21 @@ impl CompactionController {
         backlog: Backlog,
     ) -> Result<Action, CompactionError> {
         let client = &self.context.client;
-        let host_path = dereference::host_path(client, etcd, store).await?;
+        let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), store).await?;
         let job = job::build(&JobParameters {
             etcd,
-            store,
-            host_path: host_path.as_deref(),
+            store: JobStore {
+                spec: store,
+                host_path: host_path.as_deref(),
+            },
             image: &self.config.images.steward,
             active_deadline: self.config.active_deadline.into(),
             attempt,
             last_revision: backlog.last_revision,
         })?;
-        if !replace_job(client, last_job, &job).await? {
+        // Both have the same name.
+        self.delete_job(last_job).await?;
+        if !create(client, &job).await? {
             return Ok(Action::requeue(DELETION_RESYNC));
         }
         report::job_created(&self.context, etcd, &job, attempt, backlog).await;

@@ -20,6 +20,8 @@ pub struct Thresholds {
     pub bytes: Option<u64>,
     /// Revisions from which on a full snapshot is taken instead.
     pub full_snapshot_events: i64,
+    /// Failed Jobs in a row after which one is taken, too.
+    pub failed_jobs: u32,
 }
 
 impl Thresholds {
@@ -36,6 +38,7 @@ impl Thresholds {
             full_snapshot_events: spec
                 .and_then(|spec| spec.trigger_full_snapshot_threshold)
                 .unwrap_or(config.trigger_full_snapshot_threshold),
+            failed_jobs: config.max_failed_jobs,
         }
     }
 
@@ -112,8 +115,10 @@ pub fn decide(input: &DecisionInput) -> Decision {
         };
     }
     let failed = last_run.as_ref().filter(|run| !run.succeeded);
-    let timed_out = failed.is_some_and(|run| run.reason == condition::DEADLINE_EXCEEDED);
-    if *members_run && (events >= thresholds.full_snapshot_events || timed_out) {
+    let is_futile = failed.is_some_and(|run| {
+        run.reason == condition::DEADLINE_EXCEEDED || run.attempt >= thresholds.failed_jobs
+    });
+    if *members_run && (events >= thresholds.full_snapshot_events || is_futile) {
         return Decision::FullSnapshot;
     }
     let Some(run) = failed else {
@@ -125,6 +130,16 @@ pub fn decide(input: &DecisionInput) -> Decision {
     }
     Decision::Compact {
         attempt: run.attempt.saturating_add(1),
+    }
+}
+
+/// Decides again while the Job for the snapshots up to `last_revision` has no running pod.
+pub fn decide_while_waiting(input: &DecisionInput, last_revision: i64) -> Decision {
+    match decide(input) {
+        Decision::FullSnapshot => Decision::FullSnapshot,
+        Decision::Compact { .. } if input.backlog.full_revision < last_revision => Decision::Nothing,
+        // A full snapshot has come in between, or the thresholds were raised.
+        _ => Decision::DeleteJob,
     }
 }
 
@@ -155,6 +170,7 @@ mod tests {
         events: 100,
         bytes: Some(1000),
         full_snapshot_events: 300,
+        failed_jobs: 3,
     };
 
     fn at(second: i64) -> Timestamp {
@@ -172,13 +188,7 @@ mod tests {
 
     #[test]
     fn a_newer_full_snapshot_includes_a_failed_compaction() {
-        let input = |backlog, last_run| DecisionInput {
-            backlog,
-            thresholds: LIMITS,
-            last_run,
-            members_run: true,
-            now: at(0),
-        };
+        let input = |backlog, last_run| input(backlog, last_run, true);
         let run = failed(1, condition::PROCESS_FAILURE);
         let (before, after) = (run.last_revision - 1, run.last_revision);
         let full_at = |full_revision| Backlog {
@@ -257,6 +267,47 @@ mod tests {
                 now: at(now),
             };
             assert_eq!(decide(&input), want, "{input:?}");
+        }
+    }
+
+    fn input(backlog: Backlog, last_run: Option<LastRun>, members_run: bool) -> DecisionInput {
+        DecisionInput {
+            backlog,
+            thresholds: LIMITS,
+            last_run,
+            members_run,
+            now: at(0),
+        }
+    }
+
+    #[test]
+    fn cmp_04_a_full_snapshot_follows_too_many_failed_jobs() {
+        for (attempt, members_run, want) in [
+            (2, true, Decision::WaitUntil(at(600))),
+            (3, true, Decision::FullSnapshot),
+            (3, false, Decision::WaitUntil(at(1200))),
+        ] {
+            let input = input(
+                deltas(100, None),
+                Some(failed(attempt, condition::EVICTED)),
+                members_run,
+            );
+            assert_eq!(decide(&input), want, "{input:?}");
+        }
+    }
+
+    #[test]
+    fn thresholds_count_while_a_job_waits() {
+        use Decision::{DeleteJob, FullSnapshot, Nothing};
+        for (events, last_revision, members_run, want) in [
+            (150, 1100, true, Nothing),
+            (300, 1100, true, FullSnapshot),
+            (300, 1100, false, Nothing),
+            (150, 1000, true, DeleteJob),
+            (99, 1099, true, DeleteJob),
+        ] {
+            let input = input(deltas(events, None), None, members_run);
+            assert_eq!(decide_while_waiting(&input, last_revision), want, "{input:?}");
         }
     }
 

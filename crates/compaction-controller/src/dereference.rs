@@ -4,19 +4,14 @@ use std::sync::Arc;
 
 use api::{
     names,
-    v1alpha1::{Etcd, EtcdMember, StoreProvider, StoreSpec},
+    v1alpha1::{Etcd, EtcdMember},
 };
-use k8s_openapi::api::{
-    batch::v1::Job,
-    coordination::v1::Lease,
-    core::v1::{Pod, Secret},
-};
+use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
 use kube::{
     Api, Client, ResourceExt as _,
-    api::ListParams,
     runtime::reflector::{ObjectRef, Store},
 };
-use operator::{RequestError, cache, reconcile::Guarded, request_error};
+use operator::{RequestError, cache, job::pods_of, reconcile::Guarded, request_error};
 
 use crate::{backlog::Backlog, job::LastRun};
 
@@ -37,10 +32,10 @@ pub fn backlog(cache: &Store<Guarded<Lease>>, etcd: &Etcd, members: &[Arc<EtcdMe
     Backlog::newest(members, full.as_ref(), delta.as_ref())
 }
 
-/// The cached compaction Job of an Etcd.
-pub fn job(cache: &Store<Guarded<Job>>, etcd: &Etcd) -> Option<Job> {
-    let name = names::compaction_job(&etcd.name_any());
-    let job = cache.get(&ObjectRef::new(&name).within(&etcd.namespace().unwrap_or_default()))?;
+/// A cached Job of an Etcd. `name` makes its name of that of the Etcd.
+pub fn job(cache: &Store<Guarded<Job>>, etcd: &Etcd, name: fn(&str) -> String) -> Option<Job> {
+    let job =
+        cache.get(&ObjectRef::new(&name(&etcd.name_any())).within(&etcd.namespace().unwrap_or_default()))?;
     job.0.as_ref().ok().cloned()
 }
 
@@ -56,34 +51,6 @@ pub async fn unreported_job(
     let Some(job) = live.filter(|job| job.uid() == cached.uid() && LastRun::of(job).is_none()) else {
         return Ok(None);
     };
-    let pod = newest_pod(client, &job).await?;
+    let pod = pods_of(client, &job).await?.pop();
     Ok(Some((job, pod)))
-}
-
-async fn newest_pod(client: &Client, job: &Job) -> Result<Option<Pod>, RequestError> {
-    let api = Api::<Pod>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
-    let uid = job.uid().unwrap_or_default();
-    let of_job = ListParams::default().labels(&format!("batch.kubernetes.io/controller-uid={uid}"));
-    let pods = api.list(&of_job).await;
-    let pods = pods.map_err(request_error("list the pods of the compaction Job"))?;
-    Ok(pods
-        .items
-        .into_iter()
-        .max_by_key(|pod| pod.creation_timestamp().map(|time| time.0)))
-}
-
-/// The folder on the node that the Secret of a Local store names. Other stores have none.
-pub async fn host_path(
-    client: &Client,
-    etcd: &Etcd,
-    store: &StoreSpec,
-) -> Result<Option<String>, RequestError> {
-    let (Ok(Some(StoreProvider::Local)), Some(secret)) = (store.provider(), store.secret_name()) else {
-        return Ok(None);
-    };
-    let api = Api::<Secret>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
-    let secret = api.get_opt(secret).await;
-    let secret = secret.map_err(request_error("read the store's Secret"))?;
-    let path = secret.and_then(|secret| secret.data?.remove("hostPath"));
-    Ok(path.and_then(|bytes| String::from_utf8(bytes.0).ok()))
 }

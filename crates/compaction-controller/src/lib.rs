@@ -1,15 +1,16 @@
 //! The compaction-controller: compacts the snapshots of an Etcd before they take too long to restore.
 
-pub mod apply;
 pub mod backlog;
 pub mod config;
 pub mod controller;
 pub mod decision;
 pub mod dereference;
+pub mod disruptions;
 pub mod full_snapshot;
 pub mod job;
 pub mod metrics;
 pub mod report;
+pub mod retention;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -21,7 +22,7 @@ use api::{
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
 use kube::{
     Api, ResourceExt as _,
-    runtime::{Controller, PredicateConfig, WatchStreamExt as _, predicates, reflector::ObjectRef},
+    runtime::{Controller, PredicateConfig, WatchStreamExt as _, reflector::ObjectRef},
 };
 use operator::{
     Context, cache,
@@ -30,40 +31,60 @@ use operator::{
 use steward_client::StewardClient;
 
 pub use crate::config::{Config, Images};
-use crate::{controller::CompactionController, full_snapshot::FullSnapshots, metrics::CompactionMetrics};
+use crate::{
+    controller::CompactionController, disruptions::Disruptions, full_snapshot::FullSnapshots,
+    metrics::CompactionMetrics,
+};
 
 /// Runs the controller until the process shuts down.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (client, readiness) = (context.watch_client.clone(), &context.readiness);
-    let (etcds, etcd_changes) =
-        cache::watch::<Etcd>(Api::all(client.clone()), cache::everything(), readiness);
+    let (etcds, etcd_changes) = cache::watch_changes(
+        Api::all(client.clone()),
+        cache::everything(),
+        readiness,
+        watched_part,
+    );
     let (members, member_changes) =
         cache::watch::<EtcdMember>(Api::all(client.clone()), cache::managed(), readiness);
     let of_snapshots = cache::managed_component(component::SNAPSHOT_LEASE);
     let (snapshot_leases, lease_changes) =
         cache::watch::<Lease>(Api::all(client.clone()), of_snapshots, readiness);
-    let compaction_jobs = cache::managed_component(component::COMPACTION_JOB);
-    let (jobs, job_changes) = cache::watch::<Job>(Api::all(client.clone()), compaction_jobs, readiness);
+    let (jobs, job_changes) = cache::watch::<Job>(Api::all(client.clone()), cache::managed(), readiness);
 
-    let etcd_changes = etcd_changes.predicate_filter(predicates::generation, PredicateConfig::default());
     let member_changes = member_changes.predicate_filter(snapshots_hash, PredicateConfig::default());
     let controller = Controller::for_stream(etcd_changes, etcds)
         .watches_stream(member_changes, etcd_of)
         .owns_stream(lease_changes)
         .owns_stream(job_changes);
     let certificate = names::controller_client_secret("compaction-controller");
-    let stewards = StewardClient::new(client, &context.namespace, &certificate);
+    let stewards = StewardClient::new(client.clone(), &context.namespace, &certificate);
+    let disruptions = Disruptions::default();
     let reconciler = CompactionController {
         config,
         members,
         snapshot_leases,
         jobs,
+        disruptions: disruptions.clone(),
         full_snapshots: FullSnapshots::new(stewards),
         metrics: CompactionMetrics::new(&context.metrics.registry),
         context: context.clone(),
     };
-    reconcile::run("compaction", controller, reconciler, &context).await;
+    tokio::select! {
+        () = reconcile::run("compaction", controller, reconciler, &context) => {}
+        () = disruptions.watch(client) => {}
+    }
     Ok(())
+}
+
+/// The part of an Etcd whose changes wake this controller.
+fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
+    let etcd = etcd.0.as_ref().ok()?;
+    Some((
+        etcd.metadata.generation,
+        etcd.recovery().is_some(),
+        retention::hibernates_since(etcd),
+    ))
 }
 
 /// A hash of what a member reports about snapshots. Its other changes trigger no reconcile.

@@ -3,13 +3,11 @@
 use api::v1alpha1::Etcd;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
+use operator::job::{JobResult, is_running};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram};
 use service::metrics::Registry;
 
-use crate::{
-    backlog::Backlog,
-    job::{JobResult, is_running},
-};
+use crate::backlog::Backlog;
 
 /// Seconds that a Job takes, up to the default of its deadline.
 const JOB_BUCKETS: [f64; 10] = [
@@ -43,6 +41,7 @@ pub struct CompactionMetrics {
     full_snapshots: Family<[Label; 3], Counter>,
     running_jobs: Family<[Label; 2], Gauge>,
     delta_events: Family<[Label; 2], Gauge>,
+    delta_bytes: Family<[Label; 2], Gauge>,
 }
 
 impl CompactionMetrics {
@@ -68,6 +67,11 @@ impl CompactionMetrics {
                 "1 while a Job runs",
                 Family::default(),
             ),
+            delta_bytes: registry.add(
+                "etcddruid_compaction_accumulated_delta_size_bytes",
+                "Size of the deltas since the newest full snapshot, before compression",
+                Family::default(),
+            ),
             delta_events: registry.add(
                 "etcddruid_compaction_num_delta_events",
                 "Revisions in deltas since the newest full snapshot",
@@ -83,6 +87,8 @@ impl CompactionMetrics {
         self.running_jobs.get_or_create(&labels).set(running.into());
         if let Some(backlog) = backlog {
             self.delta_events.get_or_create(&labels).set(backlog.events);
+            let bytes = backlog.bytes.and_then(|bytes| bytes.try_into().ok());
+            self.delta_bytes.get_or_create(&labels).set(bytes.unwrap_or(0));
         }
     }
 
@@ -103,6 +109,7 @@ impl CompactionMetrics {
         let labels = etcd_labels(etcd);
         self.running_jobs.remove(&labels);
         self.delta_events.remove(&labels);
+        self.delta_bytes.remove(&labels);
     }
 }
 

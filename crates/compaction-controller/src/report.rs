@@ -2,7 +2,7 @@
 
 use api::{
     conditions::compaction as condition,
-    v1alpha1::{Condition, ConditionStatus, Etcd, find_condition},
+    v1alpha1::{Condition, ConditionStatus, Etcd},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -10,14 +10,16 @@ use kube::{
     Api, Client, ResourceExt as _,
     api::{Patch, PatchParams},
 };
-use operator::{Context, RequestError, apply::ApplyError, request_error};
+use operator::{
+    Context, RequestError,
+    apply::ApplyError,
+    job::{Blocked, JobResult},
+    request_error,
+};
 use serde_json::json;
 use tracing::info;
 
-use crate::{
-    backlog::Backlog,
-    job::{JobResult, result_annotations},
-};
+use crate::{backlog::Backlog, job::result_annotations};
 
 /// The action of all Events.
 const ACTION: &str = "Compaction";
@@ -44,6 +46,35 @@ pub async fn job_result(context: &Context, etcd: &Etcd, result: &JobResult) -> R
     write_condition(context, etcd, status, result.reason, &message(result)).await
 }
 
+pub async fn job_blocked(context: &Context, etcd: &Etcd, blocked: &Blocked) -> Result<(), ApplyError> {
+    write_condition(
+        context,
+        etcd,
+        ConditionStatus::False,
+        blocked.reason,
+        &blocked.message,
+    )
+    .await?;
+    if etcd
+        .condition(condition::TYPE)
+        .is_none_or(|old| old.reason != blocked.reason)
+    {
+        context
+            .events
+            .warning(etcd, ACTION, condition::FAILED, &blocked.message)
+            .await;
+    }
+    Ok(())
+}
+
+pub async fn retention_failed(context: &Context, etcd: &Etcd, result: &JobResult) {
+    let note = format!("old backups weren't deleted: {}", result.message);
+    context
+        .events
+        .warning(etcd, "Retention", "RetentionFailed", note)
+        .await;
+}
+
 /// Records on the Job that its result is reported.
 pub async fn record_result(client: &Client, job: &Job, result: &JobResult) -> Result<(), RequestError> {
     let api = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
@@ -66,7 +97,7 @@ pub async fn publish_result(context: &Context, etcd: &Etcd, result: &JobResult) 
 
 fn message(result: &JobResult) -> String {
     if result.succeeded {
-        result.message.clone()
+        "the stored snapshots were compacted into a full snapshot".to_owned()
     } else {
         format!("{}; it will be tried again", result.message)
     }
@@ -94,9 +125,7 @@ pub async fn backups_switched_off(context: &Context, etcd: &Etcd) -> Result<(), 
 
 /// Whether the last compaction or full snapshot is reported as failed.
 pub fn is_failed(etcd: &Etcd) -> bool {
-    let conditions = etcd.status.as_ref().map(|status| status.conditions.as_slice());
-    let found = find_condition(conditions.unwrap_or_default(), condition::TYPE);
-    found.is_some_and(|found| found.status == ConditionStatus::False)
+    etcd.condition(condition::TYPE).is_some_and(Condition::is_false)
 }
 
 async fn write_condition(

@@ -30,7 +30,7 @@ use crate::reconcile::Guarded;
 const PAGE_SIZE: u32 = 20;
 
 /// Objects that carry these labels, in the form `a=1,b=2`.
-fn selected(labels: &str) -> watcher::Config {
+pub fn selected(labels: &str) -> watcher::Config {
     everything().labels(labels)
 }
 

@@ -1,12 +1,12 @@
 //! Objects that belong to another one, their controller in the sense of `ownerReferences`, and their
-//! deletion.
+//! creation and deletion.
 
 use std::{collections::BTreeMap, fmt::Debug};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{
     Api, Client, Resource, ResourceExt as _,
-    api::{DeleteParams, Preconditions},
+    api::{DeleteParams, PostParams, Preconditions},
     core::NamespaceResourceScope,
     runtime::reflector::Store,
 };
@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tracing::info;
 
 use crate::{
+    apply::Applicable,
     reconcile::Guarded,
     request::{RequestError, request_error},
 };
@@ -28,6 +29,20 @@ pub fn controller_of(object: &impl Resource) -> Option<&OwnerReference> {
 pub fn is_controlled_by(object: &impl Resource, owner: &impl Resource) -> bool {
     let uid = controller_of(object).map(|controller| &controller.uid);
     uid.is_some() && uid == owner.meta().uid.as_ref()
+}
+
+/// Creates an object. Returns false if there is one of its name.
+pub async fn create<K: Applicable>(client: &Client, object: &K) -> Result<bool, RequestError> {
+    let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    match api.create(&PostParams::default(), object).await {
+        Ok(_) => Ok(true),
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
+        Err(error) => Err(request_error(format!(
+            "create {} {}",
+            K::kind(&()),
+            object.name_any()
+        ))(error)),
+    }
 }
 
 /// What a deletion led to.

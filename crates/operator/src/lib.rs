@@ -1,5 +1,5 @@
 //! What Druid's controllers share: the process, configuration, leader election, caches, server-side apply,
-//! and what pods need to use object stores. Nothing here decides about etcd clusters.
+//! Jobs, and what pods need to use object stores. Nothing here decides about etcd clusters.
 
 pub mod apply;
 pub mod cache;
@@ -8,6 +8,7 @@ pub mod config;
 pub mod feature_gates;
 pub mod fence;
 pub mod finalizers;
+pub mod job;
 pub mod leader;
 pub mod metrics;
 pub mod pod;

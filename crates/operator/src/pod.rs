@@ -1,6 +1,16 @@
 //! What all pods that run the steward's image have in common. Pure.
 
-use k8s_openapi::api::core::v1::EnvVar;
+use k8s_openapi::api::core::v1::{
+    Capabilities, Container, EnvVar, PodSecurityContext, SeccompProfile, SecurityContext,
+};
+
+/// User and group of all containers, unless they run as root.
+pub const USER: i64 = 65532;
+
+/// The steward's image of this version.
+pub fn default_steward_image() -> String {
+    format!("druid/etcd-steward:{}", env!("CARGO_PKG_VERSION"))
+}
 
 /// A variable with a plain value.
 pub fn env_var(name: &str, value: &str) -> EnvVar {
@@ -15,4 +25,41 @@ pub fn env_var(name: &str, value: &str) -> EnvVar {
 /// load the steward needs nearly twice as much.
 pub fn malloc_arena_env() -> EnvVar {
     env_var("MALLOC_ARENA_MAX", "2")
+}
+
+/// A container of the restricted Pod Security Standard, unless it runs as root.
+pub fn restricted_container(name: &str, image: &str, as_root: bool) -> Container {
+    Container {
+        name: name.to_owned(),
+        image: Some(image.to_owned()),
+        image_pull_policy: Some("IfNotPresent".to_owned()),
+        security_context: Some(SecurityContext {
+            allow_privilege_escalation: Some(false),
+            read_only_root_filesystem: Some(true),
+            run_as_non_root: Some(!as_root),
+            capabilities: Some(Capabilities {
+                // Root must be able to read files that an unprivileged user has written.
+                add: as_root.then(|| vec!["DAC_OVERRIDE".to_owned()]),
+                drop: Some(vec!["ALL".to_owned()]),
+            }),
+            ..SecurityContext::default()
+        }),
+        ..Container::default()
+    }
+}
+
+pub fn pod_security(as_root: bool) -> PodSecurityContext {
+    let user = Some(if as_root { 0 } else { USER });
+    PodSecurityContext {
+        run_as_user: user,
+        run_as_group: user,
+        fs_group: user,
+        run_as_non_root: Some(!as_root),
+        fs_group_change_policy: Some("OnRootMismatch".to_owned()),
+        seccomp_profile: Some(SeccompProfile {
+            type_: "RuntimeDefault".to_owned(),
+            localhost_profile: None,
+        }),
+        ..PodSecurityContext::default()
+    }
 }

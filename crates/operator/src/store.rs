@@ -4,15 +4,18 @@
 
 use api::v1alpha1::{SigningSpec, StoreProvider, StoreSpec, UnknownStoreProvider};
 use k8s_openapi::api::core::v1::{
-    EnvVar, EnvVarSource, HostPathVolumeSource, SecretKeySelector, SecretVolumeSource, Volume, VolumeMount,
+    Container, EnvVar, EnvVarSource, HostPathVolumeSource, ResourceRequirements, SecretKeySelector,
+    SecretVolumeSource, Volume, VolumeMount,
 };
 
-use crate::pod::env_var;
+use crate::pod::{USER, env_var, restricted_container};
 
 /// The folder of the node with the buckets of provider Local, unless the store's Secret names another one.
 const LOCAL_BUCKETS: &str = "/etc/gardener/local-backupbuckets";
 /// Home of the user that the steward runs as.
 const HOME: &str = "/home/nonroot";
+/// Where the container of a Local store is mounted that is copied from.
+pub(crate) const LOCAL_SOURCE: &str = "/var/source-backups";
 const CREDENTIALS_MODE: i32 = 0o640;
 /// Where the keys that sign snapshots are mounted.
 const SIGNING_KEYS: &str = "/var/etcd-signing-keys";
@@ -37,8 +40,8 @@ impl StoreRole {
         }
     }
 
-    /// What the names of volumes and of folders below /var begin with.
-    fn name_prefix(self) -> &'static str {
+    /// What the names of flags, volumes and folders below /var begin with.
+    pub(crate) fn name_prefix(self) -> &'static str {
         match self {
             Self::Primary => "",
             Self::Secondary => "secondary-",
@@ -130,11 +133,36 @@ impl StoreMounts {
         self
     }
 
+    /// The init container that gives the folders of Local stores to the steward's user. `None` if there are none.
+    pub fn change_owner(&self, image: &str, resources: ResourceRequirements) -> Option<Container> {
+        if self.local_folders.is_empty() {
+            return None;
+        }
+        let mut args = vec!["own".to_owned()];
+        args.extend(self.local_folders.iter().cloned());
+        args.push(format!("--user={USER}"));
+        let mut container = Container {
+            args: Some(args),
+            volume_mounts: Some(self.mounts.clone()),
+            resources: Some(resources),
+            ..restricted_container("change-backup-bucket-permissions", image, true)
+        };
+        let security = container.security_context.get_or_insert_default();
+        security.run_as_user = Some(0);
+        security.capabilities.get_or_insert_default().add =
+            Some(vec!["CHOWN".to_owned(), "DAC_OVERRIDE".to_owned()]);
+        Some(container)
+    }
+
     /// A folder of the node, where etcd-druid mounts it too.
     fn add_local_folder(&mut self, role: StoreRole, container: &str, host_path: Option<&str>) {
         let name = format!("{}local-backup", role.name_prefix());
         let buckets = host_path.unwrap_or(LOCAL_BUCKETS).trim_end_matches('/');
-        let folder = format!("{HOME}/{container}");
+        let folder = match role {
+            StoreRole::Primary | StoreRole::Secondary => format!("{HOME}/{container}"),
+            // The target may have a container of the same name.
+            StoreRole::Source => LOCAL_SOURCE.to_owned(),
+        };
         self.volumes.push(Volume {
             name: name.clone(),
             host_path: Some(HostPathVolumeSource {

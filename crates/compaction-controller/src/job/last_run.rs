@@ -6,8 +6,7 @@ use api::conditions::compaction as condition;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
-
-use super::result::JobResult;
+use operator::job::JobResult;
 
 const ATTEMPT: &str = "druid.gardener.cloud/compaction-attempt";
 const LAST_REVISION: &str = "druid.gardener.cloud/compaction-covers";
@@ -34,15 +33,23 @@ impl LastRun {
         let annotations = job.annotations();
         let reason = annotations.get(REASON)?.clone();
         let finished_at: Timestamp = annotations.get(FINISHED_AT)?.parse().ok()?;
-        let number = |key| annotations.get(key).and_then(|text| text.parse::<i64>().ok());
         Some(Self {
-            attempt: number(ATTEMPT).and_then(|n| u32::try_from(n).ok()).unwrap_or(1),
+            attempt: annotations
+                .get(ATTEMPT)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(1),
             succeeded: reason == condition::NONE,
             reason,
             finished_at,
-            last_revision: number(LAST_REVISION).unwrap_or_default(),
+            last_revision: last_revision(job),
         })
     }
+}
+
+/// Last revision of the snapshots that a Job was created for.
+pub fn last_revision(job: &Job) -> i64 {
+    let revision = job.annotations().get(LAST_REVISION);
+    revision.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 /// Annotations of a new Job.

@@ -1,6 +1,9 @@
+use std::collections::BTreeMap;
+
+use api::labels;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodSpec;
-use operator::pod::malloc_arena_env;
+use operator::{job::JobResult, pod::malloc_arena_env};
 use serde_json::{Value, json};
 
 use super::*;
@@ -11,6 +14,7 @@ fn etcd(backup: &Value) -> Etcd {
         "metadata": {"name": "main", "namespace": "ns", "uid": "u1"},
         "spec": {
             "replicas": 3, "backup": backup,
+            "labels": {"azure.workload.identity/use": "true", "app.kubernetes.io/component": "etcd-statefulset"},
             "annotations": {"team": "x", "cluster-autoscaler.kubernetes.io/safe-to-evict": "false"},
         },
     }))
@@ -21,8 +25,10 @@ fn job(backup: &Value) -> Job {
     let etcd = etcd(backup);
     let parameters = JobParameters {
         etcd: &etcd,
-        store: etcd.spec.backup.store.as_ref().unwrap(),
-        host_path: None,
+        store: JobStore {
+            spec: etcd.spec.backup.store.as_ref().unwrap(),
+            host_path: None,
+        },
         image: "steward:1",
         active_deadline: Duration::from_hours(3),
         attempt: 2,
@@ -54,9 +60,10 @@ fn runs_the_stewards_compact_command() {
             "--store-container=bkp",
             "--store-prefix=p",
             "--store-endpoint=http://s3:9000",
+            "--allow-http",
             "--etcd-uid=u1",
             "--temp-dir=/var/etcd/data/compaction",
-            "--allow-http",
+            "--verify",
         ]
     );
     let mounts = container.volume_mounts.unwrap();
@@ -73,6 +80,7 @@ fn selectors_of_members_do_not_match_the_pod() {
     let selector = labels::of_etcd("main");
     assert!(selector.iter().any(|(key, value)| pod.get(key) != Some(value)));
     assert_eq!(pod[labels::COMPONENT], "etcd-snapshot-compaction-job");
+    assert_eq!(pod["azure.workload.identity/use"], "true");
     assert_eq!(
         template.annotations.unwrap(),
         BTreeMap::from([("team".to_owned(), "x".to_owned())])

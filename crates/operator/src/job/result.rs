@@ -6,12 +6,13 @@ use k8s_openapi::api::{
     batch::v1::{Job, JobCondition},
     core::v1::{ContainerStateTerminated, Pod},
 };
+use service::job_report::{self, JobReport};
 
 /// The result of a finished Job.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobResult {
     pub succeeded: bool,
-    /// The reason in the Etcd's condition.
+    /// The reason in conditions.
     pub reason: &'static str,
     /// The label `failureReason` of metrics; `none` after a success.
     pub failure_reason: &'static str,
@@ -52,7 +53,7 @@ fn success(job: &Job, complete: &JobCondition, now: Timestamp) -> JobResult {
         succeeded: true,
         reason: condition::NONE,
         failure_reason: "none",
-        message: "the stored snapshots were compacted into a full snapshot".to_owned(),
+        message: "the Job has succeeded".to_owned(),
         finished_at,
         seconds: seconds_since_start(job, finished_at),
     }
@@ -84,20 +85,48 @@ fn failure(job: &Job, failed: &JobCondition, pod: Option<&Pod>, now: Timestamp) 
     }
     if let Some(state) = pod.and_then(terminated_state) {
         let finished_at = state.finished_at.as_ref().map_or(failed_at, |time| time.0);
-        let text = state.message.as_deref().map(str::trim).unwrap_or_default();
-        let message = format!(
-            "compaction failed with exit code {}{}{}",
-            state.exit_code,
-            if text.is_empty() { "" } else { ": " },
-            text
-        );
-        return result(condition::PROCESS_FAILURE, "processFailure", message, finished_at);
+        let (reason, message) = process_failure(state);
+        return result(reason, "processFailure", message, finished_at);
     }
     let message = format!(
         "the Job failed, and its pod gives no reason: {}",
         failed.message.as_deref().unwrap_or("no message")
     );
     result(condition::UNKNOWN, "unknown", message, failed_at)
+}
+
+fn process_failure(state: &ContainerStateTerminated) -> (&'static str, String) {
+    match report_in(state) {
+        Some(JobReport::Failed { reason, message, .. }) if reason == job_report::DAMAGED => {
+            (condition::CHAIN_DAMAGED, message)
+        }
+        Some(JobReport::Failed { reason, message, .. }) => {
+            (condition::PROCESS_FAILURE, format!("{reason}: {message}"))
+        }
+        _ => {
+            // For example `OOMKilled`.
+            let text = state.message.as_ref().or(state.reason.as_ref());
+            let text = text.map_or("no message", |text| text.trim());
+            (
+                condition::PROCESS_FAILURE,
+                format!("the Job failed with exit code {}: {text}", state.exit_code),
+            )
+        }
+    }
+}
+
+/// What the command in a pod has reported at its end.
+pub fn report_of(pod: &Pod) -> Option<JobReport> {
+    report_in(terminated_state(pod)?)
+}
+
+fn report_in(state: &ContainerStateTerminated) -> Option<JobReport> {
+    serde_json::from_str(state.message.as_ref()?).ok()
+}
+
+/// Whether the pod is evicted or preempted.
+pub fn is_disrupted(pod: &Pod) -> bool {
+    disruption(pod).is_some()
 }
 
 fn true_condition<'a>(job: &'a Job, type_: &str) -> Option<&'a JobCondition> {
@@ -252,7 +281,7 @@ mod tests {
         let result = JobResult::of(&job(&failed("BackoffLimitExceeded")), Some(&crashed()), now());
         assert_eq!(
             result.unwrap().message,
-            "compaction failed with exit code 3: gap between 10 and 20"
+            "the Job failed with exit code 3: gap between 10 and 20"
         );
     }
 }

@@ -1,0 +1,145 @@
+//! Jobs that run a command of `etcd-steward` on backups: how they are built, and what has become of them.
+
+mod of_etcd;
+mod pods;
+mod result;
+mod store;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use api::labels;
+use k8s_openapi::{
+    api::{
+        batch::v1::{Job, JobSpec},
+        core::v1::{
+            Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, ResourceRequirements, Volume,
+            VolumeMount,
+        },
+    },
+    apimachinery::pkg::api::resource::Quantity,
+};
+use kube::{Resource, ResourceExt as _, api::ObjectMeta};
+use service::job_report;
+
+pub use self::{
+    pods::{Blocked, STARTUP_TIME, blocked, is_pod_of, is_ready, pods_of},
+    result::{JobResult, is_disrupted, is_running, report_of},
+    store::{JobStore, host_path},
+};
+use crate::{
+    pod::{env_var, malloc_arena_env, pod_security, restricted_container},
+    store::StoreMounts,
+};
+
+/// A folder for temporary files.
+const SCRATCH: &str = "/var/etcd/data";
+/// The default of Kubernetes for `terminationMessagePath`.
+const TERMINATION_LOG: &str = "/dev/termination-log";
+
+/// A command, and what its pod needs.
+#[derive(Debug, Clone, Default)]
+pub struct StewardJob {
+    pub image: String,
+    /// The command, which is also the name of the container, and its flags.
+    pub args: Vec<String>,
+    pub stores: StoreMounts,
+    /// `None`: requests that suffice for any size of backups.
+    pub resources: Option<ResourceRequirements>,
+    pub as_root: bool,
+    pub pod_labels: BTreeMap<String, String>,
+    pub pod_annotations: BTreeMap<String, String>,
+    /// The parts of the pod that say where and as whom it runs.
+    pub pod: PodSpec,
+    /// The Job's `activeDeadlineSeconds`.
+    pub deadline: Option<Duration>,
+    /// The Job's `backoffLimit`.
+    pub retries: i32,
+}
+
+impl StewardJob {
+    /// `component` is a value of [`labels::component`].
+    pub fn build(self, name: &str, component: &str, owner: &impl Resource<DynamicType = ()>) -> Job {
+        let own_labels = labels::of_component(&labels::value(&owner.name_any()), component, name);
+        let mut pod_labels = self.pod_labels.clone();
+        pod_labels.extend(labels::NETWORK_ALLOWED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        pod_labels.extend(own_labels.clone());
+        // Selectors that etcd-druid created would match the pod as a member.
+        pod_labels.remove(labels::MANAGED_BY);
+        Job {
+            metadata: ObjectMeta {
+                name: Some(name.to_owned()),
+                namespace: owner.namespace(),
+                labels: Some(own_labels),
+                owner_references: Some(owner.controller_owner_ref(&()).into_iter().collect()),
+                ..ObjectMeta::default()
+            },
+            spec: Some(JobSpec {
+                active_deadline_seconds: self
+                    .deadline
+                    .and_then(|deadline| deadline.as_secs().try_into().ok()),
+                backoff_limit: Some(self.retries),
+                completions: Some(1),
+                template: PodTemplateSpec {
+                    metadata: Some(ObjectMeta {
+                        labels: Some(pod_labels),
+                        annotations: Some(self.pod_annotations.clone()),
+                        ..ObjectMeta::default()
+                    }),
+                    spec: Some(self.into_pod()),
+                },
+                ..JobSpec::default()
+            }),
+            status: None,
+        }
+    }
+
+    /// The resources of its containers.
+    pub fn resources(&self) -> ResourceRequirements {
+        let request = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.to_owned()));
+        self.resources.clone().unwrap_or_else(|| ResourceRequirements {
+            requests: Some([request("cpu", "100m"), request("memory", "192Mi")].into()),
+            ..ResourceRequirements::default()
+        })
+    }
+
+    fn into_pod(self) -> PodSpec {
+        let scratch = Volume {
+            name: "scratch".to_owned(),
+            empty_dir: Some(EmptyDirVolumeSource::default()),
+            ..Volume::default()
+        };
+        PodSpec {
+            containers: vec![self.container()],
+            volumes: Some(self.stores.volumes.into_iter().chain([scratch]).collect()),
+            restart_policy: Some("Never".to_owned()),
+            automount_service_account_token: Some(false),
+            enable_service_links: Some(false),
+            termination_grace_period_seconds: Some(60),
+            security_context: Some(pod_security(self.as_root)),
+            ..self.pod
+        }
+    }
+
+    fn container(&self) -> Container {
+        let scratch = VolumeMount {
+            name: "scratch".to_owned(),
+            mount_path: SCRATCH.to_owned(),
+            ..VolumeMount::default()
+        };
+        let env = [
+            malloc_arena_env(),
+            env_var("TMPDIR", SCRATCH),
+            env_var(job_report::PATH_ENV, TERMINATION_LOG),
+        ];
+        let name = self.args.first().map_or("", String::as_str);
+        Container {
+            args: Some(self.args.clone()),
+            env: Some(env.into_iter().chain(self.stores.env.clone()).collect()),
+            volume_mounts: Some([scratch].into_iter().chain(self.stores.mounts.clone()).collect()),
+            resources: Some(self.resources()),
+            // Without a report, the last lines of the log are the message of a failure.
+            termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
+            ..restricted_container(name, &self.image, self.as_root)
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Jobs that work on the backups of an Etcd, with the access that its members have. Pure.
+
+use api::{
+    labels, names,
+    v1alpha1::{Etcd, StoreProvider, UnknownStoreProvider},
+};
+use k8s_openapi::{
+    api::core::v1::{Affinity, PodAffinity, PodAffinityTerm, PodSpec, WeightedPodAffinityTerm},
+    apimachinery::pkg::apis::meta::v1::LabelSelector,
+};
+use kube::ResourceExt as _;
+
+use super::{JobStore, SCRATCH, StewardJob};
+use crate::store::{StoreMounts, StoreRole};
+
+impl StewardJob {
+    /// Compacts the newest chain, and reads the result back. `image` is for Etcds that name none.
+    pub fn compaction(etcd: &Etcd, store: JobStore<'_>, image: &str) -> Result<Self, UnknownStoreProvider> {
+        let mut job = Self::of_etcd("compact", etcd, store, image)?;
+        job.args
+            .extend([format!("--temp-dir={SCRATCH}/compaction"), "--verify".to_owned()]);
+        Ok(job)
+    }
+
+    /// Runs any command that takes a store and `--etcd-uid`.
+    pub fn of_etcd(
+        command: &str,
+        etcd: &Etcd,
+        store: JobStore<'_>,
+        image: &str,
+    ) -> Result<Self, UnknownStoreProvider> {
+        let backup = &etcd.spec.backup;
+        let own_image = backup.image.as_deref().filter(|image| !image.is_empty());
+        let is_local = store.spec.provider()? == Some(StoreProvider::Local);
+        let mut job = Self {
+            image: own_image.unwrap_or(image).to_owned(),
+            args: vec![command.to_owned()],
+            stores: backup
+                .signing
+                .as_ref()
+                .map(StoreMounts::of_signing)
+                .unwrap_or_default(),
+            resources: backup
+                .snapshot_compaction
+                .as_ref()
+                .and_then(|own| own.resources.clone()),
+            as_root: etcd.spec.runs_as_root(),
+            // The cloud may grant access to the store by the members' ServiceAccount, and Azure wants a label too.
+            pod_labels: etcd.spec.labels.clone(),
+            pod_annotations: etcd.spec.annotations.clone(),
+            pod: PodSpec {
+                service_account_name: Some(names::service_account(&etcd.name_any())),
+                affinity: is_local.then(|| near_members(etcd)),
+                ..PodSpec::default()
+            },
+            ..Self::default()
+        }
+        .with_store(store, StoreRole::Primary)?;
+        job.pod_annotations.remove(labels::annotation::SAFE_TO_EVICT);
+        // The same prefix may hold backups of other clusters.
+        job.args.extend(etcd.uid().map(|uid| format!("--etcd-uid={uid}")));
+        Ok(job)
+    }
+}
+
+/// A Local store is a folder of a node, so the Job prefers the nodes that members run on.
+fn near_members(etcd: &Etcd) -> Affinity {
+    let members = labels::of_member_pods(&etcd.name_any());
+    Affinity {
+        pod_affinity: Some(PodAffinity {
+            preferred_during_scheduling_ignored_during_execution: Some(vec![WeightedPodAffinityTerm {
+                weight: 100,
+                pod_affinity_term: PodAffinityTerm {
+                    label_selector: Some(LabelSelector {
+                        match_labels: Some(members),
+                        ..LabelSelector::default()
+                    }),
+                    topology_key: "kubernetes.io/hostname".to_owned(),
+                    ..PodAffinityTerm::default()
+                },
+            }]),
+            ..PodAffinity::default()
+        }),
+        ..Affinity::default()
+    }
+}

@@ -1,0 +1,64 @@
+//! The stores that a Job works on.
+
+use api::v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client};
+
+use super::StewardJob;
+use crate::{
+    request::{RequestError, request_error},
+    store::{LOCAL_SOURCE, StoreMounts, StoreRole},
+};
+
+#[derive(Debug, Clone, Copy)]
+pub struct JobStore<'a> {
+    pub spec: &'a StoreSpec,
+    /// See [`host_path`].
+    pub host_path: Option<&'a str>,
+}
+
+impl StewardJob {
+    /// Adds the flags, volumes and variables for a store.
+    pub fn with_store(mut self, store: JobStore<'_>, role: StoreRole) -> Result<Self, UnknownStoreProvider> {
+        let (spec, provider) = (store.spec, store.spec.provider()?);
+        let container = match (provider, role) {
+            (Some(StoreProvider::Local), StoreRole::Source) => Some(LOCAL_SOURCE),
+            _ => spec.container(),
+        };
+        let prefix = role.name_prefix();
+        for (name, value) in [
+            ("provider", provider.map(StoreProvider::as_str)),
+            ("container", container),
+            ("prefix", Some(spec.prefix.as_str())),
+            ("endpoint", spec.endpoint_override.as_deref()),
+        ] {
+            self.args
+                .extend(value.map(|value| format!("--{prefix}store-{name}={value}")));
+        }
+        let allow_http = "--allow-http".to_owned();
+        if spec.is_plain_http() && !self.args.contains(&allow_http) {
+            self.args.push(allow_http);
+        }
+        self.stores = self
+            .stores
+            .and(StoreMounts::of_store(spec, role, store.host_path)?);
+        Ok(self)
+    }
+}
+
+/// The folder on the node that the Secret of a Local store names. Other stores have none.
+pub async fn host_path(
+    client: &Client,
+    namespace: &str,
+    store: &StoreSpec,
+) -> Result<Option<String>, RequestError> {
+    let (Ok(Some(StoreProvider::Local)), Some(name)) = (store.provider(), store.secret_name()) else {
+        return Ok(None);
+    };
+    let secret = Api::<Secret>::namespaced(client.clone(), namespace)
+        .get(name)
+        .await;
+    let secret = secret.map_err(request_error(format!("read Secret {name} of the store")))?;
+    let path = secret.data.and_then(|mut data| data.remove("hostPath"));
+    Ok(path.and_then(|bytes| String::from_utf8(bytes.0).ok()))
+}
