@@ -147,13 +147,33 @@ fn conditions(
         condition, by_kind, ..
     }) = backup
     {
-        conditions.push(condition);
+        conditions.push(with_compaction(condition, cluster));
         conditions.extend(by_kind);
     }
     conditions.extend(member_conditions::no_alarms(members));
     conditions.extend(member_conditions::of_cluster(members));
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions
+}
+
+/// A compaction reads the backups as a restore does. If that fails, they may not restore either.
+fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Condition {
+    let failed = cluster
+        .etcd
+        .condition(compaction::TYPE)
+        .filter(|last| last.is_false());
+    let Some(failed) = failed.filter(|_| !backup.is_false()) else {
+        return backup;
+    };
+    if [compaction::CHAIN_DAMAGED, compaction::PROCESS_FAILURE].contains(&failed.reason.as_str()) {
+        let message = format!(
+            "the backups may not restore, their compaction has failed: {}",
+            failed.message
+        );
+        return Condition::new(backup.type_, ConditionStatus::False, compaction::FAILED, message);
+    }
+    backup.message = format!("{}; they aren't compacted: {}", backup.message, failed.reason);
+    backup
 }
 
 /// Without members there is nothing to check: each condition keeps its status, with a reason that says so.
@@ -236,6 +256,9 @@ fn peer_tls(members: &[AssessedMember<'_>]) -> Option<bool> {
 
 /// The reason of the condition that needs attention most; if none does, that of `Ready`.
 fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Option<String> {
+    if cluster.etcd.recovery().is_some() {
+        return Some(member_condition::RECOVERING.to_owned());
+    }
     let etcd_conditions = cluster.etcd.status.as_ref().map_or(&[][..], |s| &s.conditions);
     let of_others = [tls_ready::TYPE, compaction::TYPE].map(|type_| find_condition(etcd_conditions, type_));
     let mut all = conditions.iter().chain(of_others.into_iter().flatten());

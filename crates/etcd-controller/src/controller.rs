@@ -141,6 +141,7 @@ impl Reconciler for EtcdController {
         if requested_operation(&etcd).is_some() {
             self.forget_secrets(&etcd);
         }
+        self.pass_on_recovery(&etcd).await?;
         let is_suspended = is_suspended(&etcd);
         let (progress, may_be_corrected) = if !is_suspended && self.may_reconcile_spec(&etcd) {
             let (result, tls_ready) = self.reconcile_spec_or_certificates(&etcd).await;
@@ -161,7 +162,7 @@ impl Reconciler for EtcdController {
             // A new default image of etcd may wait for it.
             next_steps.push(Some(backoff::until(begin)));
         }
-        if is_suspended {
+        if is_suspended || etcd.recovery().is_some() {
             self.pause_rollout(&etcd);
         } else {
             let replaces_serving = !matches!(progress, Progress::Preparing(_));
@@ -353,10 +354,12 @@ impl EtcdController {
         (renewed, tls_ready)
     }
 
-    /// Without auto-reconcile, the spec is only reconciled when an annotation requests it.
+    /// Without auto-reconcile, the spec is only reconciled when an annotation requests it. During a recovery, objects are
+    /// repaired, and a new spec waits.
     fn may_reconcile_spec(&self, etcd: &Etcd) -> bool {
         let is_new = observed_generation(etcd).is_none();
-        self.config.auto_reconcile || is_new || requested_operation(etcd).is_some()
+        let is_wanted = self.config.auto_reconcile || is_new || requested_operation(etcd).is_some();
+        is_wanted && (etcd.recovery().is_none() || is_observed(etcd))
     }
 
     /// Has all Secrets of the Etcd read again.

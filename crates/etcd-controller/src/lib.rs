@@ -34,6 +34,7 @@ mod metrics;
 mod pending_update;
 mod pods;
 mod raft_snapshots;
+mod recovery;
 mod recreation;
 mod required_snapshot;
 mod rollout;
@@ -105,10 +106,9 @@ pub struct Images {
 
 impl Default for Images {
     fn default() -> Self {
-        let version = env!("CARGO_PKG_VERSION");
         Self {
             etcd: "registry.k8s.io/etcd:3.6.6-0".to_owned(),
-            steward: format!("druid/etcd-steward:{version}"),
+            steward: operator::pod::default_steward_image(),
             pull_secrets: Vec::new(),
         }
     }

@@ -93,6 +93,7 @@ pub fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         meta.annotations.clone(),
         meta.deletion_timestamp.clone(),
         status.and_then(|status| status.version.clone()),
+        status.and_then(|status| status.recovery.clone()),
         step,
         // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
         status.is_some_and(|status| !status.last_errors.is_empty()),
@@ -151,6 +152,7 @@ pub fn watched_part(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
         serves,
         refusal,
         membership,
+        member.annotations().get(annotation::RECOVERY).cloned(),
         (is_learner, followed, versions),
     )
 }

@@ -10,20 +10,17 @@ use api::{
 };
 use k8s_openapi::{
     api::core::v1::{
-        Capabilities, ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort,
-        DownwardAPIProjection, DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, EnvVarSource,
-        HTTPGetAction, HostAlias, KeyToPath, ObjectFieldSelector, PodSecurityContext, PodSpec, Probe,
-        ProjectedVolumeSource, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext,
-        ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
+        ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
+        DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction, HostAlias,
+        KeyToPath, ObjectFieldSelector, PodSpec, Probe, ProjectedVolumeSource, ResourceRequirements,
+        SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
     },
     apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
 };
-use operator::pod::{env_var, malloc_arena_env};
+use operator::pod::{env_var, malloc_arena_env, pod_security, restricted_container};
 
 use crate::cluster::ValidatedCluster;
 
-/// User and group of all containers, unless they run as root.
-const USER: i64 = 65532;
 const LAUNCHER: &str = "etcd-launcher";
 const API_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// With one probe a second the launcher has a day to prepare the data directory: a restore must not be
@@ -35,7 +32,10 @@ const SECRET_MODE: i32 = 0o640;
 pub fn spec(cluster: &ValidatedCluster) -> PodSpec {
     let scheduling = cluster.pod.scheduling.clone();
     let mut init = vec![install_launcher(cluster)];
-    init.extend(change_local_store_owner(cluster));
+    if !cluster.pod.run_as_root {
+        let resources = resources(cluster.pod.steward_resources.as_ref());
+        init.extend(cluster.store.change_owner(&cluster.images.steward, resources));
+    }
     init.push(steward(cluster));
     PodSpec {
         init_containers: Some(init),
@@ -46,7 +46,7 @@ pub fn spec(cluster: &ValidatedCluster) -> PodSpec {
         // Variables of a Service called `etcd` would set flags of etcd, and those of thousands of Services
         // don't fit.
         enable_service_links: Some(false),
-        security_context: Some(pod_security(cluster)),
+        security_context: Some(pod_security(cluster.pod.run_as_root)),
         host_aliases: Some(vec![HostAlias {
             ip: "127.0.0.1".to_owned(),
             hostnames: Some(vec![names::local_host(&cluster.name)]),
@@ -69,36 +69,6 @@ fn install_launcher(cluster: &ValidatedCluster) -> Container {
         resources: Some(resources(cluster.pod.steward_resources.as_ref())),
         ..container(cluster, "install", &cluster.images.steward)
     }
-}
-
-/// Gives the folders of Local stores to the steward's user: the kubelet creates them as root.
-fn change_local_store_owner(cluster: &ValidatedCluster) -> Option<Container> {
-    let folders = &cluster.store.local_folders;
-    if folders.is_empty() || cluster.pod.run_as_root {
-        return None;
-    }
-    let mut args = vec!["own".to_owned()];
-    args.extend(folders.iter().cloned());
-    args.push(format!("--user={USER}"));
-    Some(Container {
-        args: Some(args),
-        volume_mounts: Some(cluster.store.mounts.clone()),
-        resources: Some(resources(cluster.pod.steward_resources.as_ref())),
-        security_context: Some(SecurityContext {
-            run_as_user: Some(0),
-            run_as_non_root: Some(false),
-            capabilities: Some(Capabilities {
-                add: Some(vec!["CHOWN".to_owned(), "DAC_OVERRIDE".to_owned()]),
-                drop: Some(vec!["ALL".to_owned()]),
-            }),
-            ..container_security()
-        }),
-        ..container(
-            cluster,
-            "change-backup-bucket-permissions",
-            &cluster.images.steward,
-        )
-    })
 }
 
 /// The steward as a native sidecar: it starts before etcd and stops after it.
@@ -196,47 +166,7 @@ fn etcd(cluster: &ValidatedCluster) -> Container {
 }
 
 fn container(cluster: &ValidatedCluster, name: &str, image: &str) -> Container {
-    let root = cluster.pod.run_as_root;
-    Container {
-        name: name.to_owned(),
-        image: Some(image.to_owned()),
-        image_pull_policy: Some("IfNotPresent".to_owned()),
-        security_context: Some(SecurityContext {
-            run_as_non_root: Some(!root),
-            capabilities: Some(Capabilities {
-                // Root must be able to read files that an unprivileged user has written.
-                add: root.then(|| vec!["DAC_OVERRIDE".to_owned()]),
-                drop: Some(vec!["ALL".to_owned()]),
-            }),
-            ..container_security()
-        }),
-        ..Container::default()
-    }
-}
-
-fn container_security() -> SecurityContext {
-    SecurityContext {
-        allow_privilege_escalation: Some(false),
-        read_only_root_filesystem: Some(true),
-        ..SecurityContext::default()
-    }
-}
-
-fn pod_security(cluster: &ValidatedCluster) -> PodSecurityContext {
-    let root = cluster.pod.run_as_root;
-    let user = Some(if root { 0 } else { USER });
-    PodSecurityContext {
-        run_as_user: user,
-        run_as_group: user,
-        fs_group: user,
-        run_as_non_root: Some(!root),
-        fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-        seccomp_profile: Some(SeccompProfile {
-            type_: "RuntimeDefault".to_owned(),
-            localhost_profile: None,
-        }),
-        ..PodSecurityContext::default()
-    }
+    restricted_container(name, image, cluster.pod.run_as_root)
 }
 
 fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {

@@ -1,0 +1,45 @@
+//! Passes a recovery on from the status of the Etcd to its members, whose stewards can't read the Etcd. See
+//! docs/design/0031-quorum-loss-recovery.md.
+
+use api::{
+    labels::annotation,
+    v1alpha1::{Etcd, EtcdMember, Recovery, RecoveryPhase},
+};
+use kube::ResourceExt as _;
+use operator::{RequestError, reconcile::Guarded};
+use serde_json::json;
+
+use crate::controller::EtcdController;
+
+impl EtcdController {
+    /// Also while the Etcd is suspended: a person has asked for the recovery.
+    pub(crate) async fn pass_on_recovery(&self, etcd: &Etcd) -> Result<(), RequestError> {
+        // Members join the new cluster as they would join any.
+        let recovery = etcd
+            .recovery()
+            .filter(|recovery| recovery.phase != RecoveryPhase::Joining);
+        let wanted = recovery.map(|recovery| json!(recovery).to_string());
+        let mut members = self.caches.members_of(etcd);
+        // After an abort, the others must not start while this one can still complete the new cluster.
+        members.sort_by_key(|member| !restores(member));
+        for member in members {
+            if member.annotations().get(annotation::RECOVERY) != wanted.as_ref() {
+                let annotations = json!({annotation::RECOVERY: wanted});
+                self.annotate_member(
+                    etcd,
+                    &member.name_any(),
+                    &annotations,
+                    "pass a recovery on to a member",
+                )
+                .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn restores(member: &Guarded<EtcdMember>) -> bool {
+    let annotation = member.annotations().get(annotation::RECOVERY);
+    let recovery = annotation.and_then(|annotation| serde_json::from_str::<Recovery>(annotation).ok());
+    recovery.is_some_and(|recovery| recovery.restoring_member == member.name_any())
+}
