@@ -1,5 +1,5 @@
 # Copies the newest ten backups from one store to another, after waiting up to ten minutes for the final snapshot
-# of the source. This version accepts the object, but doesn't copy anything yet: use `etcd-steward copy` instead.
+# of the source.
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdCopyBackupsTask
 metadata:

@@ -1,5 +1,4 @@
 # Copies the backups of the last 30 days to another bucket. This needs no Etcd.
-# This version rejects the task as unsupported: use `etcd-steward copy` instead.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,5 +1,4 @@
 # Compacts the history of etcd, then defragments each member that frees at least 256Mi, the leader last.
-# This version rejects the task as unsupported: see docs/usage/maintenance.md instead.
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdOpsTask
 metadata:

@@ -2,8 +2,6 @@
 #
 # First apply the task without `source`. It then changes nothing, and status.result shows each source of data with
 # its last revision. Writes after the revision of the source that you choose are lost.
-#
-# This version rejects the task as unsupported: see docs/operations.md#permanent-loss-of-a-majority instead.
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdOpsTask
 metadata:
@@ -13,4 +11,5 @@ spec:
   config:
     quorumLossRecovery:
       source: Backup # or Survivor
+  intentGeneration: 1 # if a tool applies this manifest again, the task doesn't run again
   ttlSecondsAfterFinished: 86400

@@ -5,14 +5,11 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use api::{
     conditions::task as condition,
     labels,
-    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask},
+    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask, TaskState},
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use kube::{
-    ResourceExt as _,
-    runtime::{controller::Action, reflector::Store},
-};
+use kube::runtime::{controller::Action, reflector::Store};
 use operator::{
     Context, RequestError,
     apply::ApplyError,
@@ -25,12 +22,14 @@ use tokio::sync::Mutex;
 
 use crate::{
     dereference::{cached_tasks, live_task, task_context, tasks_of_etcd},
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress},
+    etcd_status::{check_intent, record_intent},
+    handler::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     handlers::Handlers,
     lifecycle,
     metrics::TaskMetrics,
     operation_watch::{OperationWatcher, task_ref},
-    queue::blocked_by,
+    preconditions,
+    queue::{blocked_by, is_recovery, is_same_queue},
     report,
     transition::Transition,
 };
@@ -40,14 +39,14 @@ use crate::{
 const WAITING_RESYNC: Duration = Duration::from_mins(1);
 /// A change of an operation triggers a reconcile of its task. This is for a stream that hangs.
 const RUNNING_RESYNC: Duration = Duration::from_secs(30);
-/// How long a task that is being deleted waits for its operation to be cancelled. A steward that can't be
+/// How long a task that has failed or is being deleted waits for its operation to be cancelled. A steward that can't be
 /// reached for so long has most likely stopped, and the operation with it.
 const CANCEL_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 const CANCEL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ReconcileError {
+pub(crate) enum ReconcileError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The status can't be written.
@@ -76,16 +75,15 @@ impl Reason for ReconcileError {
 }
 
 /// Reconciles EtcdOpsTasks.
-#[derive(Debug)]
-pub struct TaskController {
-    pub context: Context,
-    pub handlers: Handlers,
-    pub tasks: Store<Guarded<EtcdOpsTask>>,
-    pub members: Store<Guarded<EtcdMember>>,
-    pub operations: OperationWatcher,
-    pub metrics: TaskMetrics,
+pub(crate) struct TaskController {
+    pub(crate) context: Context,
+    pub(crate) handlers: Handlers,
+    pub(crate) tasks: Store<Guarded<EtcdOpsTask>>,
+    pub(crate) members: Store<Guarded<EtcdMember>>,
+    pub(crate) operations: OperationWatcher,
+    pub(crate) metrics: TaskMetrics,
     /// Held while a task is admitted, so that two tasks of one Etcd never start at the same time.
-    pub admission: Mutex<()>,
+    pub(crate) admission: Mutex<()>,
 }
 
 #[async_trait]
@@ -99,7 +97,7 @@ impl Reconciler for TaskController {
             return Ok(Action::await_change());
         };
         if task.metadata.deletion_timestamp.is_some() {
-            return self.clean_up(task).await;
+            return self.release(&task).await.map(|()| Action::await_change());
         }
         if let Some(expiry) = lifecycle::expires_at(&task) {
             return self.expire(&task, expiry).await;
@@ -133,6 +131,15 @@ impl TaskController {
             return self.wait_for(&task, blocked_by).await;
         }
         let context = task_context(&self.context.client, &self.members, task).await?;
+        if let Some(etcd) = &context.etcd {
+            if let Err(error) = check_intent(etcd, &context.task) {
+                return self
+                    .reject(&context.task, condition::ALREADY_RUN, vec![error])
+                    .await;
+            }
+            // Also if it is rejected now. Otherwise it would start on some later day, when its preconditions are met.
+            record_intent(&self.context.client, etcd, &context.task).await?;
+        }
         let errors = handler.unmet_preconditions(&context);
         if !errors.is_empty() {
             return self
@@ -147,9 +154,8 @@ impl TaskController {
 
     /// The task that must finish first, as far as the cache knows.
     fn blocked_by_cached(&self, task: &EtcdOpsTask) -> Option<String> {
-        let namespace = task.metadata.namespace.as_deref();
-        let others = cached_tasks(&self.tasks, namespace, task.spec.etcd_name.as_ref());
-        blocked_by(task, others.iter().filter_map(|other| other.0.as_ref().ok()))
+        let others = cached_tasks(&self.tasks, |other| is_same_queue(task, other));
+        blocked_by(task, others.iter().map(Arc::as_ref))
     }
 
     async fn wait_for(
@@ -183,26 +189,24 @@ impl TaskController {
         let context = task_context(&self.context.client, &self.members, task).await?;
         let task = &context.task;
         let mut progress = TaskProgress::of(task);
-        let execution = handler.execute(&context, &mut progress).await;
+        let execution = execute_unless_preempted(handler, &context, &mut progress).await;
 
         let now = Timestamp::now();
-        let timeout = handler.timeout(task);
+        let timeout = lifecycle::timeout(task, handler.timeout(task));
         let deadline = lifecycle::deadline(task, timeout, now);
         let end = match execution {
-            Ok(Execution::Done { result, message }) => Transition::Succeed {
-                progress,
-                result,
-                message,
-            },
-            Err(error) if !error.retryable => Transition::Fail(progress, error),
-            unfinished if now >= deadline => {
-                let error = time_out(handler, &context, &progress, timeout, unfinished.err()).await;
-                Transition::Fail(progress, error)
-            }
+            Ok(Execution::Done(message)) => Transition::Succeed(progress, message),
+            Err(error) if !error.retryable => failure(handler, progress, error),
+            unfinished if now >= deadline => failure(handler, progress, timed_out(timeout, unfinished.err())),
             Ok(Execution::Running(operation)) => {
                 self.write_status(task, Transition::Progress(progress)).await?;
                 self.operations.watch(task_ref(task), operation);
                 return Ok(Action::requeue(until(deadline).min(RUNNING_RESYNC)));
+            }
+            Ok(Execution::Waiting(time)) => {
+                let written = self.write_status(task, Transition::Progress(progress)).await?;
+                report::publish_steps(&self.context, task, &written).await;
+                return Ok(Action::requeue(until(deadline).min(time)));
             }
             Err(error) => {
                 let retry_after = lifecycle::retry_delay(lifecycle::started_at(task, now), deadline, now);
@@ -232,8 +236,7 @@ impl TaskController {
     /// Lets a finished task go, and deletes it when its time to live is over. With the finalizer, its namespace
     /// couldn't be deleted once Druid is uninstalled.
     async fn expire(&self, task: &EtcdOpsTask, expiry: Timestamp) -> Result<Action, ReconcileError> {
-        self.operations.stop(&task_ref(task));
-        self.remove_finalizer(task).await?;
+        self.release(task).await?;
         if Timestamp::now() < expiry {
             return Ok(Action::requeue(until(expiry)));
         }
@@ -241,35 +244,35 @@ impl TaskController {
         Ok(Action::await_change())
     }
 
-    /// Cancels a task that is being deleted, and lets it go.
-    async fn clean_up(&self, task: EtcdOpsTask) -> Result<Action, ReconcileError> {
-        let unfinished = !lifecycle::is_finished(&task);
-        if unfinished {
-            self.cancel(&task).await?;
-        }
-        self.operations.stop(&task_ref(&task));
-        if self.remove_finalizer(&task).await? && unfinished {
-            self.metrics.task_finished(&task, Timestamp::now());
-            report::publish_cancelled(&self.context, &task).await;
-        }
-        Ok(Action::await_change())
-    }
-
-    async fn cancel(&self, task: &EtcdOpsTask) -> Result<(), ReconcileError> {
-        let Ok(handler) = self.handlers.of(task) else {
-            return Ok(());
+    /// Stops what still runs for a task that has finished or is being deleted, and removes its finalizer.
+    async fn release(&self, task: &EtcdOpsTask) -> Result<(), ReconcileError> {
+        self.operations.stop(&task_ref(task));
+        let state = lifecycle::state(task);
+        let may_run = lifecycle::has_finalizer(task)
+            && !matches!(state, Some(TaskState::Succeeded | TaskState::Rejected));
+        let Some(handler) = self.handlers.of(task).ok().filter(|_| may_run) else {
+            return self.remove_finalizer(task).await.map(drop);
         };
         let context = task_context(&self.context.client, &self.members, task.clone()).await?;
-        if let Err(error) = handler.cancel(&context, &TaskProgress::of(task)).await {
-            let deleted_at = task.metadata.deletion_timestamp.as_ref();
-            let waited = deleted_at.map_or(SignedDuration::ZERO, |time| {
-                Timestamp::now().duration_since(time.0)
-            });
-            if waited < CANCEL_TIMEOUT {
+        let progress = TaskProgress::of(task);
+        if let Err(error) = handler.cancel(&context, &progress).await {
+            let waited = lifecycle::ended_at(task).map(|ended| Timestamp::now().duration_since(ended));
+            // A lock or a Job would stay for ever.
+            if waited < Some(CANCEL_TIMEOUT) || error.code == API_SERVER_ERROR {
                 let retry_after = CANCEL_RETRY_INTERVAL;
                 return Err(ReconcileError::Task { error, retry_after });
             }
             report::publish_not_cancelled(&self.context, task, &error).await;
+        }
+        if self.remove_finalizer(task).await? && !lifecycle::is_finished(task) {
+            self.metrics.task_finished(task, Timestamp::now());
+            report::publish_cancelled(
+                &self.context,
+                task,
+                context.etcd.as_deref(),
+                handler.aftermath(&progress),
+            )
+            .await;
         }
         Ok(())
     }
@@ -280,13 +283,9 @@ impl TaskController {
         Ok(added.map_err(request_error("add the finalizer"))?.unwrap_or(task))
     }
 
-    /// Returns whether the task had the finalizer, and still existed.
+    /// Returns whether the task still existed.
     async fn remove_finalizer(&self, task: &EtcdOpsTask) -> Result<bool, ReconcileError> {
-        let finalizer = labels::finalizer::OPS_TASK;
-        if !task.finalizers().iter().any(|name| name == finalizer) {
-            return Ok(false);
-        }
-        let removed = finalizers::remove(&self.context.client, task, finalizer).await;
+        let removed = finalizers::remove(&self.context.client, task, labels::finalizer::OPS_TASK).await;
         let removed = removed.map_err(request_error("remove the finalizer"))?;
         Ok(removed.is_some())
     }
@@ -300,20 +299,31 @@ impl TaskController {
     }
 }
 
-/// Cancels what still runs, and returns the error of a task that has timed out.
-async fn time_out(
+/// A recovery ends the other tasks of its Etcd, which would only hang.
+async fn execute_unless_preempted(
     handler: &dyn Handler,
     context: &TaskContext,
-    progress: &TaskProgress,
-    timeout: Duration,
-    last_error: Option<TaskError>,
-) -> TaskError {
-    let mut message = format!("not done within {} seconds", timeout.as_secs());
-    if let Some(last_error) = last_error {
-        message = format!("{message}; last: {last_error}");
+    progress: &mut TaskProgress,
+) -> Result<Execution, TaskError> {
+    if let Some(etcd) = context.etcd.as_ref().filter(|_| !is_recovery(&context.task)) {
+        preconditions::unlocked(etcd)?;
     }
-    if let Err(error) = handler.cancel(context, progress).await {
-        message = format!("{message}; what still runs couldn't be stopped: {error}");
+    handler.execute(context, progress).await
+}
+
+fn failure(handler: &dyn Handler, mut progress: TaskProgress, mut error: TaskError) -> Transition {
+    if let Some(aftermath) = handler.aftermath(&progress) {
+        error.message = format!("{}. {aftermath}", error.message);
     }
-    TaskError::timed_out(message)
+    progress.message.clone_from(&error.reason);
+    Transition::Fail(progress, error)
+}
+
+fn timed_out(timeout: Duration, last_error: Option<TaskError>) -> TaskError {
+    let last = last_error.map(|error| format!("; last: {error}"));
+    TaskError::timed_out(format!(
+        "not done within {} seconds{}",
+        timeout.as_secs(),
+        last.unwrap_or_default()
+    ))
 }

@@ -10,46 +10,47 @@ use crate::handler::TaskContext;
 
 /// The task as the API server has it. The cache may lack the status that was written last, and the next step
 /// depends on it. `None`: it is gone.
-pub async fn live_task(client: &Client, cached: &EtcdOpsTask) -> Result<Option<EtcdOpsTask>, RequestError> {
+pub(crate) async fn live_task(
+    client: &Client,
+    cached: &EtcdOpsTask,
+) -> Result<Option<EtcdOpsTask>, RequestError> {
     let api = Api::<EtcdOpsTask>::namespaced(client.clone(), &cached.namespace().unwrap_or_default());
     let task = api.get_opt(&cached.name_any()).await;
     task.map_err(request_error("read the task"))
 }
 
-/// All tasks of the same Etcd, this one included, as the API server has them.
-pub async fn tasks_of_etcd(client: &Client, task: &EtcdOpsTask) -> Result<Vec<EtcdOpsTask>, RequestError> {
-    let Some(etcd) = &task.spec.etcd_name else {
-        return Ok(Vec::new());
-    };
+/// The tasks that may be in the same queue, this one included, as the API server has them.
+pub(crate) async fn tasks_of_etcd(
+    client: &Client,
+    task: &EtcdOpsTask,
+) -> Result<Vec<EtcdOpsTask>, RequestError> {
+    let etcd = task.spec.etcd_name.as_deref().unwrap_or_default();
     let api = Api::<Guarded<EtcdOpsTask>>::namespaced(client.clone(), &task.namespace().unwrap_or_default());
-    let of_etcd = ListParams::default().fields(&format!("spec.etcdName={etcd}"));
+    let of_etcd = match task.spec.config.etcd_copy_backups {
+        Some(_) => ListParams::default(),
+        None => ListParams::default().fields(&format!("spec.etcdName={etcd}")),
+    };
     let tasks = api.list(&of_etcd).await;
     let tasks = tasks.map_err(request_error("list the tasks of the Etcd"))?.items;
     // Tasks that can't be decoded never run, so they block no others.
     Ok(tasks.into_iter().filter_map(|task| task.0.ok()).collect())
 }
 
-/// The cached tasks of an Etcd, those that can't be decoded excluded. Without a name of an Etcd there are none.
-pub fn cached_tasks(
+/// The cached tasks that can be decoded, and that `select` returns true for.
+pub(crate) fn cached_tasks(
     cache: &Store<Guarded<EtcdOpsTask>>,
-    namespace: Option<&str>,
-    etcd: Option<&String>,
-) -> Vec<Arc<Guarded<EtcdOpsTask>>> {
-    let is_of_etcd = |task: &EtcdOpsTask| {
-        etcd.is_some()
-            && task.metadata.namespace.as_deref() == namespace
-            && task.spec.etcd_name.as_ref() == etcd
-    };
-    cache.state_filter(|task| task.0.as_ref().is_ok_and(is_of_etcd))
+    select: impl Fn(&EtcdOpsTask) -> bool,
+) -> Vec<Arc<EtcdOpsTask>> {
+    cache::decoded(cache.state_filter(|task| task.0.as_ref().is_ok_and(&select)))
 }
 
 /// The task with its Etcd and the cached members of that.
-pub async fn task_context(
+pub(crate) async fn task_context(
     client: &Client,
     members: &Store<Guarded<EtcdMember>>,
     task: EtcdOpsTask,
 ) -> Result<TaskContext, RequestError> {
-    let Some(name) = &task.spec.etcd_name else {
+    let Some(name) = task.spec.etcd_name.as_ref().filter(|name| !name.is_empty()) else {
         return Ok(TaskContext::without_etcd(task));
     };
     let namespace = task.namespace().unwrap_or_default();

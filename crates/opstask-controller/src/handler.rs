@@ -1,12 +1,16 @@
 //! What a type of task implements.
 
-use std::{fmt::Debug, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use api::{
     conditions::task as condition,
-    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask, TaskResult, TaskStep},
+    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask, TaskResult, TaskStep, UnknownStoreProvider},
 };
 use async_trait::async_trait;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use operator::RequestError;
+use service::{Reason as _, error_chain};
 use steward_client::Target;
 
 /// A type of task.
@@ -14,8 +18,8 @@ use steward_client::Target;
 /// `execute` is called again and again until the task has finished. Its effects must be idempotent: the
 /// controller may stop after any call, before `progress` is written to the status.
 #[async_trait]
-pub trait Handler: Debug + Send + Sync {
-    /// How long the task may run, retries included.
+pub(crate) trait Handler: Send + Sync {
+    /// How long the task may run, retries included, unless it has `spec.timeoutSeconds`.
     fn timeout(&self, task: &EtcdOpsTask) -> Duration;
 
     /// One error for each precondition that isn't met.
@@ -28,22 +32,27 @@ pub trait Handler: Debug + Send + Sync {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError>;
 
-    /// Stops what still runs, because the task has timed out or is being deleted.
+    /// Stops what still runs, because the task has failed or is being deleted. The next task of the Etcd waits for it.
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError>;
+
+    /// For users: the state in which a task leaves the cluster if it ends now, and what to do. `None` if that is as before.
+    fn aftermath(&self, _progress: &TaskProgress) -> Option<&'static str> {
+        None
+    }
 }
 
 /// A task and the objects that it refers to.
 #[derive(Debug, Clone)]
-pub struct TaskContext {
-    pub task: EtcdOpsTask,
+pub(crate) struct TaskContext {
+    pub(crate) task: EtcdOpsTask,
     /// The Etcd that the task names. `None`: the API server has none of that name.
-    pub etcd: Option<Arc<Etcd>>,
+    pub(crate) etcd: Option<Arc<Etcd>>,
     /// The members of that Etcd.
-    pub members: Vec<Arc<EtcdMember>>,
+    pub(crate) members: Vec<Arc<EtcdMember>>,
 }
 
 impl TaskContext {
-    pub fn without_etcd(task: EtcdOpsTask) -> Self {
+    pub(crate) fn without_etcd(task: EtcdOpsTask) -> Self {
         Self {
             task,
             etcd: None,
@@ -53,65 +62,100 @@ impl TaskContext {
 }
 
 /// How far a task is. It is kept in the status between two calls of a [`Handler`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TaskProgress {
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct TaskProgress {
     /// The operation that a steward runs for the task, in the handler's own format.
-    pub operation_id: Option<String>,
+    pub(crate) operation_id: Option<String>,
     /// Steps that were started, the newest last.
-    pub steps: Vec<TaskStep>,
+    pub(crate) steps: Vec<TaskStep>,
     /// `status.progress`: a short text for users.
-    pub message: String,
+    pub(crate) message: String,
+    /// As far as it is known.
+    pub(crate) result: Box<TaskResult>,
 }
 
 impl TaskProgress {
     /// The progress in the status of a task.
-    pub fn of(task: &EtcdOpsTask) -> Self {
+    pub(crate) fn of(task: &EtcdOpsTask) -> Self {
         task.status.as_ref().map_or_else(Self::default, |status| Self {
             operation_id: status.operation_id.clone(),
             steps: status.steps.clone(),
             message: status.progress.clone().unwrap_or_default(),
+            result: Box::new(status.result.clone()),
         })
+    }
+
+    /// Whether a step is still to be done. If so, it is recorded as started.
+    pub(crate) fn enter(&mut self, step: &str) -> bool {
+        if !self.has_started(step) {
+            self.steps.push(TaskStep {
+                failures: None,
+                name: step.to_owned(),
+                started_at: Some(Time(Timestamp::now())),
+                completed_at: None,
+                message: None,
+            });
+        }
+        !self.has_completed(step)
+    }
+
+    /// Completes the step that was entered last. The next one begins when that is in the status.
+    pub(crate) fn complete(&mut self, message: String) -> Execution {
+        if let Some(step) = self.steps.last_mut() {
+            (step.completed_at, step.message) = (Some(Time(Timestamp::now())), Some(message));
+        }
+        self.operation_id = None;
+        Execution::Waiting(Duration::ZERO)
+    }
+
+    fn has_started(&self, step: &str) -> bool {
+        self.steps.iter().any(|started| started.name == step)
+    }
+
+    pub(crate) fn has_completed(&self, step: &str) -> bool {
+        self.steps
+            .iter()
+            .any(|started| started.name == step && started.completed_at.is_some())
     }
 }
 
 /// What [`Handler::execute`] achieved.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Execution {
+pub(crate) enum Execution {
     /// A steward works on it. The next call comes when the operation changes, and at least every 30 seconds.
     Running(OperationRef),
-    /// The task has succeeded.
-    Done {
-        result: Box<TaskResult>,
-        /// A sentence about the result, for conditions and Events.
-        message: String,
-    },
+    /// A Job, another controller or the members work on it. The next call comes when the task's Job or the state of a
+    /// member changes, and after this time at the latest.
+    Waiting(Duration),
+    /// The task has succeeded. The text is a sentence about the result, for conditions and Events.
+    Done(String),
 }
 
 /// An operation at a steward.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationRef {
-    pub steward: Target,
+pub(crate) struct OperationRef {
+    pub(crate) steward: Target,
     /// The operation's id at that steward.
-    pub id: String,
+    pub(crate) id: String,
 }
 
 /// Why a task can't start, or failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct TaskError {
+pub(crate) struct TaskError {
     /// `lastErrors[].code`, like `ERR_ETCD_NOT_READY`.
-    pub code: &'static str,
+    pub(crate) code: &'static str,
     /// The reason of conditions and Events, in CamelCase.
-    pub reason: String,
+    pub(crate) reason: String,
     /// What failed, where, and what to do about it.
-    pub message: String,
+    pub(crate) message: String,
     /// Whether a retry may succeed.
-    pub retryable: bool,
+    pub(crate) retryable: bool,
 }
 
 impl TaskError {
     /// An error that no retry can fix.
-    pub fn permanent(code: &'static str, reason: &str, message: String) -> Self {
+    pub(crate) fn permanent(code: &'static str, reason: &str, message: String) -> Self {
         Self {
             code,
             reason: reason.to_owned(),
@@ -120,13 +164,41 @@ impl TaskError {
         }
     }
 
+    /// An error after which the task is tried again, until it times out.
+    pub(crate) fn transient(code: &'static str, reason: &str, message: String) -> Self {
+        Self {
+            retryable: true,
+            ..Self::permanent(code, reason, message)
+        }
+    }
+
     /// The error of a task that wasn't finished in time.
-    pub fn timed_out(message: String) -> Self {
+    pub(crate) fn timed_out(message: String) -> Self {
         Self::permanent("ERR_DEADLINE_EXCEEDED", condition::DEADLINE_EXCEEDED, message)
     }
 
     /// The error of a task that this version can't carry out.
-    pub fn unsupported(message: String) -> Self {
+    pub(crate) fn unsupported(message: String) -> Self {
         Self::permanent("ERR_UNSUPPORTED", condition::UNSUPPORTED, message)
     }
+}
+
+/// The code of errors of the API server.
+pub(crate) const API_SERVER_ERROR: &str = "ERR_API_SERVER";
+
+impl From<RequestError> for TaskError {
+    fn from(error: RequestError) -> Self {
+        Self::transient(API_SERVER_ERROR, error.reason(), error_chain(&error))
+    }
+}
+
+impl From<UnknownStoreProvider> for TaskError {
+    fn from(error: UnknownStoreProvider) -> Self {
+        Self::unsupported(error.to_string())
+    }
+}
+
+/// The part of `spec.config` that a handler is registered for.
+pub(crate) fn own_config<T>(config: Option<&T>) -> Result<&T, TaskError> {
+    config.ok_or_else(|| TaskError::unsupported("the task is of another type".to_owned()))
 }

@@ -3,24 +3,44 @@
 use std::{collections::HashMap, sync::Arc};
 
 use api::v1alpha1::{EtcdOpsTask, TaskType};
-use steward_client::StewardApi;
+use steward_client::{StewardApi, StewardClient};
 
 use crate::{
+    etcd_copy_backups::EtcdCopyBackups,
     handler::{Handler, TaskError},
+    on_demand_maintenance::OnDemandMaintenance,
     on_demand_snapshot::OnDemandSnapshot,
+    on_demand_snapshot_compaction::OnDemandSnapshotCompaction,
+    quorum_loss_recovery::QuorumLossRecovery,
+    task_job::TaskJobs,
 };
 
 /// The handler of each type of task.
-#[derive(Debug, Default)]
-pub struct Handlers {
+#[derive(Default)]
+pub(crate) struct Handlers {
     by_type: HashMap<TaskType, Box<dyn Handler>>,
 }
 
 impl Handlers {
     /// Registers all handlers: a new type of task is one file with its [`Handler`], and one line here.
-    pub fn new(stewards: &Arc<dyn StewardApi>) -> Self {
+    pub(crate) fn new(stewards: StewardClient, jobs: TaskJobs) -> Self {
+        let client = jobs.client.clone();
+        let snapshots: Arc<dyn StewardApi> = Arc::new(stewards.clone());
         let mut handlers = Self::default();
-        handlers.add(TaskType::OnDemandSnapshot, OnDemandSnapshot::new(stewards));
+        handlers.add(TaskType::OnDemandSnapshot, OnDemandSnapshot::new(&snapshots));
+        handlers.add(
+            TaskType::OnDemandMaintenance,
+            OnDemandMaintenance(stewards.clone()),
+        );
+        handlers.add(
+            TaskType::QuorumLossRecovery,
+            QuorumLossRecovery { client, stewards },
+        );
+        handlers.add(TaskType::EtcdCopyBackups, EtcdCopyBackups(jobs.clone()));
+        handlers.add(
+            TaskType::OnDemandSnapshotCompaction,
+            OnDemandSnapshotCompaction(jobs),
+        );
         handlers
     }
 
@@ -29,7 +49,7 @@ impl Handlers {
     }
 
     /// The handler of a task, or an error for users if this version has none.
-    pub fn of(&self, task: &EtcdOpsTask) -> Result<&dyn Handler, TaskError> {
+    pub(crate) fn of(&self, task: &EtcdOpsTask) -> Result<&dyn Handler, TaskError> {
         let config = task.spec.config.task();
         let type_ = config
             .map_err(|error| TaskError::unsupported(error.to_string()))?

@@ -1,127 +1,193 @@
 //! The opstask-controller: carries out EtcdOpsTasks, each once, and those of one Etcd one after the other.
 
-pub mod controller;
-pub mod dereference;
-pub mod handler;
-pub mod handlers;
-pub mod lifecycle;
-pub mod metrics;
-pub mod on_demand_snapshot;
-pub mod operation_watch;
-pub mod preconditions;
-pub mod queue;
-pub mod report;
-pub mod transition;
+mod config;
+mod controller;
+mod copy_backups_task;
+mod dereference;
+mod etcd_copy_backups;
+mod etcd_status;
+mod handler;
+mod handlers;
+mod lifecycle;
+mod metrics;
+mod on_demand_maintenance;
+mod on_demand_snapshot;
+mod on_demand_snapshot_compaction;
+mod operation_watch;
+mod preconditions;
+mod queue;
+mod quorum_loss_recovery;
+mod report;
+mod steward_operation;
+mod task_job;
+mod transition;
 
-use std::sync::Arc;
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
+};
 
 use api::{
-    labels, names,
-    v1alpha1::{EtcdMember, EtcdOpsTask},
+    conditions::member as condition,
+    labels::{self, component},
+    names,
+    v1alpha1::{Condition, EtcdCopyBackupsTask, EtcdMember, EtcdMemberStatus, EtcdOpsTask, find_condition},
 };
 use futures::TryStreamExt as _;
+use k8s_openapi::api::batch::v1::Job;
 use kube::{
     Api, Resource as _, ResourceExt as _,
-    runtime::{Controller, PredicateConfig, WatchStreamExt as _, predicates, reflector::Store},
+    core::PartialObjectMeta,
+    runtime::{
+        Controller, PredicateConfig, WatchStreamExt as _, predicates,
+        reflector::{ObjectRef, Store},
+    },
 };
 use operator::{
     Context, cache,
     reconcile::{self, Guarded},
 };
-use serde::{Deserialize, Serialize};
-use steward_client::{StewardApi, StewardClient, locator};
+use steward_client::{StewardClient, locator};
 
+pub use crate::config::{Config, Images};
 use crate::{
     controller::TaskController,
+    copy_backups_task::CopyBackupsController,
     dereference::cached_tasks,
     handlers::Handlers,
     metrics::TaskMetrics,
     operation_watch::{OperationWatcher, TaskRef, Trigger, task_ref},
+    task_job::TaskJobs,
 };
 
-/// Settings that only this controller has. There are none yet.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct Config {}
+type CopyTrigger = Trigger<ObjectRef<Guarded<EtcdCopyBackupsTask>>>;
 
 /// Runs the controller until the process shuts down.
-pub async fn run(context: Context, Config {}: Config) -> anyhow::Result<()> {
+pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let certificate = names::controller_client_secret("opstask-controller");
     let stewards = StewardClient::new(context.watch_client.clone(), &context.namespace, &certificate);
-    let stewards: Arc<dyn StewardApi> = Arc::new(stewards);
-    let (trigger, triggered) = Trigger::new();
-    let (caches, controller) = watches(&context, &trigger);
+    let jobs = TaskJobs {
+        client: context.client.clone(),
+        images: config.images,
+    };
+    let ((trigger, triggered), (copy_trigger, copy_triggered)) = (Trigger::new(), Trigger::new());
+    let (members, tasks) = watches(&context, trigger.clone(), copy_trigger);
     let reconciler = TaskController {
-        handlers: Handlers::new(&stewards),
-        tasks: caches.tasks,
-        members: caches.members,
-        operations: OperationWatcher::new(stewards, trigger),
+        handlers: Handlers::new(stewards.clone(), jobs),
+        tasks: tasks.store(),
+        members,
+        operations: OperationWatcher::new(Arc::new(stewards), trigger),
         metrics: TaskMetrics::new(&context.metrics.registry),
         admission: tokio::sync::Mutex::default(),
         context: context.clone(),
     };
-    reconcile::run(
-        "etcdopstask",
-        controller.reconcile_on(triggered),
-        reconciler,
-        &context,
-    )
-    .await;
+    let (copies, copy_changes) = cache::watch(
+        Api::all(context.watch_client.clone()),
+        cache::everything(),
+        &context.readiness,
+    );
+    let copies = Controller::for_stream(copy_changes, copies).reconcile_on(copy_triggered);
+    let copy_reconciler = CopyBackupsController {
+        context: context.clone(),
+        tasks: tasks.store(),
+    };
+    tokio::join!(
+        reconcile::run("etcdopstask", tasks.reconcile_on(triggered), reconciler, &context),
+        reconcile::run("etcdcopybackupstask", copies, copy_reconciler, &context),
+    );
     Ok(())
 }
 
-/// The caches that the controller reads.
-struct Caches {
-    tasks: Store<Guarded<EtcdOpsTask>>,
-    members: Store<Guarded<EtcdMember>>,
-}
-
-/// Watches tasks and members. The end of a task triggers a reconcile of the next one of its Etcd, and another
-/// backup owner triggers one of the running tasks.
-fn watches(context: &Context, trigger: &Trigger) -> (Caches, Controller<Guarded<EtcdOpsTask>>) {
+/// Watches tasks, their Jobs and members. Returns the cache of the members, too.
+fn watches(
+    context: &Context,
+    trigger: Trigger,
+    copies: CopyTrigger,
+) -> (Store<Guarded<EtcdMember>>, Controller<Guarded<EtcdOpsTask>>) {
     let (client, readiness) = (&context.watch_client, &context.readiness);
     let (tasks, task_changes) =
         cache::watch::<EtcdOpsTask>(Api::all(client.clone()), cache::everything(), readiness);
     let task_changes = task_changes
         .inspect_ok({
-            let (tasks, trigger) = (tasks.clone(), trigger.clone());
-            move |task| trigger_next(&tasks, &trigger, task)
+            let tasks = tasks.clone();
+            move |task| {
+                trigger_others(&tasks, &trigger, task);
+                copies.reconcile(
+                    ObjectRef::new(&task.name_any()).within(&task.namespace().unwrap_or_default()),
+                );
+            }
         })
         // Only this controller writes the status, so a change of it needs no reconcile.
         .predicate_filter(predicates::generation, PredicateConfig::default());
     let (members, member_changes) =
-        cache::watch::<EtcdMember>(Api::all(client.clone()), cache::managed(), readiness);
-    let rank = |member: &Guarded<EtcdMember>| locator::rank_hash(member.0.as_ref().ok()?);
-    let rank_changes = member_changes.predicate_filter(rank, PredicateConfig::default());
-    let controller = Controller::for_stream(task_changes, tasks.clone()).watches_stream(rank_changes, {
-        let tasks = tasks.clone();
-        move |member| running_tasks(&tasks, &member)
-    });
-    (Caches { tasks, members }, controller)
+        cache::watch_trimmed(Api::all(client.clone()), cache::managed(), readiness, trim_member);
+    let member_changes = member_changes.predicate_filter(member_hash, PredicateConfig::default());
+    let of_tasks = cache::managed_component(component::TASK_JOB);
+    let (_, job_changes) =
+        cache::watch::<PartialObjectMeta<Job>>(Api::all(client.clone()), of_tasks, readiness);
+    let controller = Controller::for_stream(task_changes, tasks.clone())
+        .watches_stream(member_changes, move |member| running_tasks(&tasks, &member))
+        .owns_stream(job_changes);
+    (members, controller)
 }
 
-/// Triggers a reconcile of the task that can start after the end of this one. The others go on waiting.
-fn trigger_next(tasks: &Store<Guarded<EtcdOpsTask>>, trigger: &Trigger, task: &Guarded<EtcdOpsTask>) {
+/// Keeps what tasks wait for: who owns the backups, and whether members start and serve.
+fn trim_member(member: &mut EtcdMember) {
+    (member.metadata.annotations, member.metadata.owner_references) = (None, None);
+    member.status = member.status.take().map(|status| {
+        let reason = |type_| {
+            let found = find_condition(&status.conditions, type_)?;
+            Some(Condition::new(type_, found.status.clone(), &found.reason, ""))
+        };
+        EtcdMemberStatus {
+            conditions: [condition::INITIALIZED, condition::READY]
+                .into_iter()
+                .filter_map(reason)
+                .collect(),
+            backup_owner: status.backup_owner,
+            raft_term: status.raft_term,
+            role: status.role,
+            cluster_id: status.cluster_id,
+            last_restoration: status.last_restoration,
+            ..EtcdMemberStatus::default()
+        }
+    });
+}
+
+fn member_hash(member: &Guarded<EtcdMember>) -> Option<u64> {
+    let member = member.0.as_ref().ok()?;
+    let mut hasher = DefaultHasher::new();
+    locator::rank_hash(member).hash(&mut hasher);
+    for condition in member.status.iter().flat_map(|status| &status.conditions) {
+        condition.reason.hash(&mut hasher);
+    }
+    Some(hasher.finish())
+}
+
+/// The end of a task triggers a reconcile of the one that can start next, and a recovery triggers those that it ends.
+fn trigger_others(tasks: &Store<Guarded<EtcdOpsTask>>, trigger: &Trigger, task: &Guarded<EtcdOpsTask>) {
     let Ok(task) = &task.0 else { return };
-    if lifecycle::is_finished(task) || task.metadata.deletion_timestamp.is_some() {
-        let namespace = task.metadata.namespace.as_deref();
-        let tasks = cached_tasks(tasks, namespace, task.spec.etcd_name.as_ref());
-        if let Some(next) = queue::next(tasks.iter().filter_map(|task| task.0.as_ref().ok())) {
+    let in_queue = || cached_tasks(tasks, |other| queue::is_same_queue(task, other));
+    if lifecycle::ended_at(task).is_some() {
+        if let Some(next) = queue::next(in_queue().iter().map(Arc::as_ref)) {
             trigger.reconcile(task_ref(next));
+        }
+    } else if queue::is_recovery(task) {
+        for other in in_queue()
+            .iter()
+            .filter(|other| lifecycle::is_running(other) && !queue::is_recovery(other))
+        {
+            trigger.reconcile(task_ref(other));
         }
     }
 }
 
 /// The running tasks of the Etcd that has this member.
 fn running_tasks(tasks: &Store<Guarded<EtcdOpsTask>>, member: &Guarded<EtcdMember>) -> Vec<TaskRef> {
-    let (namespace, etcd) = (
-        member.meta().namespace.as_deref(),
-        member.labels().get(labels::OWNED_BY),
-    );
-    cached_tasks(tasks, namespace, etcd)
-        .iter()
-        .filter_map(|task| task.0.as_ref().ok())
-        .filter(|task| lifecycle::is_running(task))
-        .map(task_ref)
-        .collect()
+    let running = cached_tasks(tasks, |task| {
+        lifecycle::is_running(task)
+            && task.metadata.namespace == member.meta().namespace
+            && task.spec.etcd_name.as_ref() == member.labels().get(labels::OWNED_BY)
+    });
+    running.iter().map(|task| task_ref(task)).collect()
 }

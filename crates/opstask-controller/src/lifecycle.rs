@@ -2,49 +2,74 @@
 
 use std::time::Duration;
 
-use api::v1alpha1::{EtcdOpsTask, TaskState};
+use api::{
+    labels::finalizer::OPS_TASK,
+    v1alpha1::{EtcdOpsTask, TaskState},
+};
 use jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
 
 const MIN_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(1);
 const MAX_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The state in the status. `None` for a task that no controller has seen yet.
-pub fn state(task: &EtcdOpsTask) -> Option<&TaskState> {
+pub(crate) fn state(task: &EtcdOpsTask) -> Option<&TaskState> {
     task.status.as_ref()?.state.as_ref()
 }
 
 /// Whether the task has succeeded, failed or was rejected.
-pub fn is_finished(task: &EtcdOpsTask) -> bool {
+pub(crate) fn is_finished(task: &EtcdOpsTask) -> bool {
     state(task).is_some_and(TaskState::is_terminal)
 }
 
 /// Whether the task has started and not finished.
-pub fn is_running(task: &EtcdOpsTask) -> bool {
+pub(crate) fn is_running(task: &EtcdOpsTask) -> bool {
     state(task) == Some(&TaskState::InProgress)
 }
 
+/// Whether something of the task may still have to be stopped.
+pub(crate) fn has_finalizer(task: &EtcdOpsTask) -> bool {
+    task.finalizers().iter().any(|name| name == OPS_TASK)
+}
+
+/// When the task has finished, or was deleted before.
+pub(crate) fn ended_at(task: &EtcdOpsTask) -> Option<Timestamp> {
+    let status = task.status.as_ref().filter(|_| is_finished(task));
+    let finished = status.and_then(|status| status.last_transition_time.as_ref());
+    Some(finished.or(task.metadata.deletion_timestamp.as_ref())?.0)
+}
+
 /// When the finished task is deleted. `None` before it has finished.
-pub fn expires_at(task: &EtcdOpsTask) -> Option<Timestamp> {
+pub(crate) fn expires_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     let finished_at = task.status.as_ref()?.last_transition_time.as_ref()?.0;
     let ttl = SignedDuration::from_secs(task.spec.ttl_seconds_after_finished.into());
     is_finished(task).then(|| add(finished_at, ttl))
 }
 
-/// When the task times out: `timeout` after its start.
-pub fn deadline(task: &EtcdOpsTask, timeout: Duration, now: Timestamp) -> Timestamp {
-    let timeout = SignedDuration::try_from(timeout).unwrap_or(SignedDuration::MAX);
+/// How long the task may run. `of_type` counts unless the spec has a timeout.
+pub(crate) fn timeout(task: &EtcdOpsTask, of_type: Duration) -> Duration {
+    let seconds = task
+        .spec
+        .timeout_seconds
+        .and_then(|seconds| seconds.try_into().ok());
+    seconds.map_or(of_type, Duration::from_secs)
+}
+
+/// When the task times out: its [`timeout`] after its start.
+pub(crate) fn deadline(task: &EtcdOpsTask, of_type: Duration, now: Timestamp) -> Timestamp {
+    let timeout = SignedDuration::try_from(timeout(task, of_type)).unwrap_or(SignedDuration::MAX);
     add(started_at(task, now), timeout)
 }
 
 /// When the task started, or `now` if it is just starting.
-pub fn started_at(task: &EtcdOpsTask, now: Timestamp) -> Timestamp {
+pub(crate) fn started_at(task: &EtcdOpsTask, now: Timestamp) -> Timestamp {
     let started = task.status.as_ref().and_then(|status| status.started_at.as_ref());
     started.map_or(now, |time| time.0)
 }
 
 /// The delay before the next try: a quarter of the time since the start, between 1 and 30 seconds, and not
 /// beyond the deadline.
-pub fn retry_delay(started_at: Timestamp, deadline: Timestamp, now: Timestamp) -> Duration {
+pub(crate) fn retry_delay(started_at: Timestamp, deadline: Timestamp, now: Timestamp) -> Duration {
     let delay = (now.duration_since(started_at) / 4).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let time_left = deadline.duration_since(now).max(SignedDuration::from_millis(100));
     delay.min(time_left).unsigned_abs()

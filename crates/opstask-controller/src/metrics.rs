@@ -1,6 +1,9 @@
 //! Metrics of tasks. Each task is counted once, when it finishes.
 
-use api::v1alpha1::{EtcdOpsTask, TaskState};
+use api::{
+    quantity,
+    v1alpha1::{EtcdOpsTask, TaskResult, TaskState},
+};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use prometheus_client::{
@@ -26,19 +29,21 @@ struct TaskLabels {
 
 /// Metrics of this controller.
 #[derive(Debug, Clone)]
-pub struct TaskMetrics {
+pub(crate) struct TaskMetrics {
     tasks: Family<TaskLabels, Counter>,
     durations: Family<TaskLabels, Histogram, fn() -> Histogram>,
+    result_bytes: Family<TaskLabels, Counter>,
 }
 
 impl TaskMetrics {
-    pub fn new(registry: &Registry) -> Self {
+    pub(crate) fn new(registry: &Registry) -> Self {
         Self {
             tasks: registry.add(
                 "etcddruid_operator_tasks",
                 "Tasks that have ended",
                 Family::default(),
             ),
+result_bytes: registry.add("etcddruid_operator_task_result_bytes", "Bytes that tasks have stored as snapshots, before compression, copied, or reclaimed by defragmentation", Family::default()),
             durations: registry.add(
                 "etcddruid_operator_task_duration_seconds",
                 "From the begin of a task's work to its end; rejected tasks have none",
@@ -48,7 +53,7 @@ impl TaskMetrics {
     }
 
     /// Counts a task that has just finished, or that was deleted before it had.
-    pub fn task_finished(&self, task: &EtcdOpsTask, now: Timestamp) {
+    pub(crate) fn task_finished(&self, task: &EtcdOpsTask, now: Timestamp) {
         let state = match lifecycle::state(task) {
             Some(TaskState::Succeeded) => "succeeded",
             Some(TaskState::Failed) => "failed",
@@ -63,12 +68,43 @@ impl TaskMetrics {
             etcd_namespace: task.namespace().unwrap_or_default(),
         };
         self.tasks.get_or_create(&labels).inc();
+        if let Some(bytes) = task
+            .status
+            .as_ref()
+            .and_then(|status| result_bytes(&status.result))
+        {
+            self.result_bytes.get_or_create(&labels).inc_by(bytes);
+        }
         let started = task.status.as_ref().and_then(|status| status.started_at.as_ref());
         if let Some(started) = started {
             let seconds = now.duration_since(started.0).as_secs_f64();
             self.durations.get_or_create(&labels).observe(seconds.max(0.0));
         }
     }
+}
+
+fn result_bytes(result: &TaskResult) -> Option<u64> {
+    let taken = || {
+        result
+            .on_demand_snapshot
+            .as_ref()?
+            .snapshot
+            .as_ref()?
+            .size
+            .as_ref()
+    };
+    let compacted = || {
+        result
+            .on_demand_snapshot_compaction
+            .as_ref()?
+            .snapshot
+            .as_ref()?
+            .size
+            .as_ref()
+    };
+    let copied = || result.etcd_copy_backups.as_ref()?.size.as_ref();
+    let reclaimed = || result.on_demand_maintenance.as_ref()?.reclaimed.as_ref();
+    quantity::bytes(taken().or_else(compacted).or_else(copied).or_else(reclaimed)?).ok()
 }
 
 #[cfg(test)]
@@ -84,7 +120,10 @@ mod tests {
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
             "metadata": {"name": "a", "namespace": "ns"},
             "spec": {"etcdName": "t1", "config": {"onDemandSnapshot": {"type": "full"}}},
-            "status": {"state": "Succeeded", "startedAt": "1970-01-01T00:00:00Z"},
+            "status": {
+                "state": "Succeeded", "startedAt": "1970-01-01T00:00:00Z",
+                "result": {"onDemandSnapshot": {"snapshot": {"size": "1Mi"}}},
+            },
         });
         let task: EtcdOpsTask = serde_json::from_value(task).unwrap();
         TaskMetrics::new(&registry).task_finished(&task, Timestamp::UNIX_EPOCH);

@@ -4,35 +4,36 @@
 //! controller, or a lost answer, the same request finds the operation that runs instead of starting another
 //! one.
 
-pub mod attempt;
-pub mod operation;
+pub(crate) mod attempt;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
-use api::v1alpha1::{Etcd, EtcdOpsTask, OnDemandSnapshotConfig, SnapshotType};
+use api::{
+    quantity,
+    v1alpha1::{Etcd, EtcdOpsTask, OnDemandSnapshotConfig, SnapshotInfo, SnapshotResult, SnapshotType},
+};
 use async_trait::async_trait;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
-use service::{Reason as _, error_chain};
-use steward_client::{Location, StewardApi, StewardError, backup_owner, locator};
-use steward_proto::{
-    error_info,
-    v1::{self as proto, CreateSnapshotRequest, Operation},
-};
-use tonic::Code;
+use steward_client::{Location, StewardApi, backup_owner, locator};
+use steward_proto::v1::{self as proto, CreateSnapshotRequest, Operation, operation};
 
 use crate::{
     handler::{Execution, Handler, TaskContext, TaskError, TaskProgress},
     lifecycle, preconditions,
+    steward_operation::{self, is_not_found, steward_error},
 };
 
+/// `lastErrors[].code` of a snapshot that failed.
+pub(crate) const ERROR_CODE: &str = "ERR_CREATE_SNAPSHOT";
+
 #[derive(Debug)]
-pub struct OnDemandSnapshot {
+pub(crate) struct OnDemandSnapshot {
     stewards: Arc<dyn StewardApi>,
 }
 
 impl OnDemandSnapshot {
-    pub fn new(stewards: &Arc<dyn StewardApi>) -> Self {
+    pub(crate) fn new(stewards: &Arc<dyn StewardApi>) -> Self {
         Self {
             stewards: Arc::clone(stewards),
         }
@@ -50,16 +51,12 @@ impl Handler for OnDemandSnapshot {
     }
 
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
-        match preconditions::etcd_exists(&context.task, context.etcd.as_deref()) {
-            Err(error) => vec![error],
-            Ok(etcd) => [
-                preconditions::backups_enabled(etcd),
+        preconditions::of_etcd(context, |etcd| {
+            [
+                preconditions::backups_enabled(etcd).map(drop),
                 preconditions::etcd_ready(etcd),
             ]
-            .into_iter()
-            .filter_map(Result::err)
-            .collect(),
-        }
+        })
     }
 
     async fn execute(
@@ -67,24 +64,28 @@ impl Handler for OnDemandSnapshot {
         context: &TaskContext,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let etcd = preconditions::etcd_exists(&context.task, context.etcd.as_deref())?;
+        let etcd = preconditions::etcd_exists(context)?;
         let stewards = locator::by_rank(etcd, &context.members);
         let (steward, operation) = match self.resume(&context.task, etcd, &stewards, progress).await? {
             Some(running) => running,
             None => self.start(&context.task, &stewards, progress).await?,
         };
-        operation::check(&steward, &operation, progress)
+        let checked = steward_operation::check(ERROR_CODE, &steward, operation, progress);
+        let checked =
+            checked.inspect_err(|error| attempt::end(&mut progress.steps, &error.message, Timestamp::now()));
+        let result = match checked? {
+            ControlFlow::Break(running) => return Ok(running),
+            ControlFlow::Continue(result) => snapshot_result(result),
+        };
+        attempt::end(&mut progress.steps, &result.message, Timestamp::now());
+        "100%".clone_into(&mut progress.message);
+        Ok(Execution::Done(
+            progress.result.on_demand_snapshot.insert(result).message.clone(),
+        ))
     }
 
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
-        let etcd = context.etcd.as_deref();
-        let Some((steward, id)) = etcd.and_then(|etcd| operation::locate(etcd, progress)) else {
-            return Ok(());
-        };
-        match self.stewards.cancel(&steward.target, &id).await {
-            Err(error) if !is_not_found(&error) => Err(steward_error(&error)),
-            _ => Ok(()),
-        }
+        steward_operation::cancel(&*self.stewards, context, progress).await
     }
 }
 
@@ -98,7 +99,7 @@ impl OnDemandSnapshot {
         stewards: &[Location],
         progress: &TaskProgress,
     ) -> Result<Option<(Location, Operation)>, TaskError> {
-        let Some((steward, id)) = operation::locate(etcd, progress) else {
+        let Some((steward, id)) = steward_operation::locate(etcd, progress) else {
             return Ok(None);
         };
         match self.stewards.operation(&steward.target, &id).await {
@@ -109,12 +110,12 @@ impl OnDemandSnapshot {
                     steward.pod
                 ))
             } else {
-                steward_error(&error)
+                steward_error(ERROR_CODE, &error)
             }),
             Err(error) if is_not_found(&error) => Ok(None),
             // Another steward owns the backups now, and the operation of this one can't succeed any more.
             Err(_) if stewards.first().is_some_and(|owner| *owner != steward) => Ok(None),
-            Err(error) => Err(steward_error(&error)),
+            Err(error) => Err(steward_error(ERROR_CODE, &error)),
         }
     }
 
@@ -133,8 +134,7 @@ impl OnDemandSnapshot {
         progress.operation_id = None;
         let request = request(task, attempt)?;
         let started = backup_owner::create_snapshot(&*self.stewards, stewards, &request).await;
-        let started = started.map_err(|error| steward_error(&error))?;
-        progress.operation_id = Some(operation::id(&started.steward, &started.operation));
+        let started = started.map_err(|error| steward_error(ERROR_CODE, &error))?;
         Ok((started.steward, started.operation))
     }
 }
@@ -173,30 +173,33 @@ fn request(task: &EtcdOpsTask, attempt: u32) -> Result<CreateSnapshotRequest, Ta
     })
 }
 
-fn is_not_found(error: &StewardError) -> bool {
-    matches!(error, StewardError::Call { status, .. } if status.code() == Code::NotFound)
+/// What a steward has stored.
+pub(crate) fn snapshot_result(result: Option<operation::Result>) -> SnapshotResult {
+    let snapshot = match result {
+        Some(operation::Result::Snapshot(result)) => result.snapshot,
+        _ => None,
+    };
+    let message = match &snapshot {
+        None => "nothing has changed since the last snapshot, so there was nothing to save".to_owned(),
+        Some(snapshot) => format!(
+            "stored {} up to revision {}, {} bytes",
+            snapshot.name, snapshot.end_revision, snapshot.size_bytes
+        ),
+    };
+    SnapshotResult {
+        snapshot: snapshot.map(snapshot_info),
+        message,
+    }
 }
 
-/// A refusal is permanent if only another request or another spec of the Etcd can change the answer.
-fn steward_error(error: &StewardError) -> TaskError {
-    let given_reason = error.given_reason();
-    let permanent = match error {
-        StewardError::Call { status, .. } => match status.code() {
-            Code::InvalidArgument | Code::Unimplemented => true,
-            Code::FailedPrecondition => given_reason.as_deref() != Some(error_info::NOT_OWNER),
-            _ => false,
-        },
-        StewardError::NoIdentity(_) | StewardError::Connection { .. } | StewardError::NoMembers => false,
-    };
-    let code = match error {
-        StewardError::NoMembers => "ERR_GET_ETCD",
-        _ => operation::ERROR_CODE,
-    };
-    TaskError {
-        code,
-        reason: given_reason.unwrap_or_else(|| error.reason().to_owned()),
-        message: error_chain(error),
-        retryable: !permanent,
+fn snapshot_info(snapshot: proto::Snapshot) -> SnapshotInfo {
+    let size = u64::try_from(snapshot.uncompressed_size_bytes).ok();
+    SnapshotInfo {
+        timestamp: snapshot.create_time.and_then(steward_operation::time),
+        name: snapshot.name,
+        size: size.filter(|size| *size > 0).map(quantity::from_bytes),
+        start_revision: snapshot.start_revision,
+        end_revision: snapshot.end_revision,
     }
 }
 

@@ -21,26 +21,26 @@ use crate::handler::OperationRef;
 const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The key of a task in the controller's queue.
-pub type TaskRef = ObjectRef<Guarded<EtcdOpsTask>>;
+pub(crate) type TaskRef = ObjectRef<Guarded<EtcdOpsTask>>;
 
-pub fn task_ref(task: &EtcdOpsTask) -> TaskRef {
+pub(crate) fn task_ref(task: &EtcdOpsTask) -> TaskRef {
     ObjectRef::new(&task.name_any()).within(task.meta().namespace.as_deref().unwrap_or_default())
 }
 
 /// Triggers reconciles of tasks.
 #[derive(Debug, Clone)]
-pub struct Trigger {
-    sender: mpsc::UnboundedSender<TaskRef>,
+pub(crate) struct Trigger<R = TaskRef> {
+    sender: mpsc::UnboundedSender<R>,
 }
 
-impl Trigger {
+impl<R: Send + 'static> Trigger<R> {
     /// A trigger, and the stream that the controller reconciles on.
-    pub fn new() -> (Self, impl Stream<Item = TaskRef> + Send + 'static) {
+    pub(crate) fn new() -> (Self, impl Stream<Item = R> + Send + 'static) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self { sender }, UnboundedReceiverStream::new(receiver))
     }
 
-    pub fn reconcile(&self, task: TaskRef) {
+    pub(crate) fn reconcile(&self, task: R) {
         // Fails once the controller has stopped, and then there is nothing to reconcile.
         let _ = self.sender.send(task);
     }
@@ -48,14 +48,14 @@ impl Trigger {
 
 /// Watches one operation for each task.
 #[derive(Debug)]
-pub struct OperationWatcher {
+pub(crate) struct OperationWatcher {
     stewards: Arc<dyn StewardApi>,
     trigger: Trigger,
     watches: Mutex<HashMap<TaskRef, (OperationRef, AbortHandle)>>,
 }
 
 impl OperationWatcher {
-    pub fn new(stewards: Arc<dyn StewardApi>, trigger: Trigger) -> Self {
+    pub(crate) fn new(stewards: Arc<dyn StewardApi>, trigger: Trigger) -> Self {
         Self {
             stewards,
             trigger,
@@ -64,7 +64,7 @@ impl OperationWatcher {
     }
 
     /// Triggers a reconcile of the task when the operation changes, or when it can't be watched any more.
-    pub fn watch(&self, task: TaskRef, operation: OperationRef) {
+    pub(crate) fn watch(&self, task: TaskRef, operation: OperationRef) {
         let mut watches = self.watches();
         if let Some((watched, handle)) = watches.get(&task) {
             if *watched == operation && !handle.is_finished() {
@@ -83,7 +83,7 @@ impl OperationWatcher {
     }
 
     /// Stops the watch for a task.
-    pub fn stop(&self, task: &TaskRef) {
+    pub(crate) fn stop(&self, task: &TaskRef) {
         if let Some((_, handle)) = self.watches().remove(task) {
             handle.abort();
         }

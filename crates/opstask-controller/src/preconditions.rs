@@ -1,26 +1,37 @@
 //! Preconditions that types of tasks share. Pure.
 
 use api::{
-    conditions::ready,
-    v1alpha1::{ConditionStatus, Etcd, EtcdOpsTask, find_condition},
+    conditions::{ready, task as condition},
+    v1alpha1::{Etcd, StoreSpec},
 };
 use kube::ResourceExt as _;
 
-use crate::handler::TaskError;
+use crate::handler::{TaskContext, TaskError};
+
+/// The errors of all `checks` of the task's Etcd, or that it doesn't exist.
+pub(crate) fn of_etcd<const N: usize>(
+    context: &TaskContext,
+    checks: impl FnOnce(&Etcd) -> [Result<(), TaskError>; N],
+) -> Vec<TaskError> {
+    match etcd_exists(context) {
+        Ok(etcd) => checks(etcd).into_iter().filter_map(Result::err).collect(),
+        Err(error) => vec![error],
+    }
+}
 
 /// The Etcd of a task, or an error if it doesn't exist.
-pub fn etcd_exists<'a>(task: &EtcdOpsTask, etcd: Option<&'a Etcd>) -> Result<&'a Etcd, TaskError> {
-    etcd.ok_or_else(|| {
-        let name = task.spec.etcd_name.as_deref().unwrap_or_default();
+pub(crate) fn etcd_exists(context: &TaskContext) -> Result<&Etcd, TaskError> {
+    context.etcd.as_deref().ok_or_else(|| {
+        let name = context.task.spec.etcd_name.as_deref().unwrap_or_default();
         let message = format!("there is no Etcd {name} in this namespace");
         TaskError::permanent("ERR_GET_ETCD", "EtcdNotFound", message)
     })
 }
 
-/// The Etcd has a backup store.
-pub fn backups_enabled(etcd: &Etcd) -> Result<(), TaskError> {
+/// The backup store of the Etcd, or an error if it has none.
+pub(crate) fn backups_enabled(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
     let message = match etcd.spec.backup_store() {
-        Ok(Some(_)) => return Ok(()),
+        Ok(Some((_, store))) => return Ok(store),
         Ok(None) => format!(
             "backups of Etcd {} are off: set spec.backup.store",
             etcd.name_any()
@@ -35,27 +46,55 @@ pub fn backups_enabled(etcd: &Etcd) -> Result<(), TaskError> {
 }
 
 /// A quorum of the members is ready.
-pub fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
-    let not_ready = |message| {
-        Err(TaskError::permanent(
-            "ERR_ETCD_NOT_READY",
-            "EtcdNotReady",
-            message,
-        ))
-    };
-    let name = etcd.name_any();
-    let status = etcd.status.as_ref();
+pub(crate) fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
     // Conditions aren't updated while an Etcd is scaled to zero.
-    if etcd.spec.replicas == 0 && status.is_some_and(|status| status.replicas == Some(0)) {
-        return not_ready(format!("Etcd {name} is scaled to zero"));
+    awake(etcd)?;
+    condition_true(etcd, ready::TYPE, NOT_READY)
+}
+
+const NOT_READY_CODE: &str = "ERR_ETCD_NOT_READY";
+const NOT_READY: &str = "EtcdNotReady";
+
+/// The Etcd doesn't hibernate.
+pub(crate) fn awake(etcd: &Etcd) -> Result<(), TaskError> {
+    if etcd.spec.replicas == 0
+        && etcd
+            .status
+            .as_ref()
+            .is_some_and(|status| status.replicas == Some(0))
+    {
+        let message = format!("Etcd {} is scaled to zero", etcd.name_any());
+        return Err(TaskError::permanent(NOT_READY_CODE, NOT_READY, message));
     }
-    let ready = status.and_then(|status| find_condition(&status.conditions, ready::TYPE));
-    match ready {
-        Some(ready) if ready.status == ConditionStatus::True => Ok(()),
-        Some(ready) => not_ready(format!(
-            "condition Ready of Etcd {name} is {}, it must be True ({}: {})",
-            ready.status, ready.reason, ready.message
-        )),
-        None => not_ready(format!("Etcd {name} has no condition Ready yet, it must be True")),
-    }
+    Ok(())
+}
+
+/// A condition of the Etcd is true. `reason` is that of the error.
+pub(crate) fn condition_true(etcd: &Etcd, type_: &str, reason: &str) -> Result<(), TaskError> {
+    let name = etcd.name_any();
+    let message = match etcd.condition(type_) {
+        Some(found) if found.is_true() => return Ok(()),
+        Some(found) => format!(
+            "condition {type_} of Etcd {name} is {}, it must be True ({}: {})",
+            found.status, found.reason, found.message
+        ),
+        None => format!("Etcd {name} has no condition {type_} yet, it must be True"),
+    };
+    Err(TaskError::permanent(NOT_READY_CODE, reason, message))
+}
+
+/// No recovery has locked the Etcd.
+pub(crate) fn unlocked(etcd: &Etcd) -> Result<(), TaskError> {
+    let Some(recovery) = etcd.recovery() else {
+        return Ok(());
+    };
+    let message = format!(
+        "task {} recovers the cluster: create this one again when that has ended",
+        recovery.task
+    );
+    Err(TaskError::permanent(
+        "ERR_OPERATION_CANCELLED",
+        condition::PREEMPTED,
+        message,
+    ))
 }

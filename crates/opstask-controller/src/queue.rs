@@ -1,42 +1,60 @@
-//! The order of tasks: those of one Etcd run one at a time, in the order of their creation. Pure.
+//! The order of tasks: those of one queue run one at a time, in the order of their creation. A recovery waits only for other
+//! recoveries. Pure.
 
-use api::{labels::finalizer::OPS_TASK, v1alpha1::EtcdOpsTask};
+use api::{steward::store_location, v1alpha1::EtcdOpsTask};
 use kube::ResourceExt as _;
 
-use crate::lifecycle::{is_finished, is_running};
+use crate::lifecycle::{has_finalizer, is_finished, is_running};
 
-/// The name of the task that must finish before this one can start. `others` are tasks of the same namespace.
-pub fn blocked_by<'a>(
+/// Whether two tasks copy to the same place, or else are of the same Etcd. A copy may wait for a snapshot of its Etcd.
+pub(crate) fn is_same_queue(task: &EtcdOpsTask, other: &EtcdOpsTask) -> bool {
+    let queue = |task: &EtcdOpsTask| {
+        let target = || store_location(&task.spec.config.etcd_copy_backups.as_ref()?.target_store, None);
+        target().or_else(|| task.spec.etcd_name.clone())
+    };
+    task.metadata.namespace == other.metadata.namespace
+        && queue(task).is_some_and(|own| Some(own) == queue(other))
+}
+
+pub(crate) fn is_recovery(task: &EtcdOpsTask) -> bool {
+    task.spec.config.quorum_loss_recovery.is_some()
+}
+
+/// The name of the task that must finish before this one can start.
+pub(crate) fn blocked_by<'a>(
     task: &EtcdOpsTask,
     others: impl IntoIterator<Item = &'a EtcdOpsTask>,
 ) -> Option<String> {
-    task.spec.etcd_name.as_ref()?;
-    let is_ahead = |other: &&EtcdOpsTask| {
-        other.spec.etcd_name == task.spec.etcd_name
-            && other.uid() != task.uid()
-            && !is_finished(other)
-            && !is_released(other)
-            // A running task is ahead even if its name sorts after that of a task created in the same second.
-            && (is_running(other) || position(other) < position(task))
-    };
-    first(others.into_iter().filter(is_ahead)).map(kube::ResourceExt::name_any)
+    let others = others
+        .into_iter()
+        .filter(|other| is_same_queue(task, other) && other.uid() != task.uid());
+    let ahead = first(others).filter(|first| rank(first) < rank(task));
+    ahead.map(kube::ResourceExt::name_any)
 }
 
-/// The task that can start next, unless one runs. `tasks` are those of one Etcd.
-pub fn next<'a>(tasks: impl IntoIterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
-    let unfinished = |task: &&EtcdOpsTask| !is_finished(task) && !is_released(task);
-    first(tasks.into_iter().filter(unfinished)).filter(|task| !is_running(task))
+/// The task that can start next, unless one runs. `tasks` are those of one queue.
+pub(crate) fn next<'a>(tasks: impl IntoIterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
+    first(tasks.into_iter()).filter(|task| !has_had_turn(task))
 }
 
-/// A running task, or else the one that was created first.
 fn first<'a>(tasks: impl Iterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
-    tasks.min_by_key(|task| (!is_running(task), position(task)))
+    tasks
+        .filter(|task| !is_released(task))
+        .min_by_key(|task| rank(task))
 }
 
-/// Whether the task was deleted, and its operation is cancelled. Finalizers of others may keep it for ever.
+/// A running task is ahead even if its name sorts after that of a task created in the same second.
+fn rank(task: &EtcdOpsTask) -> impl Ord + use<> {
+    (!is_recovery(task), !has_had_turn(task), position(task))
+}
+
+fn has_had_turn(task: &EtcdOpsTask) -> bool {
+    is_running(task) || is_finished(task)
+}
+
+/// Whether the task has ended, and its work is stopped. Finalizers of others may keep a deleted one for ever.
 fn is_released(task: &EtcdOpsTask) -> bool {
-    let holds = |name: &String| name == OPS_TASK;
-    task.metadata.deletion_timestamp.is_some() && !task.finalizers().iter().any(holds)
+    (is_finished(task) || task.metadata.deletion_timestamp.is_some()) && !has_finalizer(task)
 }
 
 /// Creation times are whole seconds, so names break ties.
@@ -47,6 +65,7 @@ fn position(task: &EtcdOpsTask) -> (Option<jiff::Timestamp>, String) {
 
 #[cfg(test)]
 mod tests {
+    use api::labels::finalizer::OPS_TASK;
     use serde_json::json;
 
     use super::*;
@@ -129,6 +148,44 @@ mod tests {
             let found = next(&tasks).map(kube::ResourceExt::name_any);
             assert_eq!(found.as_deref(), want, "{tasks:?}");
         }
+    }
+
+    fn with_config(mut task: EtcdOpsTask, config: serde_json::Value) -> EtcdOpsTask {
+        task.spec.config = serde_json::from_value(config).unwrap();
+        task
+    }
+
+    #[test]
+    fn a_recovery_waits_only_for_recoveries_and_their_clean_up() {
+        let recovery = |name, second, state| {
+            with_config(
+                task(name, Some("main"), second, state),
+                json!({"quorumLossRecovery": {}}),
+            )
+        };
+        let this = recovery("m", 5, "Pending");
+        assert_eq!(
+            blocked_by(&this, &[task("a", Some("main"), 1, "InProgress")]),
+            None
+        );
+        assert_eq!(
+            blocked_by(&task("a", Some("main"), 1, "Pending"), [&this]).unwrap(),
+            "m"
+        );
+        let mut failed = recovery("a", 1, "Failed");
+        assert_eq!(blocked_by(&this, [&failed]), None);
+        failed.finalizers_mut().push(OPS_TASK.to_owned());
+        assert_eq!(blocked_by(&this, [&failed]).unwrap(), "a");
+    }
+
+    #[test]
+    fn copies_to_one_place_wait_for_each_other() {
+        let copy = |name, prefix: &str| {
+            let stores = json!({"sourceStore": {}, "targetStore": {"provider": "S3", "prefix": prefix}});
+            with_config(task(name, None, 5, "Pending"), json!({"etcdCopyBackups": stores}))
+        };
+        assert_eq!(blocked_by(&copy("m", "x"), &[copy("a", "x")]).unwrap(), "a");
+        assert_eq!(blocked_by(&copy("m", "x"), &[copy("a", "y")]), None);
     }
 
     #[test]

@@ -10,13 +10,13 @@ use operator::{
 use tracing::info;
 
 use crate::{
-    handler::TaskError,
+    handler::{TaskError, TaskProgress},
     lifecycle,
     transition::{STATUS_FIELDS, Transition, next_status},
 };
 
 /// Writes the status after a transition, and returns the task with it.
-pub async fn write_status(
+pub(crate) async fn write_status(
     applier: &Applier,
     task: &EtcdOpsTask,
     transition: Transition,
@@ -33,13 +33,13 @@ pub async fn write_status(
     Ok(task)
 }
 
-pub async fn publish_start(context: &Context, task: &EtcdOpsTask) {
+pub(crate) async fn publish_start(context: &Context, task: &EtcdOpsTask) {
     let note = "all preconditions are met, the work begins";
     context.events.normal(task, "Admit", "TaskStarted", note).await;
 }
 
 /// Publishes the end of a task on the task and, unless it was rejected, on its Etcd.
-pub async fn publish_end(context: &Context, task: &EtcdOpsTask, etcd: Option<&Etcd>) {
+pub(crate) async fn publish_end(context: &Context, task: &EtcdOpsTask, etcd: Option<&Etcd>) {
     let state = lifecycle::state(task);
     let status = task.status.as_ref();
     let message = status
@@ -66,16 +66,43 @@ pub async fn publish_end(context: &Context, task: &EtcdOpsTask, etcd: Option<&Et
     }
 }
 
-pub async fn publish_cancelled(context: &Context, task: &EtcdOpsTask) {
-    let note = "deleted before its end: what ran for it was stopped";
+/// Publishes the steps that a task has completed since it was as `before`.
+pub(crate) async fn publish_steps(context: &Context, before: &EtcdOpsTask, task: &EtcdOpsTask) {
+    let before = TaskProgress::of(before);
+    for step in TaskProgress::of(task).steps {
+        if step.completed_at.is_some() && !before.has_completed(&step.name) {
+            let note = format!("{}: {}", step.name, step.message.unwrap_or_default());
+            context
+                .events
+                .normal(task, &step.name, "StepCompleted", note)
+                .await;
+        }
+    }
+}
+
+/// Also on the Etcd, since the task is gone.
+pub(crate) async fn publish_cancelled(
+    context: &Context,
+    task: &EtcdOpsTask,
+    etcd: Option<&Etcd>,
+    aftermath: Option<&str>,
+) {
+    let aftermath = aftermath.unwrap_or("What ran for it was stopped");
+    let note = format!("task {} was deleted before its end. {aftermath}", task.name_any());
+    if let Some(etcd) = etcd {
+        context
+            .events
+            .normal(etcd, "OpsTask", "TaskCancelled", &note)
+            .await;
+    }
     context
         .events
         .normal(task, "Cleanup", "TaskCancelled", note)
         .await;
 }
 
-pub async fn publish_not_cancelled(context: &Context, task: &EtcdOpsTask, error: &TaskError) {
-    let note = format!("deleted although what ran for it couldn't be stopped: {error}");
+pub(crate) async fn publish_not_cancelled(context: &Context, task: &EtcdOpsTask, error: &TaskError) {
+    let note = format!("what ran for the task couldn't be stopped: {error}");
     context
         .events
         .warning(task, "Cleanup", "TaskNotStopped", note)

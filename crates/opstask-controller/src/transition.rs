@@ -10,7 +10,7 @@ use api::{
     conditions::task as condition,
     v1alpha1::{
         Condition, ConditionStatus, EtcdOpsTask, EtcdOpsTaskStatus, LastError, LastOperation,
-        LastOperationState, LastOperationType, TaskResult, TaskState,
+        LastOperationState, LastOperationType, TaskState,
     },
 };
 use jiff::Timestamp;
@@ -20,7 +20,7 @@ use kube::Resource as _;
 use crate::handler::{TaskError, TaskProgress};
 
 /// All fields of the status. This controller owns them.
-pub const STATUS_FIELDS: &[&str] = &[
+pub(crate) const STATUS_FIELDS: &[&str] = &[
     "state",
     "type",
     "lastTransitionTime",
@@ -40,14 +40,14 @@ const MAX_DESCRIPTION_BYTES: usize = 4096;
 
 /// A change of a task's status.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Transition {
-    /// Another task of the same Etcd must finish first.
+pub(crate) enum Transition {
+    /// Another task must finish first.
     Wait {
         blocked_by: String,
     },
     /// The task can't start.
     Reject {
-        /// `PreconditionsUnmet` or `Unsupported`.
+        /// `PreconditionsUnmet`, `Unsupported` or `AlreadyRun`.
         reason: &'static str,
         errors: Vec<TaskError>,
     },
@@ -55,16 +55,13 @@ pub enum Transition {
     Progress(TaskProgress),
     /// Something failed, and is tried again.
     Retry(TaskProgress, TaskError),
-    Succeed {
-        progress: TaskProgress,
-        result: Box<TaskResult>,
-        message: String,
-    },
+    /// With a sentence about the result.
+    Succeed(TaskProgress, String),
     Fail(TaskProgress, TaskError),
 }
 
 /// The status after a transition.
-pub fn next_status(task: &EtcdOpsTask, transition: Transition, now: Timestamp) -> EtcdOpsTaskStatus {
+pub(crate) fn next_status(task: &EtcdOpsTask, transition: Transition, now: Timestamp) -> EtcdOpsTaskStatus {
     let mut next = NextStatus {
         status: task.status.clone().unwrap_or_default(),
         generation: task.meta().generation,
@@ -77,11 +74,7 @@ pub fn next_status(task: &EtcdOpsTask, transition: Transition, now: Timestamp) -
         Transition::Start => next.start(),
         Transition::Progress(progress) => next.progress(progress, None),
         Transition::Retry(progress, error) => next.progress(progress, Some(&error)),
-        Transition::Succeed {
-            progress,
-            result,
-            message,
-        } => next.succeed(progress, *result, &message),
+        Transition::Succeed(progress, message) => next.succeed(progress, &message),
         Transition::Fail(progress, error) => next.fail(progress, &error),
     }
     next.status
@@ -96,7 +89,7 @@ struct NextStatus {
 impl NextStatus {
     fn wait(&mut self, blocked_by: &str) {
         self.set_state(TaskState::Pending);
-        let message = format!("waits for task {blocked_by} of the same Etcd to end");
+        let message = format!("waits for task {blocked_by} to end");
         self.set_condition(
             condition::ADMITTED,
             ConditionStatus::Unknown,
@@ -153,10 +146,9 @@ impl NextStatus {
         );
     }
 
-    fn succeed(&mut self, progress: TaskProgress, result: TaskResult, message: &str) {
+    fn succeed(&mut self, progress: TaskProgress, message: &str) {
         self.set_progress(progress);
         self.set_state(TaskState::Succeeded);
-        self.status.result = result;
         self.finish(ConditionStatus::True, condition::FINISHED, message);
         self.set_last_operation(
             LastOperationType::Execution,
@@ -197,6 +189,15 @@ impl NextStatus {
     fn set_progress(&mut self, progress: TaskProgress) {
         self.status.operation_id = progress.operation_id;
         self.status.steps = progress.steps;
+        for message in self
+            .status
+            .steps
+            .iter_mut()
+            .filter_map(|step| step.message.as_mut())
+        {
+            *message = truncate(message, MAX_DESCRIPTION_BYTES);
+        }
+        self.status.result = *progress.result;
         self.set_progress_text(&progress.message);
     }
 

@@ -9,7 +9,7 @@ const MAX_ATTEMPTS: usize = 10;
 const PREFIX: &str = "attempt-";
 
 /// Returns the number of the running attempt, after starting one if the last has ended.
-pub fn start(steps: &mut Vec<TaskStep>, now: Timestamp) -> u32 {
+pub(crate) fn start(steps: &mut Vec<TaskStep>, now: Timestamp) -> u32 {
     let last = steps.last();
     let number = last
         .and_then(|step| step.name.strip_prefix(PREFIX)?.parse().ok())
@@ -18,6 +18,7 @@ pub fn start(steps: &mut Vec<TaskStep>, now: Timestamp) -> u32 {
         return number;
     }
     steps.push(TaskStep {
+        failures: None,
         name: format!("{PREFIX}{}", number + 1),
         started_at: Some(Time(now)),
         completed_at: None,
@@ -29,7 +30,7 @@ pub fn start(steps: &mut Vec<TaskStep>, now: Timestamp) -> u32 {
 }
 
 /// Ends the running attempt.
-pub fn end(steps: &mut [TaskStep], message: &str, now: Timestamp) {
+pub(crate) fn end(steps: &mut [TaskStep], message: &str, now: Timestamp) {
     if let Some(step) = steps.last_mut() {
         step.completed_at = Some(Time(now));
         step.message = Some(message.to_owned());

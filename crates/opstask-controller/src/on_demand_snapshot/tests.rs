@@ -3,9 +3,9 @@ use std::{collections::HashMap, sync::Mutex};
 use api::v1alpha1::EtcdMember;
 use futures::stream::BoxStream;
 use serde_json::{Value, json};
-use steward_client::Target;
+use steward_client::{StewardError, Target};
 use steward_proto::v1::{OperationError, OperationState, Progress, Snapshot, SnapshotResult, operation};
-use tonic::Status;
+use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
@@ -257,7 +257,8 @@ async fn execute(stewards: FakeStewards, owners: &[&str]) -> (Vec<String>, Vec<S
     for owner in owners {
         results.push(match handler.execute(&context(owner), &mut progress).await {
             Ok(Execution::Running(operation)) => format!("running {}", operation.id),
-            Ok(Execution::Done { message, .. }) => message,
+            Ok(Execution::Done(message)) => message,
+            Ok(Execution::Waiting(time)) => format!("waits {time:?}"),
             Err(error) => format!("{} retryable={}", error.reason, error.retryable),
         });
     }

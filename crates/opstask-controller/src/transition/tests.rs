@@ -1,4 +1,4 @@
-use api::v1alpha1::{SnapshotResult, TaskType, find_condition};
+use api::v1alpha1::{SnapshotResult, TaskResult, TaskType, find_condition};
 use serde_json::json;
 
 use super::*;
@@ -31,6 +31,7 @@ fn progress() -> TaskProgress {
         operation_id: Some("main-0/1".to_owned()),
         steps: Vec::new(),
         message: "40%".to_owned(),
+        result: Box::default(),
     }
 }
 
@@ -61,11 +62,7 @@ fn reject() -> Transition {
 
 #[test]
 fn each_transition_sets_state_and_conditions() {
-    let succeed = Transition::Succeed {
-        progress: progress(),
-        result: Box::default(),
-        message: "stored".to_owned(),
-    };
+    let succeed = Transition::Succeed(progress(), "stored".to_owned());
     let wait = Transition::Wait {
         blocked_by: "first".to_owned(),
     };
@@ -177,11 +174,13 @@ fn a_finished_task_keeps_its_result_and_operation() {
     };
     let task = task_after(vec![
         Transition::Start,
-        Transition::Succeed {
-            progress: progress(),
-            result: Box::new(result.clone()),
-            message: "stored".to_owned(),
-        },
+        Transition::Succeed(
+            TaskProgress {
+                result: Box::new(result.clone()),
+                ..progress()
+            },
+            "stored".to_owned(),
+        ),
     ]);
     let status = task.status.unwrap();
     assert_eq!(

@@ -25,7 +25,10 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 {{- if eq .name "etcd-controller" }}
 {{- $images = merge $images (dict "etcd" .root.Values.etcd.image "pullSecrets" .root.Values.image.pullSecrets) }}
 {{- end }}
-{{- if has .name (list "etcd-controller" "compaction-controller") }}
+{{- if eq .name "opstask-controller" }}
+{{- $images = merge $images (dict "pullSecrets" .root.Values.image.pullSecrets) }}
+{{- end }}
+{{- if ne .name "custodian" }}
 {{- $config = merge $config (dict "images" $images) }}
 {{- end }}
 {{- $telemetry := dict "logFormat" .root.Values.telemetry.logFormat "logFilter" .root.Values.telemetry.logFilter }}

@@ -26,6 +26,10 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get]
+# Why the pod of a Job can't start.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]

@@ -1,0 +1,30 @@
+//! Settings of this controller.
+
+use k8s_openapi::api::core::v1::LocalObjectReference;
+use serde::{Deserialize, Serialize};
+
+/// Settings that only this controller has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Config {
+    pub images: Images,
+}
+
+/// Images of Jobs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Images {
+    /// The steward's image, for copies and for Etcds that name none.
+    pub steward: String,
+    /// Secrets in the namespace of each task with which the kubelet pulls it.
+    pub pull_secrets: Vec<LocalObjectReference>,
+}
+
+impl Default for Images {
+    fn default() -> Self {
+        Self {
+            steward: operator::pod::default_steward_image(),
+            pull_secrets: Vec::new(),
+        }
+    }
+}

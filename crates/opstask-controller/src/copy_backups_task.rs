@@ -1,0 +1,133 @@
+//! The kind EtcdCopyBackupsTask. Each gets an EtcdOpsTask of its name, which does the work, and shows the status of that.
+
+use std::sync::Arc;
+
+use api::{
+    conditions::task as condition,
+    labels::finalizer,
+    v1alpha1::{
+        Condition, ConditionStatus, EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, EtcdOpsTask,
+        EtcdOpsTaskConfig, EtcdOpsTaskSpec, OnFinalSnapshotTimeout, TaskState, find_condition,
+    },
+};
+use async_trait::async_trait;
+use kube::{
+    Resource as _, ResourceExt as _,
+    runtime::{
+        controller::Action,
+        reflector::{ObjectRef, Store},
+    },
+};
+use operator::{
+    Context,
+    children::{create, delete, is_controlled_by},
+    finalizers,
+    reconcile::{Guarded, Reconciler},
+    request_error,
+};
+use serde_json::json;
+
+use crate::controller::ReconcileError;
+
+const STATUS_FIELDS: &[&str] = &[
+    "conditions",
+    "observedGeneration",
+    "lastError",
+    "state",
+    "progress",
+];
+
+pub(crate) struct CopyBackupsController {
+    pub(crate) context: Context,
+    pub(crate) tasks: Store<Guarded<EtcdOpsTask>>,
+}
+
+#[async_trait]
+impl Reconciler for CopyBackupsController {
+    type Error = ReconcileError;
+    type Object = EtcdCopyBackupsTask;
+
+    async fn reconcile(&self, copy: Arc<EtcdCopyBackupsTask>) -> Result<Action, ReconcileError> {
+        let client = &self.context.client;
+        if copy.metadata.deletion_timestamp.is_some() {
+            // etcd-druid has added it. Kubernetes deletes the EtcdOpsTask, which stops the Job.
+            let removed = finalizers::remove(client, &*copy, finalizer::DRUID).await;
+            removed.map_err(request_error("remove the finalizer"))?;
+        } else if !has_ended(&copy) {
+            let key = ObjectRef::new(&copy.name_any()).within(&copy.namespace().unwrap_or_default());
+            match self.tasks.get(&key) {
+                None => drop(create(client, &ops_task(&copy)).await?),
+                Some(task) => {
+                    let own = task
+                        .0
+                        .as_ref()
+                        .ok()
+                        .filter(|task| is_controlled_by(*task, &*copy));
+                    if let Some(outdated) = own.filter(|own| own.spec.config != ops_task(&copy).spec.config) {
+                        delete(client, outdated).await?;
+                        return Ok(Action::await_change());
+                    }
+                    let status = json!(status(&copy, own));
+                    self.context
+                        .applier
+                        .apply_status(&*copy, &status, STATUS_FIELDS)
+                        .await?;
+                }
+            }
+        }
+        Ok(Action::await_change())
+    }
+}
+
+/// By its conditions: one that etcd-druid has carried out has no state.
+fn has_ended(copy: &EtcdCopyBackupsTask) -> bool {
+    let mut conditions = copy.status.iter().flat_map(|status| &status.conditions);
+    conditions.any(|found| {
+        found.is_true() && [condition::SUCCEEDED, condition::FAILED].contains(&found.type_.as_str())
+    })
+}
+
+/// As with etcd-druid, there is no time limit, and the snapshots are copied even if no final one has come.
+fn ops_task(copy: &EtcdCopyBackupsTask) -> EtcdOpsTask {
+    let mut config = copy.spec.copy.clone();
+    if let Some(wait) = &mut config.wait_for_final_snapshot {
+        wait.on_timeout.get_or_insert(OnFinalSnapshotTimeout::Copy);
+    }
+    let spec = EtcdOpsTaskSpec {
+        config: EtcdOpsTaskConfig {
+            etcd_copy_backups: Some(config),
+            ..EtcdOpsTaskConfig::default()
+        },
+        ttl_seconds_after_finished: i32::MAX,
+        timeout_seconds: Some(i32::MAX),
+        etcd_name: None,
+        intent_generation: None,
+    };
+    let mut task = EtcdOpsTask::new(&copy.name_any(), spec);
+    task.metadata.namespace = copy.namespace();
+    task.owner_references_mut().extend(copy.controller_owner_ref(&()));
+    task
+}
+
+/// `task` is `None` if the EtcdOpsTask of that name is somebody else's.
+fn status(copy: &EtcdCopyBackupsTask, task: Option<&EtcdOpsTask>) -> EtcdCopyBackupsTaskStatus {
+    let mut of_task = task.and_then(|task| task.status.clone()).unwrap_or_default();
+    let failed = find_condition(&of_task.conditions, condition::SUCCEEDED).filter(|found| found.is_false());
+    let failed = failed.map(|found| Condition {
+        type_: condition::FAILED.to_owned(),
+        status: ConditionStatus::True,
+        ..found.clone()
+    });
+    let last_error = match (task, &of_task.state) {
+        (None, _) => Some("another EtcdOpsTask has this name: waiting until it is deleted".to_owned()),
+        (_, Some(TaskState::Succeeded)) => None,
+        _ => of_task.last_errors.pop().map(|error| error.description),
+    };
+    EtcdCopyBackupsTaskStatus {
+        conditions: of_task.conditions.into_iter().chain(failed).collect(),
+        observed_generation: copy.metadata.generation,
+        last_error,
+        state: of_task.state.or(Some(TaskState::Pending)),
+        progress: of_task.progress,
+    }
+}

@@ -1,0 +1,190 @@
+//! Task type `etcdCopyBackups`: a Job copies backups from one store to another. It skips what the target has, so it goes
+//! on where an earlier pod has ended.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use api::{
+    quantity,
+    v1alpha1::{CopyBackupsResult, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout},
+};
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::{PodSpec, ServiceAccount};
+use kube::{Resource as _, ResourceExt as _, api::ObjectMeta};
+use operator::{
+    children::create,
+    job::{JobStore, StewardJob, host_path},
+    store::StoreRole,
+};
+use service::job_report::{Copied, JobReport};
+
+use crate::{
+    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    preconditions,
+    task_job::{TaskJobs, done_without_report, job_name},
+};
+
+pub(crate) struct EtcdCopyBackups(pub(crate) TaskJobs);
+
+#[async_trait]
+impl Handler for EtcdCopyBackups {
+    fn timeout(&self, _: &EtcdOpsTask) -> Duration {
+        Duration::from_hours(24)
+    }
+
+    /// The API server has checked the stores. Whether they work, only the Job can find out.
+    fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
+        let needs_etcd = context.task.spec.intent_generation.is_some();
+        Vec::from_iter(preconditions::etcd_exists(context).err().filter(|_| needs_etcd))
+    }
+
+    async fn execute(
+        &self,
+        context: &TaskContext,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let task = &context.task;
+        let config = own_config(task.spec.config.etcd_copy_backups.as_ref())?;
+        let activity = match &config.wait_for_final_snapshot {
+            Some(wait) if wait.enabled => "copying after the final snapshot",
+            _ => "copying",
+        };
+        Ok(
+            match self
+                .0
+                .run(task, self.job(task, config), activity, progress)
+                .await?
+            {
+                ControlFlow::Break(running) => running,
+                ControlFlow::Continue(Some(JobReport::Copied(copied))) => done(copied, progress),
+                ControlFlow::Continue(_) => done_without_report(progress),
+            },
+        )
+    }
+
+    async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
+        self.0.cancel(&context.task).await
+    }
+}
+
+impl EtcdCopyBackups {
+    async fn job(&self, task: &EtcdOpsTask, config: &EtcdCopyBackupsConfig) -> Result<StewardJob, TaskError> {
+        let TaskJobs { client, images } = &self.0;
+        let mut job = StewardJob {
+            image: images.steward.clone(),
+            args: args(config),
+            resources: config.resources.clone(),
+            pod_labels: config.pod_labels.clone(),
+            pod: PodSpec {
+                service_account_name: Some(self.service_account(task, config).await?),
+                node_selector: Some(config.node_selector.clone()),
+                image_pull_secrets: Some([&images.pull_secrets[..], &config.image_pull_secrets].concat()),
+                ..PodSpec::default()
+            },
+            ..StewardJob::default()
+        };
+        for (spec, role) in [
+            (&config.target_store, StoreRole::Primary),
+            (&config.source_store, StoreRole::Source),
+        ] {
+            let host_path = host_path(client, &task.namespace().unwrap_or_default(), spec).await?;
+            job = job.with_store(
+                JobStore {
+                    spec,
+                    host_path: host_path.as_deref(),
+                },
+                role,
+            )?;
+            // The source is left as it is.
+            if role == StoreRole::Primary {
+                job.pod.init_containers = job
+                    .stores
+                    .change_owner(&job.image, job.resources())
+                    .map(|init| vec![init]);
+            }
+        }
+        Ok(job)
+    }
+
+    /// The one that the task names, or one of its own: the namespace's default one may have an identity in the cloud.
+    async fn service_account(
+        &self,
+        task: &EtcdOpsTask,
+        config: &EtcdCopyBackupsConfig,
+    ) -> Result<String, TaskError> {
+        if let Some(name) = config
+            .service_account_name
+            .as_ref()
+            .filter(|name| !name.is_empty())
+        {
+            return Ok(name.clone());
+        }
+        let account = ServiceAccount {
+            metadata: ObjectMeta {
+                // That of an earlier task of this name may be about to be deleted.
+                name: Some(format!(
+                    "{}-{:.8}",
+                    job_name(task),
+                    task.uid().unwrap_or_default()
+                )),
+                namespace: task.namespace(),
+                owner_references: Some(task.controller_owner_ref(&()).into_iter().collect()),
+                ..ObjectMeta::default()
+            },
+            automount_service_account_token: Some(false),
+            ..ServiceAccount::default()
+        };
+        create(&self.0.client, &account).await?;
+        Ok(account.name_any())
+    }
+}
+
+fn args(config: &EtcdCopyBackupsConfig) -> Vec<String> {
+    let mut args = vec!["copy".to_owned(), "--replace".to_owned()];
+    args.extend((config.verify != Some(false)).then(|| "--verify".to_owned()));
+    args.extend(
+        config
+            .max_backups
+            .map(|count| format!("--max-backups-to-copy={count}")),
+    );
+    args.extend(
+        config
+            .max_backup_age
+            .map(|days| format!("--max-backup-age={days}")),
+    );
+    if let Some(wait) = config
+        .wait_for_final_snapshot
+        .as_ref()
+        .filter(|wait| wait.enabled)
+    {
+        args.push("--wait-for-final-snapshot".to_owned());
+        args.extend(
+            wait.timeout
+                .iter()
+                .map(|timeout| format!("--wait-for-final-snapshot-timeout={}", timeout.as_str())),
+        );
+        if wait.on_timeout == Some(OnFinalSnapshotTimeout::Copy) {
+            args.push("--on-expiry=copy".to_owned());
+        }
+    }
+    args
+}
+
+fn done(copied: Copied, progress: &mut TaskProgress) -> Execution {
+    let count = |count: usize| count.try_into().unwrap_or(i64::MAX);
+    progress.result.etcd_copy_backups = Some(CopyBackupsResult {
+        copied: count(copied.copied),
+        skipped: count(copied.present),
+        replaced: count(copied.replaced),
+        size: Some(quantity::from_bytes(copied.bytes)),
+        end_revision: copied.last_revision,
+        final_snapshot: Some(copied.has_final),
+    });
+    progress.message = format!("{} copied, {} were there", copied.copied, copied.present);
+    Execution::Done(match copied.last_revision {
+        Some(revision) => format!(
+            "the target has the snapshots up to revision {revision}: {}",
+            progress.message
+        ),
+        None => "nothing was copied: the source has no backups that the task selects".to_owned(),
+    })
+}

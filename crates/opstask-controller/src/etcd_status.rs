@@ -1,0 +1,87 @@
+//! The fields of an Etcd's status that tasks write: the lock of a recovery, and the intents that have had their turn.
+
+use api::{
+    conditions::task as condition,
+    v1alpha1::{Etcd, EtcdOpsTask, MAX_TASK_INTENTS, Recovery, TaskIntent},
+};
+use kube::{
+    Api, Client, ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use operator::{RequestError, request_error};
+use serde_json::{Value, json};
+
+use crate::handler::TaskError;
+
+/// Locks the Etcd for a recovery, or unlocks it.
+pub(crate) async fn set_recovery(
+    client: &Client,
+    etcd: &Etcd,
+    recovery: Option<&Recovery>,
+) -> Result<(), RequestError> {
+    if etcd.recovery() == recovery {
+        return Ok(());
+    }
+    patch(client, etcd, json!({"recovery": recovery})).await
+}
+
+/// An error if another task has had the turn of this one's name and generation.
+pub(crate) fn check_intent(etcd: &Etcd, task: &EtcdOpsTask) -> Result<(), TaskError> {
+    let earlier = intent_of(task).and_then(|own| {
+        let mut recorded = recorded_intents(etcd).iter();
+        recorded.find(|other| {
+            other.name == own.name && other.uid != own.uid && other.generation >= own.generation
+        })
+    });
+    let Some(TaskIntent { generation, .. }) = earlier else {
+        return Ok(());
+    };
+    let message = format!(
+        "a task of this name has had its turn with generation {generation}: to run it again, raise spec.intentGeneration"
+    );
+    Err(TaskError::permanent(
+        "ERR_DUPLICATE_TASK",
+        condition::ALREADY_RUN,
+        message,
+    ))
+}
+
+/// To be called for one task at a time, with the Etcd as the API server has it.
+pub(crate) async fn record_intent(
+    client: &Client,
+    etcd: &Etcd,
+    task: &EtcdOpsTask,
+) -> Result<(), RequestError> {
+    let mut intents = recorded_intents(etcd).to_vec();
+    let Some(own) = intent_of(task).filter(|own| !intents.contains(own)) else {
+        return Ok(());
+    };
+    intents.retain(|other| other.name != own.name);
+    intents.push(own);
+    let newest = &intents[intents.len().saturating_sub(MAX_TASK_INTENTS)..];
+    patch(client, etcd, json!({"taskIntents": newest})).await
+}
+
+fn intent_of(task: &EtcdOpsTask) -> Option<TaskIntent> {
+    Some(TaskIntent {
+        name: task.name_any(),
+        uid: task.uid()?,
+        generation: task.spec.intent_generation?,
+    })
+}
+
+fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
+    etcd.status.as_ref().map_or(&[], |status| &status.task_intents)
+}
+
+/// A merge patch, because different tasks write the two fields. With the UID, it fails for another Etcd of the same name.
+async fn patch(client: &Client, etcd: &Etcd, status: Value) -> Result<(), RequestError> {
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({"metadata": {"uid": etcd.uid()}, "status": status}));
+    let patched = api
+        .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)
+        .await;
+    patched
+        .map(drop)
+        .map_err(request_error("write the status of the Etcd"))
+}

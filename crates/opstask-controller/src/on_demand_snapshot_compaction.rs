@@ -1,0 +1,87 @@
+//! Task type `onDemandSnapshotCompaction`: a Job compacts the newest chain into one full snapshot, and verifies it.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use api::{
+    quantity,
+    v1alpha1::{EtcdOpsTask, SnapshotCompactionResult, SnapshotInfo},
+};
+use async_trait::async_trait;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use operator::job::{JobStore, StewardJob, host_path};
+use service::job_report::{Compacted, JobReport};
+
+use crate::{
+    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress},
+    preconditions,
+    task_job::{TaskJobs, done_without_report},
+};
+
+pub(crate) struct OnDemandSnapshotCompaction(pub(crate) TaskJobs);
+
+#[async_trait]
+impl Handler for OnDemandSnapshotCompaction {
+    fn timeout(&self, _: &EtcdOpsTask) -> Duration {
+        Duration::from_hours(3)
+    }
+
+    fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
+        preconditions::of_etcd(context, |etcd| [preconditions::backups_enabled(etcd).map(drop)])
+    }
+
+    async fn execute(
+        &self,
+        context: &TaskContext,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let etcd = preconditions::etcd_exists(context)?;
+        let job = async {
+            let spec = preconditions::backups_enabled(etcd)?;
+            let host_path = host_path(&self.0.client, &etcd.namespace().unwrap_or_default(), spec).await?;
+            let store = JobStore {
+                spec,
+                host_path: host_path.as_deref(),
+            };
+            Ok(StewardJob::compaction(etcd, store, &self.0.images.steward)?)
+        };
+        Ok(
+            match self.0.run(&context.task, job, "compacting", progress).await? {
+                ControlFlow::Break(running) => running,
+                ControlFlow::Continue(Some(JobReport::Compacted(compacted))) => done(compacted, progress),
+                ControlFlow::Continue(_) => done_without_report(progress),
+            },
+        )
+    }
+
+    async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
+        self.0.cancel(&context.task).await
+    }
+}
+
+fn done(compacted: Compacted, progress: &mut TaskProgress) -> Execution {
+    let Compacted {
+        name,
+        revision,
+        replaced,
+        saved_bytes,
+        ..
+    } = compacted;
+    let message = format!(
+        "stored and verified {name} up to revision {revision}: a restore reads it instead of {replaced} snapshots, and \
+         {saved_bytes} bytes less"
+    );
+    progress.message = format!("{replaced} snapshots compacted");
+    progress.result.on_demand_snapshot_compaction = Some(SnapshotCompactionResult {
+        snapshot: Some(SnapshotInfo {
+            timestamp: Some(Time(compacted.created)),
+            name,
+            size: Some(quantity::from_bytes(compacted.db_bytes)),
+            start_revision: 0,
+            end_revision: revision,
+        }),
+        replaced: replaced.try_into().unwrap_or(i64::MAX),
+        saved: Some(quantity::from_bytes(saved_bytes)),
+    });
+    Execution::Done(message)
+}

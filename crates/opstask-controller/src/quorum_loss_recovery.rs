@@ -1,0 +1,380 @@
+//! Task type `quorumLossRecovery`: one member makes a new cluster of the backups or of its own data, and the others join it.
+//!
+//! The task changes nothing but `status.recovery` of the Etcd. The etcd-controller passes that on to the members, and their
+//! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
+
+mod plan;
+mod survey;
+
+use std::{ops::ControlFlow, time::Duration};
+
+use api::{
+    conditions::{member as member_condition, ready},
+    v1alpha1::{
+        Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryPhase,
+        RecoverySource,
+    },
+};
+use async_trait::async_trait;
+use jiff::{SignedDuration, Timestamp};
+use kube::{Client, ResourceExt as _};
+use steward_client::{StewardClient, backup_owner, locator};
+use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
+
+use self::{
+    plan::{ERROR_CODE, QUORUM_NOT_LOST, Remains},
+    survey::{Member, describe},
+};
+use crate::{
+    etcd_status::set_recovery,
+    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    lifecycle, on_demand_snapshot, preconditions,
+    steward_operation::{self, steward_error},
+};
+
+const INSPECT: &str = "Inspect";
+const STOP: &str = "Stop";
+const RESTORE: &str = "Restore";
+const JOIN: &str = "Join";
+const SNAPSHOT: &str = "Snapshot";
+
+/// For this time, all members have to answer. A pod that only restarts may have the newest data.
+const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
+/// A member that takes longer may need what the lock holds back: a new spec, or a new volume.
+const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
+/// Changes of EtcdMembers trigger a reconcile. This is for members that report in Leases, and for the progress.
+const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from_secs(5));
+
+pub(crate) struct QuorumLossRecovery {
+    pub(crate) client: Client,
+    pub(crate) stewards: StewardClient,
+}
+
+#[async_trait]
+impl Handler for QuorumLossRecovery {
+    fn timeout(&self, _: &EtcdOpsTask) -> Duration {
+        Duration::from_hours(3)
+    }
+
+    /// The first step asks the members themselves.
+    fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
+        let needs_store =
+            config(&context.task).is_ok_and(|config| config.source == Some(RecoverySource::Backup));
+        preconditions::of_etcd(context, |etcd| {
+            [
+                preconditions::awake(etcd).and_then(|()| not_ready(etcd)),
+                if needs_store {
+                    preconditions::backups_enabled(etcd).map(drop)
+                } else {
+                    Ok(())
+                },
+            ]
+        })
+    }
+
+    async fn execute(
+        &self,
+        context: &TaskContext,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let (task, etcd) = (&context.task, preconditions::etcd_exists(context)?);
+        if progress.enter(INSPECT) {
+            return self.inspect(context, etcd, progress).await;
+        }
+        if config(task)?.source.is_none() {
+            let advice =
+                "nothing was changed. To recover, create a task with one of the sources in status.result";
+            return Ok(Execution::Done(format!("{}: {advice}", progress.message)));
+        }
+        if progress.enter(STOP) {
+            return self.stop(context, etcd, progress).await;
+        }
+        if progress.enter(RESTORE) {
+            let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
+            return wait_for_restore(&recovery, &members, progress);
+        }
+        if progress.enter(JOIN) {
+            let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
+            return wait_for_joins(&recovery, &members, progress);
+        }
+        self.unlock(task, etcd).await?;
+        if preconditions::backups_enabled(etcd).is_ok() && progress.enter(SNAPSHOT) {
+            return self.take_snapshot(context, etcd, progress).await;
+        }
+        "recovered".clone_into(&mut progress.message);
+        let done = progress.steps.iter().skip_while(|step| step.name != RESTORE);
+        Ok(Execution::Done(
+            done.filter_map(|step| step.message.as_deref())
+                .collect::<Vec<_>>()
+                .join("; "),
+        ))
+    }
+
+    async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
+        match &context.etcd {
+            Some(etcd) => self.unlock(&context.task, etcd).await,
+            None => Ok(()),
+        }
+    }
+
+    fn aftermath(&self, progress: &TaskProgress) -> Option<&'static str> {
+        Some(if progress.has_completed(RESTORE) {
+            "The recovered cluster serves: the other members join it, and its backups begin, by themselves"
+        } else if progress.has_completed(STOP) {
+            "No data was deleted. If the new cluster was complete, the members join it; otherwise they start on what they \
+             had, and another task can try again"
+        } else {
+            "No data was changed: to try again, create another task"
+        })
+    }
+}
+
+impl QuorumLossRecovery {
+    /// Ends with the sources in the status, before anything is done.
+    async fn inspect(
+        &self,
+        context: &TaskContext,
+        etcd: &Etcd,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        // Recoveries run one at a time, so a lock is left of one whose finalizer was removed.
+        set_recovery(&self.client, etcd, None).await?;
+        let members = self.survey(context, etcd, progress).await;
+        if config(&context.task)?.source.is_some() {
+            plan(context, &members)?;
+        }
+        Ok(progress.complete(format!("{}; {}", describe(&members), progress.message)))
+    }
+
+    /// Asks the members, and lists the sources in the result.
+    async fn survey(&self, context: &TaskContext, etcd: &Etcd, progress: &mut TaskProgress) -> Vec<Member> {
+        let mut members =
+            survey::members(&self.stewards, etcd, &context.task.uid().unwrap_or_default()).await;
+        survey::add_backups(&self.stewards, etcd, &mut members).await;
+        let options = remains(context, &members).options();
+        let sources = options.iter().map(|option| {
+            let name = option.member.as_deref().unwrap_or("backup");
+            option.revision.map_or_else(
+                || format!("no {name}"),
+                |revision| format!("{name} at revision {revision}"),
+            )
+        });
+        progress.message = sources.collect::<Vec<_>>().join(", ");
+        progress
+            .result
+            .quorum_loss_recovery
+            .get_or_insert_default()
+            .options = options;
+        members
+    }
+
+    /// Locks the Etcd, and waits until so many members have stopped that the old cluster can't have a quorum again.
+    async fn stop(
+        &self,
+        context: &TaskContext,
+        etcd: &Etcd,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let Some(recovery) = own_recovery(&context.task, etcd) else {
+            let members = self.survey(context, etcd, progress).await;
+            set_recovery(&self.client, etcd, Some(&plan(context, &members)?)).await?;
+            return Ok(WAIT_FOR_MEMBERS);
+        };
+        let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
+        remains(context, &members).check_unchanged(recovery)?;
+        let stopping: Vec<_> = recovery.members.iter().map(|name| find(&members, name)).collect();
+        Ok(wait_for(
+            stopping.iter(),
+            Availability::Stopped,
+            "have stopped",
+            progress,
+        ))
+    }
+
+    /// Sets the phase of the recovery, and asks the members how far they are.
+    async fn advance(
+        &self,
+        task: &EtcdOpsTask,
+        etcd: &Etcd,
+        phase: RecoveryPhase,
+    ) -> Result<(Recovery, Vec<Member>), TaskError> {
+        let Some(recovery) = own_recovery(task, etcd) else {
+            let message =
+                "status.recovery of the Etcd was removed, so the members may have started again".to_owned();
+            return Err(TaskError::permanent(ERROR_CODE, "LockLost", message));
+        };
+        let recovery = Recovery {
+            phase,
+            ..recovery.clone()
+        };
+        set_recovery(&self.client, etcd, Some(&recovery)).await?;
+        let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
+        Ok((recovery, members))
+    }
+
+    async fn unlock(&self, task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
+        if own_recovery(task, etcd).is_some() {
+            set_recovery(&self.client, etcd, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn take_snapshot(
+        &self,
+        context: &TaskContext,
+        etcd: &Etcd,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let code = on_demand_snapshot::ERROR_CODE;
+        // If its steward doesn't answer, another one may own the backups by now.
+        let (steward, operation) =
+            if let Ok(Some(found)) = steward_operation::find(&self.stewards, etcd, progress).await {
+                found
+            } else {
+                let request = CreateSnapshotRequest {
+                    r#type: SnapshotType::Full.into(),
+                    request_id: context.task.uid().unwrap_or_default(),
+                    r#async: true,
+                    ..CreateSnapshotRequest::default()
+                };
+                let stewards = locator::by_rank(etcd, &context.members);
+                let started = backup_owner::create_snapshot(&self.stewards, &stewards, &request).await;
+                let started = started.map_err(|error| TaskError {
+                    retryable: true,
+                    ..steward_error(code, &error)
+                })?;
+                (started.steward, started.operation)
+            };
+        Ok(
+            match steward_operation::check(code, &steward, operation, progress)? {
+                ControlFlow::Break(running) => running,
+                ControlFlow::Continue(result) => {
+                    progress.complete(on_demand_snapshot::snapshot_result(result).message)
+                }
+            },
+        )
+    }
+}
+
+fn config(task: &EtcdOpsTask) -> Result<&QuorumLossRecoveryConfig, TaskError> {
+    own_config(task.spec.config.quorum_loss_recovery.as_ref())
+}
+
+/// A lock that was left behind is removed by the first step, whatever the state of the cluster.
+fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
+    if etcd.recovery().is_none() && etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
+        let message = format!(
+            "Etcd {} has a quorum: members that are lost rejoin it by themselves",
+            etcd.name_any()
+        );
+        return Err(TaskError::permanent(ERROR_CODE, QUORUM_NOT_LOST, message));
+    }
+    Ok(())
+}
+
+fn own_recovery<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a Recovery> {
+    etcd.recovery()
+        .filter(|recovery| Some(&recovery.uid) == task.metadata.uid.as_ref())
+}
+
+fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
+    let status = context.etcd.as_ref().and_then(|etcd| etcd.status.as_ref());
+    let records = context.members.iter().filter_map(|member| member.status.as_ref());
+    Remains {
+        members,
+        recorded_cluster: status.and_then(|status| status.cluster_id.as_deref()),
+        restored_cluster: EtcdMemberStatus::restored_cluster(records),
+    }
+}
+
+fn plan(context: &TaskContext, members: &[Member]) -> Result<Recovery, TaskError> {
+    let task = &context.task;
+    let (remains, now) = (remains(context, members), Timestamp::now());
+    remains.check_loss(now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS)?;
+    remains.plan(task, config(task)?)
+}
+
+/// Nothing is known of a member that the Etcd doesn't list any more.
+fn find(members: &[Member], name: &str) -> Member {
+    let found = members.iter().find(|member| member.name == name).cloned();
+    found.unwrap_or_else(|| Member {
+        name: name.to_owned(),
+        ..Member::default()
+    })
+}
+
+/// Completes the step when all `members` are as `wanted`, which `verb` describes.
+fn wait_for<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    wanted: Availability,
+    verb: &str,
+    progress: &mut TaskProgress,
+) -> Execution {
+    let (done, others): (Vec<_>, Vec<_>) = members.partition(|member| member.is(wanted));
+    progress.message = format!("{}/{} members {verb}", done.len(), done.len() + others.len());
+    if others.is_empty() {
+        return progress.complete(progress.message.clone());
+    }
+    if let Some(step) = progress.steps.last_mut() {
+        step.message = Some(describe(others));
+    }
+    WAIT_FOR_MEMBERS
+}
+
+fn wait_for_joins(
+    recovery: &Recovery,
+    members: &[Member],
+    progress: &mut TaskProgress,
+) -> Result<Execution, TaskError> {
+    let joining = members
+        .iter()
+        .filter(|member| member.is_wanted && recovery.members.contains(&member.name));
+    let execution = wait_for(joining, Availability::Serving, "vote", progress);
+    let step = progress.steps.last().filter(|step| step.completed_at.is_none());
+    let started = step.and_then(|step| step.started_at.as_ref());
+    if started.is_some_and(|started| Timestamp::now().duration_since(started.0) > JOIN_TIMEOUT) {
+        let message = format!(
+            "not all members have joined within {JOIN_TIMEOUT:#}: {}",
+            describe(members)
+        );
+        return Err(TaskError::permanent(ERROR_CODE, "MembersNotJoined", message));
+    }
+    Ok(execution)
+}
+
+/// Completes the step when keys were read from the new cluster.
+fn wait_for_restore(
+    recovery: &Recovery,
+    members: &[Member],
+    progress: &mut TaskProgress,
+) -> Result<Execution, TaskError> {
+    let Member {
+        name, state, error, ..
+    } = find(members, &recovery.restoring_member);
+    if let Some(cluster) = state.recovered {
+        let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
+        let message =
+            format!("{name} has made cluster {id} of the data up to revision {revision}, with {keys} keys");
+        let result = progress.result.quorum_loss_recovery.get_or_insert_default();
+        (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
+        return Ok(progress.complete(message));
+    }
+    if let Some(error) = error {
+        return Err(TaskError::transient(ERROR_CODE, "StewardUnreachable", error));
+    }
+    let waiting = state.waiting.unwrap_or_default();
+    let message = format!("{name}: {}", waiting.message);
+    match waiting.reason.as_str() {
+        "" | member_condition::RECOVERING | member_condition::VALIDATING => {
+            progress.message = format!("{name} restores");
+            if let Some(step) = progress.steps.last_mut() {
+                step.message = Some(state.progress);
+            }
+            Ok(WAIT_FOR_MEMBERS)
+        }
+        reason @ (member_condition::RECOVERY_SOURCE_UNUSABLE | member_condition::CHAIN_DAMAGED) => {
+            Err(TaskError::permanent(ERROR_CODE, reason, message))
+        }
+        reason => Err(TaskError::transient(ERROR_CODE, reason, message)),
+    }
+}

@@ -1,0 +1,172 @@
+use serde_json::{Value, json};
+use steward_proto::v1::{GetLatestSnapshotsResponse, Snapshot};
+
+use super::*;
+
+/// One word for each member: `?` doesn't answer, `-` is empty, `S` serves, `120/3` has revision 120 and lists 3 voters;
+/// with `!` it can't start on that, and with `x` it is of another cluster. The backups end at revision 100.
+fn members(text: &str) -> Vec<Member> {
+    let member = |(ordinal, word): (usize, &str)| {
+        let mut member = Member {
+            name: format!("m{ordinal}"),
+            is_wanted: true,
+            ..Member::default()
+        };
+        member.state.set_availability(match &word[..1] {
+            "?" => return member,
+            "S" => Availability::Serving,
+            "-" | "!" | "x" => Availability::Lost,
+            _ => Availability::Intact,
+        });
+        member.state.database =
+            word.trim_start_matches(['!', 'x'])
+                .split_once('/')
+                .map(|(revision, voters)| Database {
+                    cluster_id: if word.starts_with('x') { "b" } else { "a" }.to_owned(),
+                    revision: revision.parse().unwrap(),
+                    voters: voters.parse().unwrap(),
+                    write_time: None,
+                });
+        let full = Some(Snapshot {
+            end_revision: 100,
+            ..Snapshot::default()
+        });
+        member.backups = Some(Ok(GetLatestSnapshotsResponse {
+            full,
+            deltas: Vec::new(),
+        }));
+        member
+    };
+    text.split(' ').enumerate().map(member).collect()
+}
+
+fn remains(members: &[Member]) -> Remains<'_> {
+    Remains {
+        members,
+        recorded_cluster: Some("a"),
+        restored_cluster: None,
+    }
+}
+
+fn plan(members: &[Member], config: &Value) -> Result<Recovery, TaskError> {
+    let spec = json!({"config": {"quorumLossRecovery": config}});
+    let task = EtcdOpsTask::new("t", serde_json::from_value(spec).unwrap());
+    remains(members).plan(&task, task.spec.config.quorum_loss_recovery.as_ref().unwrap())
+}
+
+#[test]
+fn quo_04_only_a_loss_that_the_members_show_is_recovered_from() {
+    for (states, expected) in [
+        ("120/3 - -", None),
+        ("120/3 - ?", None),
+        ("120/5 119/5 - ? ?", None),
+        ("120/3 !90/3 !90/3", None),
+        ("- - -", None),
+        ("!120/1", None),
+        ("120/3", None),
+        ("S - -", Some("QuorumNotLost")),
+        ("120/3 120/3 -", Some("QuorumNotLost")),
+        ("120/1", Some("QuorumNotLost")),
+        ("120/3 ? ?", Some("MembersUnknown")),
+        // Scaling out has only just begun.
+        ("120/3 ? ? - -", Some("MembersUnknown")),
+        ("? - -", Some("MembersUnknown")),
+    ] {
+        let error = remains(&members(states)).check_loss(false).err();
+        assert_eq!(error.map(|error| error.reason).as_deref(), expected, "{states}");
+    }
+    assert!(
+        remains(&members("120/3 - ?"))
+            .check_loss(true)
+            .unwrap_err()
+            .retryable
+    );
+}
+
+#[test]
+fn the_member_with_the_best_data_of_the_chosen_source_restores() {
+    let (survivor, backup) = (json!({"source": "Survivor"}), json!({"source": "Backup"}));
+    let named = json!({"source": "Survivor", "survivor": "m0"});
+    for (states, config, expected) in [
+        ("120/3 - -", &survivor, "m0 from 120 above 120"),
+        ("120/3 - -", &backup, "m1 from 100 above 120"),
+        ("- 80/5 90/5 - -", &survivor, "m2 from 90 above 100"),
+        ("!120/3 120/3 -", &survivor, "m1 from 120 above 120"),
+        ("x900/3 120/3 -", &survivor, "m1 from 120 above 900"),
+        ("x900/3 120/3 -", &named, "m0 from 900 above 900"),
+        ("x900/3 - -", &survivor, "RecoverySourceMissing"),
+        ("- 120/3 -", &named, "RecoverySourceMissing"),
+        (
+            "120/3 - -",
+            &json!({"source": "Backup", "minRevision": 101}),
+            "RevisionNotReached",
+        ),
+    ] {
+        let found = match plan(&members(states), config) {
+            Ok(plan) => format!(
+                "{} from {} above {}",
+                plan.restoring_member, plan.min_revision, plan.highest_revision
+            ),
+            Err(error) => error.reason,
+        };
+        assert_eq!(found, expected, "{states} {config}");
+    }
+}
+
+#[test]
+fn a_store_that_cannot_be_read_is_not_empty() {
+    let mut members = members("!120/1");
+    members[0].backups = Some(Err("down".to_owned()));
+    assert!(
+        plan(&members, &json!({"source": "Backup"}))
+            .unwrap_err()
+            .retryable
+    );
+    plan(&members, &json!({"source": "Survivor"})).unwrap();
+}
+
+#[test]
+fn consent_does_not_cover_data_that_appears_later() {
+    let recovery = plan(&members("120/3 - ?"), &json!({"source": "Survivor"})).unwrap();
+    assert_eq!(recovery.members, ["m0", "m1"]);
+    for (states, holds) in [
+        ("120/3 - -", true),
+        ("120/3 - 119/3", false),
+        ("120/3 - 121/3", false),
+        ("S - S", false),
+    ] {
+        assert_eq!(
+            remains(&members(states)).check_unchanged(&recovery).is_ok(),
+            holds,
+            "{states}"
+        );
+    }
+}
+
+#[test]
+fn a_member_that_runs_a_replaced_cluster_says_nothing_about_the_voters_of_the_new_one() {
+    let members = members("? - 120/3");
+    let after_recovery = Remains {
+        restored_cluster: Some("b"),
+        ..remains(&members)
+    };
+    assert_eq!(
+        after_recovery.check_loss(false).unwrap_err().reason,
+        "MembersUnknown"
+    );
+}
+
+#[test]
+fn a_member_that_comes_back_late_is_not_passed_over() {
+    let mut before = members("120/3 - ?");
+    let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
+    let error = remains(&members("120/3 - 120/3"))
+        .check_unchanged(&recovery)
+        .unwrap_err();
+    assert_eq!(error.reason, "NewerDataFound");
+    before[2].state.waiting.get_or_insert_default().reason = api::conditions::member::VALIDATING.to_owned();
+    assert_eq!(
+        remains(&before).check_loss(false).unwrap_err().reason,
+        "MembersUnknown"
+    );
+}

@@ -1,0 +1,136 @@
+//! Asks the stewards of all members what is left.
+
+use api::{conditions::member::VALIDATING, names, v1alpha1::Etcd};
+use futures::future::join_all;
+use kube::ResourceExt as _;
+use service::error_chain;
+use steward_client::{Location, StewardClient, locator};
+use steward_proto::v1::{
+    Availability, Database, GetLatestSnapshotsResponse, GetRecoveryStateResponse, Snapshot,
+};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    /// Whether the spec keeps it. Others are about to be removed by scaling in.
+    pub(crate) is_wanted: bool,
+    /// Empty if its steward hasn't answered.
+    pub(crate) state: GetRecoveryStateResponse,
+    /// Why it hasn't.
+    pub(crate) error: Option<String>,
+    /// What it finds in the store, if it was asked. A Local store may be another one on each node.
+    pub(crate) backups: Option<Result<GetLatestSnapshotsResponse, String>>,
+}
+
+impl Member {
+    pub(crate) fn is(&self, availability: Availability) -> bool {
+        self.state.availability() == availability
+    }
+
+    /// Whether it is unknown what the member has, or whether it would stop.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.is(Availability::Unspecified) || (self.is(Availability::Intact) && self.database().is_none())
+    }
+
+    /// Whether it will soon know what it has.
+    pub(crate) fn is_validating(&self) -> bool {
+        self.state
+            .waiting
+            .as_ref()
+            .is_some_and(|waiting| waiting.reason == VALIDATING)
+    }
+
+    pub(crate) fn database(&self) -> Option<&Database> {
+        self.state.database.as_ref()
+    }
+
+    /// The first and the last snapshot of the newest chain.
+    pub(crate) fn chain(&self) -> Option<(&Snapshot, &Snapshot)> {
+        let latest = self.backups.as_ref()?.as_ref().ok()?;
+        let full = latest.full.as_ref()?;
+        Some((full, latest.deltas.last().unwrap_or(full)))
+    }
+
+    /// Its name and its state, for users.
+    pub(crate) fn describe(&self) -> String {
+        let state = match (&self.error, self.state.availability()) {
+            (Some(_), _) => "doesn't answer",
+            (None, Availability::Serving) => "serves",
+            (None, Availability::Intact) => "has its data",
+            (None, Availability::Lost) => "has no data that it can vote with",
+            (None, Availability::Stopped) => "is stopped",
+            (None, Availability::Unspecified) => "doesn't know yet what it has",
+        };
+        match self
+            .state
+            .waiting
+            .as_ref()
+            .map(|waiting| &waiting.reason)
+            .or(self.error.as_ref())
+        {
+            Some(detail) => format!("{} {state} ({detail})", self.name),
+            None => format!("{} {state}", self.name),
+        }
+    }
+}
+
+pub(crate) fn describe<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
+    members
+        .into_iter()
+        .map(Member::describe)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// All members that the Etcd wants or still has, by ordinal.
+pub(crate) async fn members(stewards: &StewardClient, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
+    let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
+    let wanted = etcd.spec.replicas.unsigned_abs();
+    let reported = etcd.status.iter().flat_map(|status| &status.members);
+    let reported = reported.filter_map(|member| Some(names::ordinal(&name, prefix, &member.name)? + 1));
+    let queries = (0..reported.fold(wanted, u32::max)).map(|ordinal| {
+        let member = Member {
+            name: names::member(&name, prefix, ordinal),
+            // To hibernate, the cluster needs a quorum for its final snapshot.
+            is_wanted: ordinal < wanted || wanted == 0,
+            ..Member::default()
+        };
+        with_state(stewards, locator::location(etcd, ordinal), member, recovery_uid)
+    });
+    join_all(queries).await
+}
+
+async fn with_state(
+    stewards: &StewardClient,
+    steward: Location,
+    mut member: Member,
+    recovery_uid: &str,
+) -> Member {
+    match stewards
+        .recovery_state(&steward.target, recovery_uid.to_owned())
+        .await
+    {
+        Ok(state) if state.member == member.name => member.state = state,
+        // The address of a deleted pod may have gone to another one.
+        Ok(_) => member.error = Some("another member has its address".to_owned()),
+        Err(error) => member.error = Some(error_chain(&error)),
+    }
+    member
+}
+
+/// Asks the [`members`] that have answered for the backups, if the Etcd has any.
+pub(crate) async fn add_backups(stewards: &StewardClient, etcd: &Etcd, members: &mut [Member]) {
+    let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
+    let mut queries = Vec::new();
+    for (ordinal, member) in (0..).zip(members) {
+        if has_store && !member.is_unknown() {
+            queries.push(async move {
+                let latest = stewards
+                    .latest_snapshots(&locator::location(etcd, ordinal).target)
+                    .await;
+                member.backups = Some(latest.map_err(|error| error_chain(&error)));
+            });
+        }
+    }
+    join_all(queries).await;
+}

@@ -1,0 +1,155 @@
+//! Work of a task that a steward does: where its operation runs, and what its state means for the task.
+
+use std::ops::ControlFlow;
+
+use api::{conditions::task as condition, v1alpha1::Etcd};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use service::{Reason as _, error_chain};
+use steward_client::{Location, StewardApi, StewardError, locator};
+use steward_proto::{
+    error_info,
+    v1::{self as proto, Operation, OperationState, operation},
+};
+use tonic::Code;
+
+use crate::handler::{Execution, OperationRef, TaskContext, TaskError, TaskProgress};
+
+/// `Break` while an operation runs, `Continue` with its result when it has succeeded.
+pub(crate) type OperationFlow = ControlFlow<Execution, Option<operation::Result>>;
+
+/// `status.operationID`: `<pod>/<id at its steward>`. The id is empty while only the steward is chosen.
+pub(crate) fn id(steward: &Location, id: &str) -> String {
+    format!("{}/{id}", steward.pod)
+}
+
+/// The steward and the operation's id there, from `status.operationID`.
+pub(crate) fn locate(etcd: &Etcd, progress: &TaskProgress) -> Option<(Location, String)> {
+    let (pod, id) = progress.operation_id.as_deref()?.split_once('/')?;
+    Some((locator::in_pod(etcd, pod)?, id.to_owned()))
+}
+
+/// The operation that was started before. `None` if there is none, or its steward has restarted.
+pub(crate) async fn find(
+    stewards: &dyn StewardApi,
+    etcd: &Etcd,
+    progress: &TaskProgress,
+) -> Result<Option<(Location, Operation)>, StewardError> {
+    let Some((steward, id)) = locate(etcd, progress).filter(|(_, id)| !id.is_empty()) else {
+        return Ok(None);
+    };
+    match stewards.operation(&steward.target, &id).await {
+        Err(error) if is_not_found(&error) => Ok(None),
+        found => Ok(Some((steward, found?))),
+    }
+}
+
+/// Cancels the operation of a task, if it has one.
+pub(crate) async fn cancel(
+    stewards: &dyn StewardApi,
+    context: &TaskContext,
+    progress: &TaskProgress,
+) -> Result<(), TaskError> {
+    let Some((steward, id)) = context.etcd.as_ref().and_then(|etcd| locate(etcd, progress)) else {
+        return Ok(());
+    };
+    // The answer with the operation's id may have been lost.
+    let id = if id.is_empty() {
+        context.task.metadata.uid.clone().unwrap_or_default()
+    } else {
+        id
+    };
+    match stewards.cancel(&steward.target, &id).await {
+        Err(error) if !is_not_found(&error) => Err(steward_error("ERR_OPERATION_CANCELLED", &error)),
+        _ => Ok(()),
+    }
+}
+
+/// Records the operation in `progress`, unless it has failed. `code` is that of the error then.
+pub(crate) fn check(
+    code: &'static str,
+    steward: &Location,
+    operation: Operation,
+    progress: &mut TaskProgress,
+) -> Result<OperationFlow, TaskError> {
+    progress.operation_id = Some(id(steward, &operation.id));
+    let error = match operation.state() {
+        OperationState::Running | OperationState::Pending | OperationState::Unspecified => {
+            progress.message = progress_message(operation.progress.as_ref());
+            return Ok(ControlFlow::Break(Execution::Running(OperationRef {
+                steward: steward.target.clone(),
+                id: operation.id,
+            })));
+        }
+        OperationState::Succeeded => return Ok(ControlFlow::Continue(operation.result)),
+        OperationState::Failed => failure(code, steward, &operation),
+        OperationState::Cancelled => {
+            let message = format!("{}: the operation was cancelled at the steward", steward.pod);
+            TaskError::transient(code, condition::CANCELLED, message)
+        }
+    };
+    progress.operation_id = None;
+    Err(error)
+}
+
+fn failure(code: &'static str, steward: &Location, operation: &Operation) -> TaskError {
+    let error = operation.error.clone().unwrap_or_default();
+    let reason = if error.reason.is_empty() {
+        condition::EXECUTION_FAILED.to_owned()
+    } else {
+        error.reason
+    };
+    TaskError {
+        code,
+        reason,
+        message: format!("{}: {}", steward.pod, error.message),
+        retryable: error.retryable,
+    }
+}
+
+/// A time of the steward's API as one of Kubernetes.
+pub(crate) fn time(time: impl TryInto<std::time::SystemTime>) -> Option<Time> {
+    Timestamp::try_from(time.try_into().ok()?).ok().map(Time)
+}
+
+fn progress_message(progress: Option<&proto::Progress>) -> String {
+    match progress {
+        None => "begun".to_owned(),
+        Some(progress) if progress.total > 0 && progress.unit == "members" => format!(
+            "{}/{} members: {}",
+            progress.done, progress.total, progress.message
+        ),
+        Some(progress) if progress.total > 0 => {
+            let percent = i128::from(progress.done) * 100 / i128::from(progress.total);
+            format!("{percent}% {}", progress.message).trim_end().to_owned()
+        }
+        Some(progress) => progress.message.clone(),
+    }
+}
+
+pub(crate) fn is_not_found(error: &StewardError) -> bool {
+    matches!(error, StewardError::Call { status, .. } if status.code() == Code::NotFound)
+}
+
+/// A refusal is permanent if only another request or another spec of the Etcd can change the answer.
+pub(crate) fn steward_error(code: &'static str, error: &StewardError) -> TaskError {
+    let given_reason = error.given_reason();
+    let permanent = match error {
+        StewardError::Call { status, .. } => match status.code() {
+            Code::InvalidArgument | Code::Unimplemented => true,
+            Code::FailedPrecondition => given_reason.as_deref() != Some(error_info::NOT_OWNER),
+            _ => false,
+        },
+        StewardError::NoIdentity(_) | StewardError::Connection { .. } | StewardError::NoMembers => false,
+    };
+    let code = match error {
+        StewardError::NoMembers => "ERR_GET_ETCD",
+        _ => code,
+    };
+    TaskError {
+        code,
+        reason: given_reason.unwrap_or_else(|| error.reason().to_owned()),
+        message: error_chain(error),
+        retryable: !permanent,
+    }
+}

@@ -1,0 +1,139 @@
+//! Work of a task that a Job does. The Job belongs to the task, and is deleted with it.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use api::{
+    conditions::task as condition,
+    labels::{self, component},
+    names,
+    v1alpha1::EtcdOpsTask,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+use kube::{Api, Client, ResourceExt as _};
+use operator::{
+    children::{create, delete, is_controlled_by},
+    job::{JobResult, STARTUP_TIME, StewardJob, blocked, is_ready, is_running, pods_of, report_of},
+    request_error,
+};
+use service::job_report::JobReport;
+
+use crate::{
+    config::Images,
+    handler::{Execution, TaskError, TaskProgress},
+};
+
+const ERROR_CODE: &str = "ERR_JOB";
+/// Pods after the first one. Kubernetes waits 10 seconds before the next one, and twice as long each time.
+const RETRIES: i32 = 6;
+/// A change of the Job triggers a reconcile. This is for an event that the watch missed.
+const RUNNING_RESYNC: Duration = Duration::from_mins(5);
+
+/// `Break` while a Job runs, `Continue` with its report when it has succeeded. Without its pod, there is none.
+pub(crate) type JobFlow = ControlFlow<Execution, Option<JobReport>>;
+
+#[derive(Clone)]
+pub(crate) struct TaskJobs {
+    pub(crate) client: Client,
+    pub(crate) images: Images,
+}
+
+/// The name of the task's Job. It is the value of a label, too.
+pub(crate) fn job_name(task: &EtcdOpsTask) -> String {
+    labels::value(&names::task_job(&task.name_any()))
+}
+
+impl TaskJobs {
+    /// Checks how far the Job is. `wanted` is only awaited if it has to be created. `activity` is what it does, for users.
+    pub(crate) async fn run(
+        &self,
+        task: &EtcdOpsTask,
+        wanted: impl Future<Output = Result<StewardJob, TaskError>>,
+        activity: &str,
+        progress: &mut TaskProgress,
+    ) -> Result<JobFlow, TaskError> {
+        let name = job_name(task);
+        progress.message = format!("Job {name} waits for a pod");
+        let Some(job) = self.own_job(task).await? else {
+            let job = StewardJob {
+                retries: RETRIES,
+                ..wanted.await?
+            };
+            if !create(&self.client, &job.build(&name, component::TASK_JOB, task)).await? {
+                let message = format!("Job {name} belongs to something else: waiting until it is deleted");
+                return Err(TaskError::transient(ERROR_CODE, "JobExists", message));
+            }
+            return Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME)));
+        };
+        if is_ready(&job) {
+            activity.clone_into(&mut progress.message);
+            return Ok(ControlFlow::Break(Execution::Waiting(RUNNING_RESYNC)));
+        }
+        let pod = pods_of(&self.client, &job).await?.pop();
+        if let Some(ended) = end_of(&job, pod.as_ref()) {
+            return ended.map(ControlFlow::Continue);
+        }
+        match blocked(&self.client, &job, pod.as_ref()).await? {
+            Some(blocked) => Err(TaskError::transient(ERROR_CODE, blocked.reason, blocked.message)),
+            None => Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME))),
+        }
+    }
+
+    /// Deletes a Job that would go on. One that has ended stays, with its logs.
+    pub(crate) async fn cancel(&self, task: &EtcdOpsTask) -> Result<(), TaskError> {
+        if let Some(job) = self.own_job(task).await?.filter(is_running) {
+            delete(&self.client, &job).await?;
+        }
+        Ok(())
+    }
+
+    async fn own_job(&self, task: &EtcdOpsTask) -> Result<Option<Job>, TaskError> {
+        let api = Api::<Job>::namespaced(self.client.clone(), &task.namespace().unwrap_or_default());
+        let job = api
+            .get_opt(&job_name(task))
+            .await
+            .map_err(request_error("read the Job"))?;
+        Ok(job.filter(|job| is_controlled_by(job, task) || is_taken_over(job, task)))
+    }
+}
+
+/// Whether etcd-druid has started the Job, for the EtcdCopyBackupsTask that `task` carries out.
+fn is_taken_over(job: &Job, task: &EtcdOpsTask) -> bool {
+    let mut copies = job
+        .owner_references()
+        .iter()
+        .filter(|owner| owner.kind == "EtcdCopyBackupsTask");
+    copies.any(|copy| task.owner_references().iter().any(|owner| owner.uid == copy.uid))
+}
+
+/// How the Job has ended, or its newest pod has failed.
+fn end_of(job: &Job, pod: Option<&Pod>) -> Option<Result<Option<JobReport>, TaskError>> {
+    match (JobResult::of(job, pod, Timestamp::now()), pod.and_then(report_of)) {
+        (Some(result), report) if result.succeeded => Some(Ok(report)),
+        (
+            result,
+            Some(JobReport::Failed {
+                reason,
+                message,
+                retryable,
+            }),
+        ) => Some(Err(TaskError {
+            code: ERROR_CODE,
+            reason,
+            message,
+            retryable: retryable && result.is_none(),
+        })),
+        (Some(result), _) => Some(Err(TaskError::permanent(
+            ERROR_CODE,
+            condition::EXECUTION_FAILED,
+            result.message,
+        ))),
+        (None, _) => None,
+    }
+}
+
+/// The end of a task whose Job has left no report.
+pub(crate) fn done_without_report(progress: &mut TaskProgress) -> Execution {
+    "done".clone_into(&mut progress.message);
+    Execution::Done("the Job has succeeded; its pod, which had the details, is gone".to_owned())
+}

@@ -1,0 +1,34 @@
+{{- $controller := dict "root" $ "name" "opstask-controller" }}
+{{- if (index .Values.controllers "opstask-controller").enabled }}
+# Without this, whoever may request a snapshot could use any Secret and any ServiceAccount of the namespace.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ include "druid.clusterRole" $controller }}
+  labels: {{- include "druid.labels" $controller | nindent 4 }}
+spec:
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [druid.gardener.cloud]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE]
+      resources: [etcdopstasks, etcdcopybackupstasks]
+  matchConditions:
+  - name: copies
+    expression: "!has(object.spec.config) || has(object.spec.config.etcdCopyBackups)"
+  - name: new-spec
+    expression: oldObject == null || object.spec != oldObject.spec
+  validations:
+  - expression: authorizer.group('batch').resource('jobs').namespace(request.namespace).check('create').allowed()
+    reason: Forbidden
+    message: to copy backups, you need the right to create Jobs in this namespace, because the copy uses its Secrets
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ include "druid.clusterRole" $controller }}
+  labels: {{- include "druid.labels" $controller | nindent 4 }}
+spec:
+  policyName: {{ include "druid.clusterRole" $controller }}
+  validationActions: [Deny]
+{{- end }}
