@@ -129,10 +129,10 @@ drill *names: build stores
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7
     cargo test --workspace --test steward -- --ignored --nocapture --test-threads 1 {{ prepend("drill_", names) }}
 
-# The same in the dev cluster: every change of an Etcd while the controllers are killed (`changes`), and none (`steady`)
-drill-cluster name="": install
-    DRUID_E2E_STRICT=1 cargo test --workspace --no-fail-fast --test interruptions --test scenarios -- \
-      --ignored --nocapture drill_{{ name }}
+# The same in the dev cluster: `changes` of an Etcd, `tasks` and `recoveries` while the controllers are killed; a `steady` one
+drill-cluster name="": install (stores "gcs")
+    DRUID_E2E_STRICT=1 cargo test --workspace --no-fail-fast --test interruptions --test scenarios --test tasks -- \
+      --ignored --nocapture --test-threads 1 drill_{{ name }}
 
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 shake runs="20" seed=`date +%s` parallel="4": build
@@ -155,7 +155,7 @@ shake-controllers runs="20" seed=`date +%s`: install
 e2e *args: (lone-scenarios args) (scenarios args)
 
 [private]
-install: build (up "3") images stores
+install: build (up "3") images (stores "s3 other-s3")
     {{ cluster }}/build.sh cert-manager
     e2e/install.sh
 
@@ -163,13 +163,20 @@ install: build (up "3") images stores
 [private]
 lone-scenarios *args: install
     cargo test --workspace --no-fail-fast \
-      $(ls e2e/tests | sed 's/\.rs$//; /^scenarios$/d; s/^/--test /') -- --ignored e2e_ {{ args }}
+      $(ls e2e/tests | sed 's/\.rs$//; /^scenarios$/d; /^tasks$/d; s/^/--test /') -- --ignored e2e_ {{ args }}
 
 [private]
-scenarios *args: install
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 3 / 2))} \
-      cargo test --workspace --no-fail-fast --test scenarios -- --ignored e2e_ {{ args }}
+scenarios *args: install (shared-scenarios args)
     e2e/uninstall.sh
+
+[parallel]
+[private]
+shared-scenarios *args: (scenarios-of "scenarios" "3 / 2" args) (scenarios-of "tasks" "1" args)
+
+[private]
+scenarios-of program threads_per_core *args:
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * {{ threads_per_core }}))} \
+      cargo test --workspace --test {{ program }} -- --ignored e2e_ {{ args }}
 
 # Lints of all code, tests too
 lint:
@@ -212,7 +219,7 @@ down:
 images *names:
     {{ cluster }}/images.sh {{ names }}
 
-# Start object stores: s3, gcs, azurite
+# Start object stores: s3, other-s3, gcs, azurite
 stores *names="s3":
     {{ cluster }}/stores.sh up {{ names }}
 

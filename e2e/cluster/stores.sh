@@ -1,7 +1,7 @@
 #!/bin/bash
 # Start and stop object stores for backups, on this machine.
 #
-#   stores.sh up s3|gcs|azurite...      stores.sh down [s3|gcs|azurite...]    default: all of them
+#   stores.sh up s3|other-s3|gcs|azurite...      stores.sh down [NAME...]    default: all of them
 #
 # A store listens where the pods of the dev cluster reach it, else on loopback. What to know of it is in
 # $STATE/stores/NAME, one value per file: endpoint, bucket, and in secret/ the keys of a backup secret:
@@ -42,20 +42,23 @@ secret() { # secret KEY VALUE: written once
 # --- S3: versions and object lock -------------------------------------------------
 s3_bucket() { s3_curl GET "$1?location=" || s3_curl PUT "$@"; } # s3_bucket NAME [CURL_OPTION...]
 
-up_s3() {
+up_s3() { # up_s3 [NAME PORT]
+  local S3_STORE=${1:-s3}
   "$HERE/build.sh" s3
-  prepare s3 9000 ""
+  prepare "$S3_STORE" "${2:-9000}" ""
   secret accessKeyID "$(random 10)"
   secret secretAccessKey "$(random 20)"
   secret region us-east-1
   secret s3ForcePathStyle true
   echo locked >"$dir/locked-bucket"
   AWS_ACCESS_KEY_ID=$(cat "$dir/secret/accessKeyID") AWS_SECRET_ACCESS_KEY=$(cat "$dir/secret/secretAccessKey") \
-    start store-s3 "$BIN/s3" -dir "$dir/data" -listen "$ip:$port"
+    start "store-$S3_STORE" "$BIN/s3" -dir "$dir/data" -listen "$ip:$port"
   retry 60 curl -sf "$endpoint/healthz"
   retry 60 s3_bucket backups
   retry 60 s3_bucket locked -H 'x-amz-bucket-object-lock-enabled: true'
 }
+
+up_other-s3() { up_s3 other-s3 9001; } # with other credentials
 
 # --- Google Cloud Storage ---------------------------------------------------------
 up_gcs() {
@@ -66,7 +69,7 @@ up_gcs() {
     '{type: "service_account", project_id: "druid-dev", private_key_id: $id, private_key: $key,
       client_email: "backup@druid-dev.iam.gserviceaccount.com", client_id: "1",
       auth_uri: "https://accounts.google.com/o/oauth2/auth", token_uri: "https://oauth2.googleapis.com/token"}')"
-  start store-gcs "$BIN/gcs" -scheme http -host "$ip" -port "$port" -public-host "$ip:$port" \
+  start store-gcs "$BIN/gcs" -scheme http -host "$ip" -port "$port" -public-host "$ip" \
     -backend filesystem -filesystem-root "$dir/data" -log-level warn
   retry 60 curl -sf "$endpoint/_internal/healthcheck"
   curl -sf "$endpoint/storage/v1/b/backups" >/dev/null || curl -sSf "$endpoint/storage/v1/b?project=druid-dev" \
@@ -107,11 +110,11 @@ case $action in
   down)
     [[ -f $STATE/.druid-dev ]] || exit 0
     claim_state
-    (($#)) || set -- s3 gcs azurite ;;
+    (($#)) || set -- s3 other-s3 gcs azurite ;;
   *) die "usage: stores.sh up|down NAME..." ;;
 esac
 for store; do
-  [[ $store == s3 || $store == gcs || $store == azurite ]] || die "no such store: $store"
+  [[ $store == s3 || $store == other-s3 || $store == gcs || $store == azurite ]] || die "no such store: $store"
   case $action in
     up) "up_$store" && say "$store: $(cat "$STATE/stores/$store/endpoint")" ;;
     down) down "$store" ;;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
-use tokio::{process::Command, time::sleep};
+use anyhow::Context as _;
+use tokio::time::sleep;
 
-use crate::TestNamespace;
+use crate::{TestNamespace, machine::execute};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -22,18 +22,8 @@ impl TestNamespace {
     }
 
     async fn try_etcdctl(&self, pod: &str, args: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new("kubectl");
-        command
-            .args(["-n", &self.name, "exec", pod, "-c", "etcd", "--", "etcdctl"])
-            .args(args);
-        let output = command.output().await.context("run kubectl")?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(
-            output.status.success(),
-            "etcdctl {args:?} in {pod}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        Ok(text)
+        let exec = ["-n", &self.name, "exec", pod, "-c", "etcd", "--", "etcdctl"];
+        execute("kubectl", &[&exec, args].concat()).await
     }
 
     /// Writes `count` keys.

@@ -10,8 +10,10 @@ pub mod namespace;
 pub mod node;
 pub mod pki;
 pub mod probe;
+pub mod quorum_loss;
 pub mod simulation;
 pub mod store;
+pub mod tasks;
 pub mod tls;
 
 pub use namespace::TestNamespace;

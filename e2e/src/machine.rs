@@ -54,3 +54,16 @@ pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
     })?;
     Ok(cache.join("bin").join(name))
 }
+
+/// Runs a program to its successful end, and returns what it has printed.
+pub async fn execute(program: impl AsRef<Path>, args: &[&str]) -> anyhow::Result<String> {
+    let program = program.as_ref();
+    let output = tokio::process::Command::new(program).args(args).output().await?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(
+        output.status.success(),
+        "{} {args:?}: {errors}",
+        program.display()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -371,3 +371,16 @@ fn lacks_image(pod: &Pod) -> bool {
         matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
     })
 }
+
+/// The object of a kind in a file of `examples/`.
+pub fn example(file: &str, kind: &str) -> anyhow::Result<Value> {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../examples")
+        .join(file);
+    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    let documents: Vec<Value> = serde_saphyr::from_multiple(&text)?;
+    documents
+        .into_iter()
+        .find(|manifest| manifest["kind"] == kind)
+        .with_context(|| format!("{file} has no {kind}"))
+}

@@ -1,13 +1,16 @@
 //! The stores for backups.
 
-use std::{fs, net::SocketAddr, path::PathBuf};
+use std::{collections::BTreeMap, fs, net::SocketAddr, path::PathBuf};
 
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Map, Value, json};
 use snapstore::{Environment, Listing, Provider, StoreConfig};
 
-use crate::TestNamespace;
+use crate::{
+    TestNamespace,
+    machine::{built_binary, execute},
+};
 
 /// A kind of store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +19,22 @@ pub enum Store {
     Local,
     /// The S3 server that `stores.sh up s3` started.
     S3,
+    /// The one of `stores.sh up other-s3`, which has other credentials.
+    OtherS3,
+    /// The emulator of Google Cloud Storage.
+    Gcs,
+}
+
+impl Store {
+    /// Its server, unless it is a folder.
+    pub fn server(self) -> Option<StoreServer> {
+        match self {
+            Self::Local => None,
+            Self::S3 => Some(StoreServer::s3()),
+            Self::OtherS3 => Some(StoreServer(state_dir().join("stores/other-s3"))),
+            Self::Gcs => Some(StoreServer(state_dir().join("stores/gcs"))),
+        }
+    }
 }
 
 /// Folder with the state of the dev cluster.
@@ -23,13 +42,13 @@ pub fn state_dir() -> PathBuf {
     std::env::var_os("DRUID_DEV_STATE").map_or_else(|| "/var/lib/druid-dev".into(), PathBuf::from)
 }
 
-/// The S3 server that `e2e/cluster/stores.sh up s3` has started. Its folder has a file for each setting.
+/// A server that `e2e/cluster/stores.sh up` has started. Its folder has a file for each setting.
 #[derive(Debug)]
-pub struct S3(PathBuf);
+pub struct StoreServer(PathBuf);
 
-impl S3 {
-    /// The server of this dev cluster.
-    pub fn running() -> Self {
+impl StoreServer {
+    /// The S3 server of this dev cluster.
+    pub fn s3() -> Self {
         Self(state_dir().join("stores/s3"))
     }
 
@@ -60,36 +79,32 @@ fn read(path: &PathBuf) -> anyhow::Result<String> {
 impl TestNamespace {
     /// Creates the Secret for a store, and returns a `spec.backup` that uses it.
     pub async fn backup(&self, store: Store) -> anyhow::Result<Value> {
-        let spec = match store {
-            Store::Local => {
-                self.secret(json!({"hostPath": self.local_folder()})).await?;
-                json!({"provider": "Local", "container": "bkp", "prefix": self.prefix(), "secretRef": {"name": "backup"}})
-            }
-            Store::S3 => {
-                let server = S3::running();
-                let mut data = Map::new();
-                for entry in
-                    fs::read_dir(server.secret()).context("start the store first: stores.sh up s3")?
-                {
-                    let path = entry?.path();
-                    let key = path
-                        .file_name()
-                        .unwrap_or_default()
-                        .to_string_lossy()
-                        .into_owned();
-                    data.insert(key, Value::from(read(&path)?));
-                }
-                self.secret(Value::Object(data)).await?;
-                json!({
-                    "provider": "S3",
-                    "container": server.file("bucket")?,
-                    "prefix": self.prefix(),
-                    "endpointOverride": server.file("endpoint")?,
-                    "secretRef": {"name": "backup"},
-                })
-            }
-        };
+        let spec = self.store(store, "backup").await?;
         Ok(json!({"store": spec, "deltaSnapshotPeriod": "2s", "garbageCollectionPeriod": "1m"}))
+    }
+
+    /// Creates a Secret for a store, and returns the spec of the store.
+    pub async fn store(&self, store: Store, secret: &str) -> anyhow::Result<Value> {
+        let mut spec = json!({"provider": "Local", "container": "bkp", "prefix": self.prefix(), "secretRef": {"name": secret}});
+        let mut data = Map::new();
+        if let Some(server) = store.server() {
+            for entry in fs::read_dir(server.secret()).context("start the store first: stores.sh up")? {
+                let entry = entry?;
+                data.insert(
+                    entry.file_name().to_string_lossy().into_owned(),
+                    json!(read(&entry.path())?),
+                );
+            }
+            spec["provider"] = json!(if store == Store::Gcs { "GCS" } else { "S3" });
+            spec["container"] = json!(server.file("bucket")?);
+            spec["endpointOverride"] = json!(server.file("endpoint")?);
+        } else {
+            data.insert("hostPath".to_owned(), json!(self.local_folder()));
+        }
+        let secret =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret}, "stringData": data});
+        self.apply::<Secret>(&secret).await?;
+        Ok(spec)
     }
 
     fn prefix(&self) -> String {
@@ -104,30 +119,64 @@ impl TestNamespace {
             .into_owned()
     }
 
-    async fn secret(&self, data: Value) -> anyhow::Result<()> {
-        let secret =
-            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "backup"}, "stringData": data});
-        self.apply::<Secret>(&secret).await?;
-        Ok(())
-    }
-
     /// The snapshots in the store.
     pub async fn list_store(&self, store: Store) -> anyhow::Result<Listing> {
-        let config = match store {
-            Store::Local => {
-                let container = format!("{}/bkp", self.local_folder());
-                StoreConfig::new(Provider::Local, container, self.prefix())
-            }
-            Store::S3 => {
-                let server = S3::running();
-                let mut config = StoreConfig::new(Provider::S3, server.file("bucket")?, self.prefix());
-                config.endpoint = Some(server.file("endpoint")?);
-                config.allow_http = true;
-                let credentials = server.secret().to_string_lossy().into_owned();
-                config.environment = Environment::from_iter([("AWS_APPLICATION_CREDENTIALS", credentials)]);
-                config
-            }
-        };
+        let mut config = StoreConfig::new(Provider::Local, self.bucket(store)?, self.prefix());
+        if let Some(server) = store.server().filter(|_| store != Store::Gcs) {
+            config = StoreConfig::new(Provider::S3, server.file("bucket")?, self.prefix());
+            config.endpoint = Some(server.file("endpoint")?);
+            config.allow_http = true;
+            let credentials = server.secret().to_string_lossy().into_owned();
+            config.environment = Environment::from_iter([("AWS_APPLICATION_CREDENTIALS", credentials)]);
+        }
         Ok(config.open_without_manifests()?.list().await?)
+    }
+
+    /// The folder of the bucket: the servers keep each object in a file.
+    fn bucket(&self, store: Store) -> anyhow::Result<String> {
+        Ok(match store.server() {
+            None => format!("{}/bkp", self.local_folder()),
+            Some(server) if store == Store::Gcs => {
+                format!("{}/data/{}", server.0.display(), server.file("bucket")?)
+            }
+            Some(server) => format!("{}/data/buckets/{}", server.0.display(), server.file("bucket")?),
+        })
+    }
+
+    /// The folder with the files of the snapshots.
+    pub fn snapshot_folder(&self, store: Store) -> anyhow::Result<PathBuf> {
+        Ok(PathBuf::from(self.bucket(store)?).join(self.prefix()).join("v2"))
+    }
+
+    /// Changes a byte of a snapshot, and neither its size nor its manifest. A second call changes it back.
+    pub fn flip_byte(&self, store: Store, snapshot: &str) -> anyhow::Result<()> {
+        let file = self.snapshot_folder(store)?.join(snapshot);
+        let mut bytes = fs::read(&file)?;
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 0xff;
+        Ok(fs::write(file, bytes)?)
+    }
+
+    /// Restores the newest state, or that of a snapshot. Returns the newest record of each key.
+    pub async fn restored_keys(
+        &self,
+        store: Store,
+        snapshot: Option<&str>,
+    ) -> anyhow::Result<BTreeMap<String, Value>> {
+        let folder = tempfile::tempdir()?;
+        let data_dir = format!("--data-dir={}/data", folder.path().display());
+        let (bucket, prefix) = (self.bucket(store)?, self.prefix());
+        let mut restore = vec!["restore", &data_dir, "--store-provider=Local"];
+        restore.extend(["--store-container", &bucket, "--store-prefix", &prefix]);
+        restore.extend(snapshot.into_iter().flat_map(|name| ["--snapshot", name]));
+        let steward = built_binary("etcd-steward")?;
+        execute(&steward, &restore).await?;
+        let dumped = execute(&steward, &["dump", &data_dir]).await?;
+        let records = dumped.lines().map(serde_json::from_str::<Value>);
+        let keys = records.map(|record| record.map(|record| (record["key"].to_string(), record)));
+        let mut keys: BTreeMap<_, _> = keys.collect::<Result<_, _>>()?;
+        // A restore raises the revision with a record that has no key.
+        keys.retain(|_, record| record["key"] != "");
+        Ok(keys)
     }
 }

@@ -1,6 +1,8 @@
 //! Members with EtcdMembers in a real API server, but without controllers and kubelet: what EtcdMembers show,
 //! and how they help members that lost their data.
 
+mod recovery;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};

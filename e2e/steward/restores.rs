@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use e2e::store::S3;
+use e2e::store::StoreServer;
 use etcd_client::{Client, CompactionOptions, ConnectOptions, PutOptions};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -406,7 +406,7 @@ async fn res_17_progress_is_shown() -> anyhow::Result<()> {
 #[ignore = "needs an object store: just test-stores"]
 async fn store_s3_res_17_progress_moves_with_a_slow_store() -> anyhow::Result<()> {
     const RATE: u64 = 96 << 10;
-    let server = S3::running();
+    let server = StoreServer::s3();
     let proxy = Proxy::start_for(0, server.address()?).await?;
     let mut setup = Setup::single();
     setup.backup["store"] = json!({

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use e2e::store::S3;
+use e2e::store::StoreServer;
 use serde_json::{Value, json};
 use snapstore::{Environment, Provider, SnapshotKind, SnapshotName, SnapshotStore, StoreConfig};
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ struct SlowStore {
 
 impl SlowStore {
     async fn start(mut setup: Setup) -> anyhow::Result<Self> {
-        let server = S3::running();
+        let server = StoreServer::s3();
         let proxy = Proxy::start_for(0, server.address()?).await?;
         let secret = server.secret().to_string_lossy().into_owned();
         let variable = [("AWS_APPLICATION_CREDENTIALS", secret.as_str())];

@@ -6,6 +6,7 @@ mod drill;
 mod edits;
 mod flows;
 mod shaker;
+mod tasks;
 
 use anyhow::Context as _;
 use e2e::{TestNamespace, namespace::run};

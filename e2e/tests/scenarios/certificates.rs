@@ -11,7 +11,7 @@ use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use crate::examples::example;
+use e2e::namespace::example;
 
 /// Creates a cluster with certificates for one port.
 async fn start(ns: &TestNamespace, port: &str, field: &str) -> anyhow::Result<()> {

@@ -1,27 +1,11 @@
 //! The examples that need nothing but a cluster work.
 
-use std::{fs, path::Path};
-
-use anyhow::{Context as _, ensure};
-use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
+use api::v1alpha1::{Etcd, EtcdOpsTask};
 use e2e::{
-    namespace::{has, run},
+    namespace::{example, has, run},
     store::Store,
 };
-use serde_json::{Value, json};
-
-/// The object of a kind in a file of `examples/`.
-pub(crate) fn example(file: &str, kind: &str) -> anyhow::Result<Value> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../examples")
-        .join(file);
-    let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let documents: Vec<Value> = serde_saphyr::from_multiple(&text)?;
-    documents
-        .into_iter()
-        .find(|manifest| manifest["kind"] == kind)
-        .with_context(|| format!("{file} has no {kind}"))
-}
+use serde_json::json;
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster: just e2e"]
@@ -52,17 +36,7 @@ async fn e2e_the_example_of_a_local_store_is_backed_up() -> anyhow::Result<()> {
         task["spec"]["etcdName"] = json!("etcd-local");
         ns.wait_until_ready("etcd-local").await?;
         ns.apply::<EtcdOpsTask>(&task).await?;
-        let ended = |task: &EtcdOpsTask| {
-            let state = task.status.as_ref().and_then(|status| status.state.clone());
-            matches!(
-                state,
-                Some(TaskState::Succeeded | TaskState::Failed | TaskState::Rejected)
-            )
-        };
-        let task = ns.wait_until("snapshot-now", "end", ended).await?;
-        let state = task.status.as_ref().and_then(|status| status.state.clone());
-        ensure!(state == Some(TaskState::Succeeded), "{task:#?}");
-        Ok(())
+        ns.task_result("snapshot-now").await.map(drop)
     })
     .await
 }

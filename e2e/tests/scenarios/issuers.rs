@@ -18,7 +18,7 @@ use kube::{
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use crate::examples::example;
+use e2e::namespace::example;
 
 const NAME: &str = "etcd-cert-manager";
 

@@ -3,33 +3,11 @@
 use anyhow::ensure;
 use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
 use e2e::{
-    TestNamespace,
     namespace::{etcd, has, run},
     store::Store,
+    tasks::{snapshot, task},
 };
-use serde_json::{Value, json};
-
-fn task(name: &str, etcd: &str, config: &Value) -> Value {
-    json!({
-        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "metadata": {"name": name},
-        "spec": {"etcdName": etcd, "config": config},
-    })
-}
-
-async fn ended(ns: &TestNamespace, name: &str) -> anyhow::Result<EtcdOpsTask> {
-    ns.wait_until(name, "end", |task: &EtcdOpsTask| {
-        let state = task.status.as_ref().and_then(|status| status.state.clone());
-        matches!(
-            state,
-            Some(TaskState::Succeeded | TaskState::Failed | TaskState::Rejected)
-        )
-    })
-    .await
-}
-
-fn state(task: &EtcdOpsTask) -> Option<TaskState> {
-    task.status.as_ref().and_then(|status| status.state.clone())
-}
+use serde_json::json;
 
 /// Takes a full and a delta snapshot on demand. Without a store the task is rejected.
 #[tokio::test]
@@ -49,10 +27,7 @@ async fn e2e_snapshots_on_demand() -> anyhow::Result<()> {
         ns.put_keys("t1-0", "/tasks/", 3).await?;
         for kind in ["delta", "full"] {
             ns.wait_until_ready("t1").await?;
-            ns.apply::<EtcdOpsTask>(&task(kind, "t1", &json!({"onDemandSnapshot": {"type": kind}})))
-                .await?;
-            let done = ended(&ns, kind).await?;
-            ensure!(state(&done) == Some(TaskState::Succeeded), "{done:#?}");
+            ns.run_task(kind, &snapshot(kind)).await?;
             // The next full snapshot replaces the delta snapshot.
             if kind == "delta" {
                 let stored = ns.list_store(Store::S3).await?.snapshots;
@@ -65,14 +40,11 @@ async fn e2e_snapshots_on_demand() -> anyhow::Result<()> {
         }
 
         ns.wait_until_ready("t2").await?;
-        ns.apply::<EtcdOpsTask>(&task(
-            "no-store",
-            "t2",
-            &json!({"onDemandSnapshot": {"type": "full"}}),
-        ))
-        .await?;
-        let rejected = ended(&ns, "no-store").await?;
-        ensure!(state(&rejected) == Some(TaskState::Rejected), "{rejected:#?}");
+        let mut of_t2 = task("no-store", &snapshot("full"));
+        of_t2["spec"]["etcdName"] = json!("t2");
+        ns.apply::<EtcdOpsTask>(&of_t2).await?;
+        ns.wait_for_task("no-store", TaskState::Rejected, "BackupNotEnabled")
+            .await?;
         Ok(())
     })
     .await

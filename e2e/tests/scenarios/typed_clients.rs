@@ -4,7 +4,6 @@
 use std::{
     env, fs,
     os::unix::fs::{MetadataExt as _, chown},
-    path::Path,
 };
 
 use anyhow::{Context as _, ensure};
@@ -17,8 +16,8 @@ use e2e::{
     tls::tls,
 };
 use http::{Method, Request};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::{Api, ResourceExt as _, api::DeleteParams};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::{ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
 
 /// As etcd-druid's tests build it.
@@ -189,11 +188,7 @@ async fn corrupt(ns: &TestNamespace, ordinal: u32) -> anyhow::Result<()> {
     let name = format!("t1-{ordinal}");
     let id = |member: &EtcdMember| member.status.as_ref()?.id.clone();
     let old_id = id(&ns.api().get(&name).await?);
-    let claim: PersistentVolumeClaim = ns.api().get(&format!("t1-{name}")).await?;
-    let volume = claim.spec.and_then(|spec| spec.volume_name).context("a volume")?;
-    let volume: PersistentVolume = Api::all(ns.client.clone()).get(&volume).await?;
-    let folder = volume.spec.and_then(|spec| spec.local).context("a folder")?.path;
-    let db = Path::new(&folder).join("new.etcd/member/snap/db");
+    let db = ns.volume_folder(&name).await?.join("new.etcd/member/snap/db");
     // In a new file, because etcd still writes to the old one.
     let old = db.metadata()?;
     fs::remove_file(&db)?;
