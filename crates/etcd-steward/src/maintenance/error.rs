@@ -112,7 +112,7 @@ impl Reason for MaintenanceError {
 
     fn retry(&self) -> Retry {
         match self {
-            Self::FutureRevision(_) | Self::VersionTooLate { .. } | Self::Corrupt(_) => Retry::OnChange,
+            Self::FutureRevision(_) | Self::VersionTooLate { .. } => Retry::OnChange,
             _ => Retry::Backoff,
         }
     }
