@@ -105,6 +105,13 @@ impl QuorumLoss {
             i64::try_from(restored).ok() == result.keys,
             "the backups have {restored} keys: {result:?}"
         );
+        let stored = ns.list_store(store).await?.snapshots;
+        ensure!(
+            stored
+                .iter()
+                .any(|old| old.name.last_revision == self.stored_revision),
+            "the old chain is gone: {stored:?}"
+        );
         let mut files = fs::read_dir(ns.volume_folder(&self.survivor).await?)?.flatten();
         ensure!(
             files.any(|file| file.file_name().to_string_lossy().contains("aside")),

@@ -537,3 +537,28 @@ cases:
 - {about: a parent folder, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {prefix: a/../b}}}, refused: must not have . or ..}
 - {about: a Secret elsewhere, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {secretRef: {name: ns/t}}}}, refused: must be the name of an object}
 - {about: a pod label with a space, kind: EtcdCopyBackupsTask, with: {spec: {podLabels: {"my team": a}}}, refused: names must be like team}
+
+# --- The pods of copies -------------------------------------------------------------
+- {about: an amount in words, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: much}}}}, refused: must be an amount like 500m}
+- {about: requests above limits, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {memory: 2Gi}, limits: {memory: 1Gi}}}}, refused: must not be larger than the limits}
+- {about: an unknown resource, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {ram: 1Gi}}}}, refused: unknown resource}
+- about: a copy with an amount in words
+  kind: EtcdOpsTask
+  with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: &source {provider: Local, container: source, prefix: a}, targetStore: &target {provider: Local, container: target, prefix: a}, resources: {requests: {cpu: much}}}}}}
+  refused: must be an amount like 500m
+- about: a copy with requests above limits
+  kind: EtcdOpsTask
+  with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, resources: {requests: {memory: 2Gi}, limits: {memory: 1Gi}}}}}}
+  refused: must not be larger than the limits
+- about: a copy with an unknown resource
+  kind: EtcdOpsTask
+  with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, resources: {requests: {ram: 1Gi}}}}}}
+  refused: unknown resource
+- about: a copy with a label's value with a slash
+  kind: EtcdOpsTask
+  with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, podLabels: {app: a/b}}}}}
+  refused: a label's value must be
+- about: a copy with a label's name with a space
+  kind: EtcdOpsTask
+  with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, podLabels: {a b: c}}}}}
+  refused: names must be like team

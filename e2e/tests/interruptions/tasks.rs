@@ -27,18 +27,19 @@ use crate::run_interrupted;
 /// Each is carried out once.
 async fn other_types(ns: TestNamespace, store: Store) -> anyhow::Result<()> {
     let source = ns.store(store, "backup").await?;
-    ns.start_with_store(1, &source).await?;
+    ns.start_with_store(3, &source).await?;
     ns.fill("/kept/", 300, 10).await?;
     let stores = json!({"sourceStore": source, "targetStore": ns.store(Store::OtherS3, "other").await?});
     for (name, config) in [
         ("delta", snapshot("delta")),
         (
             "maintenance",
-            json!({"onDemandMaintenance": {"etcdCompaction": true, "etcdDefragmentation": true, "force": true}}),
+            json!({"onDemandMaintenance": {"etcdCompaction": true, "etcdDefragmentation": true}}),
         ),
         ("compaction", json!({"onDemandSnapshotCompaction": {}})),
         ("copy", json!({"etcdCopyBackups": stores})),
     ] {
+        ns.wait_until_ready("t1").await?;
         eprintln!("{store:?}: {}", json!(ns.run_task(name, &config).await?));
     }
     let copied = ns.list_store(Store::OtherS3).await?.snapshots;

@@ -127,6 +127,29 @@ pub(crate) async fn resume_and_repair(store: Store) -> anyhow::Result<()> {
     .await
 }
 
+/// Its pod is as the task wants it.
+async fn delete_waiting_copy(ns: &TestNamespace, mut config: Value) -> anyhow::Result<()> {
+    let copy = &mut config["etcdCopyBackups"];
+    copy["waitForFinalSnapshot"] = json!({"enabled": true});
+    copy["serviceAccountName"] = json!("default");
+    copy["podLabels"] = json!({"team": "a"});
+    copy["resources"] = json!({"requests": {"memory": "77Mi"}});
+    copy["imagePullSecrets"] = json!([{"name": "registry"}]);
+    ns.start_task("deleted", &config).await?;
+    let name = running_pod(ns, "deleted-worker").await?;
+    let pod = json!(ns.api::<Pod>().get(&name).await?);
+    for (path, expected) in [
+        ("/metadata/labels/team", "a"),
+        ("/spec/serviceAccountName", "default"),
+        ("/spec/containers/0/resources/requests/memory", "77Mi"),
+        ("/spec/imagePullSecrets/0/name", "registry"),
+    ] {
+        ensure!(pod.pointer(path) == Some(&json!(expected)), "{path}: {pod}");
+    }
+    ns.delete_task("deleted").await?;
+    ns.wait_until_deleted::<Pod>(&name).await
+}
+
 /// The example of the kind EtcdCopyBackupsTask, with other stores.
 async fn start_legacy(ns: &TestNamespace, name: &str, source: &Value, target: &Value) -> anyhow::Result<()> {
     let mut manifest = example("etcd-copy-backups-task.yaml", "EtcdCopyBackupsTask")?;
@@ -164,11 +187,7 @@ async fn e2e_ops_07_ops_09_a_copy_of_a_local_store_waits_for_the_final_snapshot(
         ns.start_task("impatient", &config).await?;
         ns.wait_for_task("impatient", Failed, "NoFinalSnapshot").await?;
 
-        config["etcdCopyBackups"]["waitForFinalSnapshot"] = json!({"enabled": true});
-        ns.start_task("deleted", &config).await?;
-        let pod = running_pod(&ns, "deleted-worker").await?;
-        ns.delete_task("deleted").await?;
-        ns.wait_until_deleted::<Pod>(&pod).await?;
+        delete_waiting_copy(&ns, config).await?;
 
         start_legacy(&ns, "patient", &source, &target).await?;
         running_pod(&ns, "patient-worker").await?;

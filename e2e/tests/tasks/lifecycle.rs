@@ -21,6 +21,8 @@ pub(crate) fn config_of(file: &str) -> anyhow::Result<Value> {
 /// Two of each type at once: they run one after the other, in the order of their creation.
 async fn run_in_order(ns: &TestNamespace, store: Store) -> anyhow::Result<()> {
     ns.start_with_store(1, &ns.store(store, "backup").await?).await?;
+    let suspend = format!("{}=true", api::labels::annotation::SUSPEND_SPEC_RECONCILE);
+    execute("kubectl", &["-n", &ns.name, "annotate", "etcd", "t1", &suspend]).await?;
     let revision = ns.fill("/a/", 300, 100).await?;
     let maintenance =
         json!({"onDemandMaintenance": {"etcdCompaction": true, "etcdDefragmentation": true, "force": true}});
