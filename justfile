@@ -14,8 +14,11 @@ default:
 
 # --- everything -----------------------------------------------------------------
 
-# All that CI checks: style, lints, and all tests
-test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests swift-race scenarios helm-lint
+# Style, lints, and all tests but those of `test-long`
+test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests swift-race helm-lint
+
+# The long scenarios in the dev cluster: changes under load, lost nodes, and tasks with faults. CI runs them after `test`
+test-long *args: (lone-scenarios args) (shared-scenarios args)
 
 [private]
 build-tests:
@@ -27,7 +30,7 @@ build-tests:
 waiting-tests: test-unit cluster-tests store-tests
 
 [private]
-cluster-tests: cluster-ahead lone-scenarios
+cluster-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
@@ -152,7 +155,7 @@ shake-controllers runs="20" seed=`date +%s`: install
       cargo test --workspace --test interruptions -- --ignored --nocapture --exact shaker::shake_controllers
 
 # Scenarios with Druid in the cluster
-e2e *args: (lone-scenarios args) (scenarios args)
+e2e *args: (basic-scenarios args) (test-long args)
 
 [private]
 install: build (up "3") images (stores "s3 other-s3")
@@ -163,20 +166,23 @@ install: build (up "3") images (stores "s3 other-s3")
 [private]
 lone-scenarios *args: install
     cargo test --workspace --no-fail-fast \
-      $(ls e2e/tests | sed 's/\.rs$//; /^scenarios$/d; /^tasks$/d; s/^/--test /') -- --ignored e2e_ {{ args }}
+      $(ls e2e/tests | sed 's/\.rs$//; /^scenarios$/d; /^tasks$/d; /^interruptions$/d; s/^/--test /') -- --ignored e2e_ {{ args }}
+
+basic := "basic::e2e_ compaction::e2e_ control::e2e_ documented::e2e_ examples::e2e_ tasks::e2e_"
+not_basic := "e2e_ " + prepend("--skip=", basic)
 
 [private]
-scenarios *args: install (shared-scenarios args)
+basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args) (scenarios-of "interruptions" "1" "e2e_" args)
     e2e/uninstall.sh
 
 [parallel]
 [private]
-shared-scenarios *args: (scenarios-of "scenarios" "3 / 2" args) (scenarios-of "tasks" "1" args)
+shared-scenarios *args: (scenarios-of "scenarios" "3 / 2" not_basic args) (scenarios-of "tasks" "1" "e2e_" args)
 
 [private]
 scenarios-of program threads_per_core *args:
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * {{ threads_per_core }}))} \
-      cargo test --workspace --test {{ program }} -- --ignored e2e_ {{ args }}
+      cargo test --workspace --test {{ program }} -- --ignored {{ args }}
 
 # Lints of all code, tests too
 lint:
