@@ -1,7 +1,7 @@
 # Recovers a cluster that has permanently lost the majority of its members.
 #
-# First apply the task without `source`. It then changes nothing, and status.result shows each source of data with
-# its last revision. Writes after the revision of the source that you choose are lost.
+# First create a task of another name with `quorumLossRecovery: {}`. It changes nothing, and status.result shows each
+# source of data with its last revision. Writes after the revision of the source that you choose are lost.
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdOpsTask
 metadata:
