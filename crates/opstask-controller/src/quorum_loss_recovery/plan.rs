@@ -43,7 +43,11 @@ impl<'a> Remains<'a> {
             let message = format!(
                 "a majority has its data, and nothing has to be given up: {states}. See why they don't reach each other"
             );
-            return Err(TaskError::permanent(ERROR_CODE, QUORUM_NOT_LOST, message));
+            return Err(TaskError {
+                // A pod that was just deleted with its claim still answers.
+                retryable: awaits_all,
+                ..TaskError::permanent(ERROR_CODE, QUORUM_NOT_LOST, message)
+            });
         }
         // Without a survivor, nobody knows how many voters there are: one member may be a quorum.
         let tolerated = voters.iter().min().map_or(0, |fewest| all.min(*fewest) / 2);

@@ -170,3 +170,14 @@ fn a_member_that_comes_back_late_is_not_passed_over() {
         "MembersUnknown"
     );
 }
+
+#[test]
+fn members_whose_pods_may_be_terminating_are_asked_again() {
+    let members = members("120/3 ? 120/3");
+    for is_early in [true, false] {
+        assert_eq!(
+            remains(&members).check_loss(is_early).unwrap_err().retryable,
+            is_early
+        );
+    }
+}
