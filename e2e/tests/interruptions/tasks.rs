@@ -104,19 +104,19 @@ async fn recover_twice(ns: TestNamespace, seed: u64) -> anyhow::Result<()> {
             result = Box::pin(ns.run_task(&name, &config)) => result,
             Err(error) = Box::pin(kill_at_random(&ns, &mut random, &mut kills)) => Err(error),
         };
-        let story = format!(
+        let description = format!(
             "seed {seed}: {source}, {store:?}, {} survives, killed {kills:?}, {:.0?}",
             loss.survivor,
             begun.elapsed()
         );
         let result = result
-            .context(story.clone())?
+            .context(description.clone())?
             .quorum_loss_recovery
             .context("a result")?;
         Box::pin(loss.check(source, store, &result))
             .await
-            .context(story.clone())?;
-        eprintln!("{story}: ok");
+            .context(description.clone())?;
+        eprintln!("{description}: ok");
     }
     Ok(())
 }

@@ -117,14 +117,14 @@ async fn e2e_quo_01_quo_08_an_etcd_is_recovered_from_its_survivor() -> anyhow::R
             &result.quorum_loss_recovery.context("a result")?,
         )
         .await?;
-        let story = execute("kubectl", &["-n", &ns.name, "describe", "eot", "recover"]).await?;
-        eprintln!("{story}");
-        let events = story.split("Events:").last().unwrap_or_default();
+        let description = execute("kubectl", &["-n", &ns.name, "describe", "eot", "recover"]).await?;
+        eprintln!("{description}");
+        let events = description.split("Events:").last().unwrap_or_default();
         ensure!(
             ["Inspect:", "Stop:", "Restore:", "Join:", "Snapshot:"]
                 .iter()
                 .all(|step| events.contains(step)),
-            "{story}"
+            "{description}"
         );
         Ok(())
     })

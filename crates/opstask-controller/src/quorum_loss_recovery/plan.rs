@@ -166,12 +166,12 @@ impl<'a> Remains<'a> {
             let message = format!("the source ends at revision {revision}, before minRevision {wanted}");
             return Err(TaskError::permanent(ERROR_CODE, "RevisionNotReached", message));
         }
-        let known = self.members.iter().filter(|member| !member.is_unknown());
+        let answering = self.members.iter().filter(|member| !member.is_unknown());
         Ok(Recovery {
             task: task.name_any(),
             uid: task.uid().unwrap_or_default(),
             phase: RecoveryPhase::Stopping,
-            members: known.map(|member| member.name.clone()).collect(),
+            members: answering.map(|member| member.name.clone()).collect(),
             restoring_member: member.name.clone(),
             source: source.clone(),
             source_cluster_id: data.map(|data| data.cluster_id.clone()).unwrap_or_default(),
