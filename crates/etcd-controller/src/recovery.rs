@@ -18,7 +18,7 @@ impl EtcdController {
         let recovery = etcd
             .recovery()
             .filter(|recovery| recovery.phase != RecoveryPhase::Joining);
-        let wanted = recovery.map(|recovery| json!(recovery).to_string());
+        let wanted = recovery.map(Recovery::to_annotation);
         let mut members = self.caches.members_of(etcd);
         // After an abort, the others must not start while this one can still complete the new cluster.
         members.sort_by_key(|member| !restores(member));
@@ -40,6 +40,6 @@ impl EtcdController {
 
 fn restores(member: &Guarded<EtcdMember>) -> bool {
     let annotation = member.annotations().get(annotation::RECOVERY);
-    let recovery = annotation.and_then(|annotation| serde_json::from_str::<Recovery>(annotation).ok());
+    let recovery = annotation.and_then(|annotation| Recovery::from_annotation(annotation));
     recovery.is_some_and(|recovery| recovery.restoring_member == member.name_any())
 }

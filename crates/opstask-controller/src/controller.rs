@@ -21,7 +21,7 @@ use service::{Reason, Retry, backoff::until};
 use tokio::sync::Mutex;
 
 use crate::{
-    dereference::{cached_tasks, live_task, task_context, tasks_of_etcd},
+    dereference::{cached_tasks, live_task, task_context, live_queue},
     etcd_status::{check_intent, record_intent},
     handler::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     handlers::Handlers,
@@ -126,7 +126,7 @@ impl TaskController {
             return self.wait_for(&task, blocked_by).await;
         }
         let admission = self.admission.lock().await;
-        let others = tasks_of_etcd(&self.context.client, &task).await?;
+        let others = live_queue(&self.context.client, &task).await?;
         if let Some(blocked_by) = blocked_by(&task, &others) {
             return self.wait_for(&task, blocked_by).await;
         }

@@ -20,7 +20,7 @@ pub(crate) async fn live_task(
 }
 
 /// The tasks that may be in the same queue, this one included, as the API server has them.
-pub(crate) async fn tasks_of_etcd(
+pub(crate) async fn live_queue(
     client: &Client,
     task: &EtcdOpsTask,
 ) -> Result<Vec<EtcdOpsTask>, RequestError> {

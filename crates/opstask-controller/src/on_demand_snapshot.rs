@@ -53,7 +53,7 @@ impl Handler for OnDemandSnapshot {
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
         preconditions::of_etcd(context, |etcd| {
             [
-                preconditions::backups_enabled(etcd).map(drop),
+                preconditions::backups_enabled(etcd),
                 preconditions::etcd_ready(etcd),
             ]
         })

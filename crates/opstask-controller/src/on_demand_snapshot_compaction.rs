@@ -27,7 +27,7 @@ impl Handler for OnDemandSnapshotCompaction {
     }
 
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
-        preconditions::of_etcd(context, |etcd| [preconditions::backups_enabled(etcd).map(drop)])
+        preconditions::of_etcd(context, |etcd| [preconditions::backups_enabled(etcd)])
     }
 
     async fn execute(
@@ -37,7 +37,7 @@ impl Handler for OnDemandSnapshotCompaction {
     ) -> Result<Execution, TaskError> {
         let etcd = preconditions::etcd_exists(context)?;
         let job = async {
-            let spec = preconditions::backups_enabled(etcd)?;
+            let spec = preconditions::backup_store(etcd)?;
             let host_path = host_path(&self.0.client, &etcd.namespace().unwrap_or_default(), spec).await?;
             let store = JobStore {
                 spec,

@@ -28,8 +28,12 @@ pub(crate) fn etcd_exists(context: &TaskContext) -> Result<&Etcd, TaskError> {
     })
 }
 
+pub(crate) fn backups_enabled(etcd: &Etcd) -> Result<(), TaskError> {
+    backup_store(etcd).map(drop)
+}
+
 /// The backup store of the Etcd, or an error if it has none.
-pub(crate) fn backups_enabled(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
+pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
     let message = match etcd.spec.backup_store() {
         Ok(Some((_, store))) => return Ok(store),
         Ok(None) => format!(

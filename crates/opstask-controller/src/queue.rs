@@ -34,7 +34,7 @@ pub(crate) fn blocked_by<'a>(
 
 /// The task that can start next, unless one runs. `tasks` are those of one queue.
 pub(crate) fn next<'a>(tasks: impl IntoIterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
-    first(tasks.into_iter()).filter(|task| !has_had_turn(task))
+    first(tasks.into_iter()).filter(|task| !has_started(task))
 }
 
 fn first<'a>(tasks: impl Iterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
@@ -45,10 +45,10 @@ fn first<'a>(tasks: impl Iterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOps
 
 /// A running task is ahead even if its name sorts after that of a task created in the same second.
 fn rank(task: &EtcdOpsTask) -> impl Ord + use<> {
-    (!is_recovery(task), !has_had_turn(task), position(task))
+    (!is_recovery(task), !has_started(task), position(task))
 }
 
-fn has_had_turn(task: &EtcdOpsTask) -> bool {
+fn has_started(task: &EtcdOpsTask) -> bool {
     is_running(task) || is_finished(task)
 }
 

@@ -64,7 +64,7 @@ impl Handler for QuorumLossRecovery {
             [
                 preconditions::awake(etcd).and_then(|()| not_ready(etcd)),
                 if needs_store {
-                    preconditions::backups_enabled(etcd).map(drop)
+                    preconditions::backups_enabled(etcd)
                 } else {
                     Ok(())
                 },

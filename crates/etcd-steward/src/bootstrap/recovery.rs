@@ -5,10 +5,12 @@ use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{Condition, EtcdMemberStatus, Recovery, RecoveryPhase, find_condition},
+    labels::annotation,
+    v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, Recovery, RecoveryPhase, find_condition},
 };
 use etcd_storage::validate::DatabaseSummary;
-use service::Backoff;
+use kube::ResourceExt as _;
+use service::{Backoff, error_chain};
 use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 
@@ -45,7 +47,7 @@ pub(super) fn observe(
             None,
         );
     };
-    let Ok(recovery) = serde_json::from_str::<Recovery>(annotation) else {
+    let Some(recovery) = Recovery::from_annotation(annotation) else {
         return (RecoveryRole::Unknown, None);
     };
     let own = records.own_status.as_deref();
@@ -62,11 +64,13 @@ pub(super) fn observe(
 
 /// Whether the API server confirms that this member still has this recovery.
 pub(super) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
-    let annotation = MemberRecords::read(context).await.recovery;
-    annotation
-        .and_then(|annotation| serde_json::from_str(&annotation).ok())
-        .as_ref()
-        == Some(recovery)
+    let Some(kubernetes) = &context.kubernetes else {
+        return false;
+    };
+    let own = kubernetes.own_member().await;
+    let own = own.inspect_err(|error| warn!(error = error_chain(error), "failed to confirm the recovery"));
+    let annotated = |own: EtcdMember| Recovery::from_annotation(own.annotations().get(annotation::RECOVERY)?);
+    own.ok().flatten().and_then(annotated).as_ref() == Some(recovery)
 }
 
 /// Whether this member can't decide without the records, however long they take.
@@ -106,7 +110,7 @@ impl RecoveryWatch {
 
     fn stops_member(&self, context: &MemberContext) -> bool {
         let annotation = self.0.as_ref().and_then(|annotation| annotation.borrow().clone());
-        let recovery = annotation.and_then(|annotation| serde_json::from_str(&annotation).ok());
+        let recovery = annotation.as_deref().and_then(Recovery::from_annotation);
         // The member that restores was stopped before, and runs the new cluster.
         recovery.is_some_and(|recovery| !is_restoring_member(context, &recovery))
     }

@@ -36,6 +36,18 @@ pub struct Recovery {
     pub highest_revision: i64,
 }
 
+impl Recovery {
+    /// The value of a member's annotation [`RECOVERY`](crate::labels::annotation::RECOVERY): JSON.
+    pub fn to_annotation(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    /// `None` if the annotation can't be decoded. That doesn't mean that there is no recovery.
+    pub fn from_annotation(value: &str) -> Option<Self> {
+        serde_json::from_str(value).ok()
+    }
+}
+
 open_enum! {
     /// How far a recovery is.
     pub enum RecoveryPhase {
