@@ -24,6 +24,7 @@ use crate::{
     keep_index::{KeepIndex, KeepIndexBuilder},
     mvcc::{KeyValue, RecordKey, Revision},
     object::{Chain, RestoreTarget},
+    safe_path::SafePath,
     schema::{DbInfo, bucket, key},
 };
 
@@ -72,7 +73,7 @@ pub fn compact(
         .map_err(Error::io("creation of a folder in", &options.work_dir))?;
     let path = temp_dir.path().join("db");
     let assemble_options = AssembleOptions {
-        path: &path,
+        file: &SafePath::in_trusted_parent(&path),
         target: RestoreTarget::Latest,
         durability: Durability::Temporary,
         overrides: IntegrityOverrides::default(),

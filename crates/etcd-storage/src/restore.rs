@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
@@ -21,10 +21,14 @@ use crate::{
     full::{IntegrityOverrides, Warnings},
     mvcc::{RecordKey, Revision},
     object::{Chain, RestoreTarget},
+    safe_path::SafePath,
     schema::{MinorVersion, bucket, key},
     snap,
     wal::{self, FIRST_TERM},
 };
+
+/// The folders of a data directory, each after its parent.
+const FOLDERS: [&str; 4] = ["", "member", "member/snap", "member/wal"];
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -82,20 +86,20 @@ pub fn restore(chain: &Chain, options: &Options, on_progress: OnProgress<'_>) ->
     let restored = restore_into(&part, chain, options, member, on_progress);
     if restored.is_err() {
         // The disk may be full. If the removal fails, too, the first error still matters more.
-        let _ = fs::remove_dir_all(&part);
+        let _ = fs::remove_dir_all(part.path());
     }
     restored
 }
 
 fn restore_into(
-    part: &Path,
+    part: &SafePath,
     chain: &Chain,
     options: &Options,
     member: &Member,
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, Error> {
     let assemble_options = AssembleOptions {
-        path: &part.join("member/snap/db"),
+        file: &part.join("member/snap/db"),
         target: options.target,
         durability: Durability::Synced,
         overrides: options.overrides,
@@ -116,7 +120,7 @@ fn no_member(options: &Options) -> Error {
 }
 
 /// Creates the folders of the new data directory under its temporary name.
-fn create_part_dir(data_dir: &Path) -> Result<PathBuf, Error> {
+fn create_part_dir(data_dir: &Path) -> Result<SafePath, Error> {
     match fs::read_dir(data_dir).map(|mut entries| entries.next().is_none()) {
         Ok(true) => {}
         Ok(false) => {
@@ -134,10 +138,15 @@ fn create_part_dir(data_dir: &Path) -> Result<PathBuf, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(source) => return Err(Error::io("removal of", &part)(source)),
     }
-    for folder in ["member/snap", "member/wal"] {
-        let folder = part.join(folder);
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        created.map_err(Error::io("creation of", &folder))?;
+    if let Some(parent) = part.parent() {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        created.map_err(Error::io("creation of", parent))?;
+    }
+    let part = SafePath::in_trusted_parent(&part);
+    for folder in FOLDERS.map(|folder| part.join(folder)) {
+        folder
+            .create_folder()
+            .map_err(Error::io("creation of", &folder.path()))?;
     }
     Ok(part)
 }
@@ -278,25 +287,19 @@ fn json_error(error: serde_json::Error) -> Error {
 }
 
 /// Writes the log and the `.snap` file.
-fn write_raft_state(part: &Path, cluster: &NewCluster, member: &Member) -> Result<(), Error> {
+fn write_raft_state(part: &SafePath, cluster: &NewCluster, member: &Member) -> Result<(), Error> {
     let (snap_dir, wal_dir) = (part.join("member/snap"), part.join("member/wal"));
-    let position = wal::create(&wal_dir, cluster, member).map_err(Error::io("write of", &wal_dir))?;
-    snap::create(&snap_dir, cluster, position).map_err(Error::io("write of", &snap_dir))
+    let position = wal::create(&wal_dir, cluster, member).map_err(Error::io("write of", &wal_dir.path()))?;
+    snap::create(&snap_dir, cluster, position).map_err(Error::io("write of", &snap_dir.path()))
 }
 
 /// Syncs every folder, then gives the data directory its name.
-fn sync_and_rename(part: &Path, data_dir: &Path) -> Result<(), Error> {
-    let sync = |dir: &Path| {
-        File::open(dir)
-            .and_then(|dir| dir.sync_all())
-            .map_err(Error::io("sync of", dir))
-    };
-    for folder in ["member/snap", "member/wal", "member", ""] {
-        sync(&part.join(folder))?;
+fn sync_and_rename(part: &SafePath, data_dir: &Path) -> Result<(), Error> {
+    let sync = |folder: SafePath| folder.sync_folder().map_err(Error::io("sync of", &folder.path()));
+    for folder in FOLDERS.iter().rev() {
+        sync(part.join(folder))?;
     }
-    fs::rename(part, data_dir).map_err(Error::io("renaming to", data_dir))?;
-    match data_dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync(parent),
-        _ => sync(Path::new(".")),
-    }
+    fs::rename(part.path(), data_dir).map_err(Error::io("renaming to", data_dir))?;
+    let parent = data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync(SafePath::new(parent.unwrap_or_else(|| Path::new(".")), ""))
 }

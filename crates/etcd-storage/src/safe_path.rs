@@ -1,7 +1,7 @@
-//! Reads files in folders that others can write to, such as the data volume, on which etcd's container has
-//! the same rights. Whoever creates a link there must not choose what is read, and no file there may block
+//! Reads and creates files in folders that others can write to, such as the data volume, on which etcd's container has
+//! the same rights. Whoever creates a link there must not choose what is opened, and no file there may block
 //! the reader or exhaust its memory. So below a trusted folder no symbolic link is followed, only regular
-//! files are opened, without waiting, and every read has a max_len.
+//! files are opened, without waiting, and every read has a limit.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,7 +13,7 @@ use std::{
 
 use nix::{
     fcntl::{AtFlags, OFlag, openat},
-    sys::stat::{Mode, SFlag, fstatat},
+    sys::stat::{Mode, SFlag, fstatat, mkdirat},
 };
 
 /// Most names that are listed of one folder. etcd creates a few dozen.
@@ -77,6 +77,29 @@ impl SafePath {
         }
     }
 
+    /// Creates a file that only its owner can read and write. Fails if there is anything at this path.
+    pub fn create(&self) -> io::Result<File> {
+        let (folder, name) = self.parent()?;
+        let name = name.ok_or(io::ErrorKind::AlreadyExists)?;
+        let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+        Ok(openat(&folder, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?.into())
+    }
+
+    /// As [`create`](Self::create), for a folder.
+    pub fn create_folder(&self) -> io::Result<()> {
+        let (folder, name) = self.parent()?;
+        Ok(mkdirat(
+            &folder,
+            name.ok_or(io::ErrorKind::AlreadyExists)?,
+            Mode::S_IRWXU,
+        )?)
+    }
+
+    /// Makes the names in the folder durable.
+    pub fn sync_folder(&self) -> io::Result<()> {
+        File::from(self.folder()?).sync_all()
+    }
+
     /// Reads the whole file. Fails if it has more than `max_len` bytes.
     pub fn read(&self, max_len: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -101,10 +124,7 @@ impl SafePath {
 
     /// The names in the folder. Fails if a component of the path is a link, or if there are too many.
     pub fn names(&self) -> io::Result<Vec<OsString>> {
-        let folder = match self.parent()? {
-            (folder, Some(name)) => open_folder(&folder, name)?,
-            (folder, None) => folder,
-        };
+        let folder = self.folder()?;
         // By its descriptor, as its path may lead to another folder by now.
         let entries = fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))?;
         let mut names = Vec::new();
@@ -139,6 +159,13 @@ impl SafePath {
         let name = name.ok_or_else(|| invalid("is a folder"))?;
         let found = fstatat(&folder, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         Ok(u64::try_from(found.st_size).unwrap_or(0))
+    }
+
+    fn folder(&self) -> io::Result<OwnedFd> {
+        match self.parent()? {
+            (parent, Some(name)) => open_folder(&parent, name),
+            (trusted, None) => Ok(trusted),
+        }
     }
 
     /// Opens the parent folder, component by component, and returns it with the last component. That is

@@ -3,10 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::File,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
 };
 
 use prost::Message;
@@ -86,7 +83,7 @@ fn check(bytes: &[u8], position: LogPosition) -> Result<(), &'static str> {
 }
 
 /// Writes the `.snap` file of a new cluster.
-pub(crate) fn create(dir: &Path, cluster: &NewCluster, position: LogPosition) -> io::Result<()> {
+pub(crate) fn create(dir: &SafePath, cluster: &NewCluster, position: LogPosition) -> io::Result<()> {
     let metadata = SnapshotMetadata {
         conf_state: cluster.conf_state(),
         index: position.index,
@@ -102,13 +99,7 @@ pub(crate) fn create(dir: &Path, cluster: &NewCluster, position: LogPosition) ->
         data: Some(data),
     }
     .encode_to_vec();
-    let path = dir.join(file_name(position));
-    let mut out = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut out = dir.join(file_name(position)).create()?;
     out.write_all(&file)?;
     out.sync_all()
 }
@@ -204,7 +195,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cluster = NewCluster::new("t", [("a", vec!["http://a:1"])]).unwrap();
         let position = LogPosition { term: 1, index: 1 };
-        create(dir.path(), &cluster, position).unwrap();
+        create(&SafePath::in_trusted_parent(dir.path()), &cluster, position).unwrap();
         let newer = LogPosition { term: 2, index: 9 };
         let find = |snapshots: &[LogPosition]| {
             let log = WalInfo {
@@ -238,7 +229,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cluster = NewCluster::new("t", [("a", vec!["http://a:1"])]).unwrap();
         let [older, newer] = [7, 9].map(|index| LogPosition { term: 1, index });
-        create(dir.path(), &cluster, older).unwrap();
+        create(&SafePath::in_trusted_parent(dir.path()), &cluster, older).unwrap();
         fs::write(dir.path().join(file_name(newer)), "damaged").unwrap();
         for (complete_from, last_index, expected) in [
             (0, 9, Some(older)),

@@ -3,7 +3,7 @@
 
 mod common;
 
-use std::{ops::ControlFlow, path::Path, time::Duration};
+use std::{ops::ControlFlow, os::unix::fs::symlink, path::Path, time::Duration};
 
 use common::{Case, cases, options, plan, restore_to};
 use etcd_storage::{
@@ -243,4 +243,34 @@ fn reports_progress_and_can_be_stopped() {
     .unwrap_err();
     assert!(matches!(error, Error::Stopped), "{error}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+/// etcd's container can write to the volume while the snapshots are downloaded.
+#[test]
+fn writes_through_no_link() {
+    const LOG: &str = "0000000000000000-0000000000000000.wal";
+    let chain = plan(&common::case("gzip-basic").objects(), None).unwrap();
+    for is_folder in [false, true] {
+        let (volume, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (wal, victim) = (
+            volume.path().join("data.part/member/wal"),
+            outside.path().join(LOG),
+        );
+        std::fs::write(&victim, "kept").unwrap();
+        let once = std::sync::Once::new();
+        let plant = || {
+            if is_folder {
+                std::fs::remove_dir(&wal).unwrap();
+                symlink(outside.path(), &wal).unwrap();
+            } else {
+                symlink(&victim, wal.join(LOG)).unwrap();
+            }
+        };
+        let result = restore(&chain, &options(&volume.path().join("data")), &mut |_| {
+            once.call_once(plant);
+            ControlFlow::Continue(())
+        });
+        assert!(std::fs::read(&victim).unwrap() == b"kept", "it was overwritten");
+        assert!(matches!(result, Err(Error::Io { .. })), "{result:?}");
+    }
 }

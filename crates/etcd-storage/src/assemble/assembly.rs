@@ -26,11 +26,9 @@ pub(crate) fn assemble(
     mut on_progress: OnProgress<'_>,
 ) -> Result<Assembly, Error> {
     let AssembleOptions {
-        path,
-        target,
-        durability,
-        ..
+        target, durability, ..
     } = options;
+    let path = &options.file.path();
     let objects: Vec<&Object> = iter::once(&chain.base).chain(&chain.deltas).collect();
     let mut progress = ProgressReporter::new(objects.len(), &mut on_progress);
     with_prefetch(&objects, |readers| {

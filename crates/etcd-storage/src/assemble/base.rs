@@ -2,9 +2,9 @@
 
 use std::{
     collections::HashSet,
-    fs::{File, OpenOptions},
+    fs::File,
     io::{self, BufWriter, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::FileExt,
 };
 
 use super::{
@@ -46,15 +46,8 @@ pub(super) fn write_base(
     options: AssembleOptions<'_>,
     progress: &mut ProgressReporter<'_, '_>,
 ) -> Result<Base, Error> {
-    let path = options.path;
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(Error::io("write of", path))?;
+    let path = &options.file.path();
+    let file = options.file.create().map_err(Error::io("write of", path))?;
     let summary = copy_verified(object, reader, &file, options, progress)?;
     if let Some(previous) = summary.warnings.previous {
         // The tree of this meta page is damaged: nothing may use it again.
@@ -62,7 +55,8 @@ pub(super) fn write_base(
         file.write_all_at(&[0; HEADER + META], at)
             .map_err(Error::io("write of", path))?;
     }
-    let db = Db::open(path).map_err(|source| database_error(object, source))?;
+    let handle = file.try_clone().map_err(Error::io("read of", path))?;
+    let db = Db::from_file(handle).map_err(|source| database_error(object, source))?;
     let info = DbInfo::read(&db).map_err(|source| database_error(object, source))?;
     if info.revision < object.last && summary.warnings.previous.is_none() {
         return Err(Error::LastRevisionMismatch {
@@ -94,7 +88,8 @@ fn copy_verified(
         object: object.name.clone(),
         source,
     };
-    let mut scanner = Scanner::with(options.path.parent(), options.overrides);
+    let path = &options.file.path();
+    let mut scanner = Scanner::with(path.parent(), options.overrides);
     let mut chunk = vec![0; CHUNK];
     while !scanner.is_rejected() {
         let count = match reader.read(&mut chunk) {
@@ -107,7 +102,7 @@ fn copy_verified(
             }
         };
         file.write_all(&chunk[..count])
-            .map_err(Error::io("write of", options.path))?;
+            .map_err(Error::io("write of", path))?;
         scanner.update(&chunk[..count]);
         progress.add_bytes(count as u64)?;
     }

@@ -87,7 +87,7 @@ impl Assembly {
         (meta.root.root, meta.high_water, meta.freelist) = (root, pages.next_page(), NO_FREELIST);
         commit(&file, pages.into_sink(), meta, self.durability).map_err(Error::io("write of", &self.path))?;
         Ok(FinalizedDb {
-            db: reopen(&self.path, self.revision)?,
+            db: reopen(file, &self.path, self.revision)?,
             leases,
             revision: self.revision,
         })
@@ -140,8 +140,8 @@ fn commit(file: &File, mut pages: BufWriter<File>, meta: Meta, durability: Durab
 }
 
 /// Opens the database and checks that it is at `revision`.
-fn reopen(path: &Path, revision: i64) -> Result<Db, Error> {
-    let db = Db::open(path).map_err(Error::Write)?;
+fn reopen(file: File, path: &Path, revision: i64) -> Result<Db, Error> {
+    let db = Db::from_file(file).map_err(Error::Write)?;
     let found = DbInfo::read(&db).map_err(Error::Write)?.revision;
     if found == revision {
         Ok(db)

@@ -1,6 +1,4 @@
-use std::path::Path;
-
-use crate::{full::IntegrityOverrides, object::RestoreTarget};
+use crate::{full::IntegrityOverrides, object::RestoreTarget, safe_path::SafePath};
 
 /// Whether a database must survive a crash of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +12,7 @@ pub(crate) enum Durability {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AssembleOptions<'a> {
     /// The file to create.
-    pub(crate) path: &'a Path,
+    pub(crate) file: &'a SafePath,
     pub(crate) target: RestoreTarget,
     pub(crate) durability: Durability,
     pub(crate) overrides: IntegrityOverrides,

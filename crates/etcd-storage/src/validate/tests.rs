@@ -10,6 +10,7 @@ use crate::{
     bolt::testing::create,
     cluster::{NewCluster, three_members},
     mvcc::{RecordKey, Revision},
+    safe_path::SafePath,
     snap, wal,
 };
 
@@ -22,8 +23,13 @@ fn data_dir(consistent_index: u64) -> tempfile::TempDir {
     fs::create_dir_all(&snap).unwrap();
     fs::create_dir_all(&wal).unwrap();
     let cluster = NewCluster::new("t", [("a", vec!["http://a:1"])]).unwrap();
-    let position = wal::create(&wal, &cluster, &cluster.members()[0]).unwrap();
-    snap::create(&snap, &cluster, position).unwrap();
+    let position = wal::create(
+        &SafePath::in_trusted_parent(&wal),
+        &cluster,
+        &cluster.members()[0],
+    )
+    .unwrap();
+    snap::create(&SafePath::in_trusted_parent(&snap), &cluster, position).unwrap();
     let key = |main, tombstone| {
         RecordKey {
             revision: Revision { main, sub: 0 },
@@ -211,7 +217,12 @@ fn a_member_without_a_leader_has_only_the_founders() {
     })
     .unwrap();
     let cluster = three_members();
-    wal::create(&wal, &cluster, &cluster.members()[0]).unwrap();
+    wal::create(
+        &SafePath::in_trusted_parent(&wal),
+        &cluster,
+        &cluster.members()[0],
+    )
+    .unwrap();
     let has_only_founders = |verdict| match verdict {
         Verdict::Valid(found) => found.has_only_founders,
         other => panic!("{other:?}"),

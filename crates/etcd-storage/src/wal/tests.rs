@@ -12,7 +12,7 @@ fn a_new_log_is_read_as_written() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_members();
     let member = cluster.member("n1").unwrap();
-    let snapshot = create(dir.path(), &cluster, member).unwrap();
+    let snapshot = create(&SafePath::in_trusted_parent(dir.path()), &cluster, member).unwrap();
     assert_eq!(snapshot, LogPosition { term: 1, index: 3 });
     let contents = read(&SafePath::in_trusted_parent(dir.path())).unwrap();
     assert_eq!(contents.member_id, Some(member.id()));
@@ -34,7 +34,12 @@ fn used(bytes: &[u8]) -> usize {
 fn finds_altered_records() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_members();
-    create(dir.path(), &cluster, cluster.member("n0").unwrap()).unwrap();
+    create(
+        &SafePath::in_trusted_parent(dir.path()),
+        &cluster,
+        cluster.member("n0").unwrap(),
+    )
+    .unwrap();
     let good = fs::read(file(dir.path())).unwrap();
     let good = &good[..used(&good).next_multiple_of(8)];
     let intact = read(&SafePath::in_trusted_parent(dir.path())).unwrap();
@@ -58,7 +63,12 @@ fn finds_altered_records() {
 fn a_torn_write_is_accepted_only_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_members();
-    create(dir.path(), &cluster, cluster.member("n0").unwrap()).unwrap();
+    create(
+        &SafePath::in_trusted_parent(dir.path()),
+        &cluster,
+        cluster.member("n0").unwrap(),
+    )
+    .unwrap();
     let good = fs::read(file(dir.path())).unwrap();
     let keep = used(&good) - 20;
     fs::write(file(dir.path()), &good[..keep]).unwrap();
@@ -84,7 +94,12 @@ fn names_missing_files() {
         Err(Error::Empty)
     ));
     let cluster = three_members();
-    create(dir.path(), &cluster, cluster.member("n0").unwrap()).unwrap();
+    create(
+        &SafePath::in_trusted_parent(dir.path()),
+        &cluster,
+        cluster.member("n0").unwrap(),
+    )
+    .unwrap();
     fs::copy(
         file(dir.path()),
         dir.path().join("0000000000000002-0000000000000004.wal"),

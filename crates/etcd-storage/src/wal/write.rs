@@ -2,10 +2,8 @@
 //! of them committed, and a snapshot after them.
 
 use std::{
-    fs::File,
     io::{self, Write},
-    os::{fd::AsFd, unix::fs::OpenOptionsExt},
-    path::Path,
+    os::fd::AsFd,
 };
 
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -15,6 +13,7 @@ use super::{LogPosition, record_type};
 use crate::{
     cluster::{Member, NewCluster},
     raftpb::{ConfChange, ENTRY_CONF_CHANGE, Entry, HardState, Metadata, Record, WalSnapshot},
+    safe_path::SafePath,
 };
 
 /// Length to which etcd preallocates its log files, in bytes.
@@ -24,15 +23,8 @@ const SEGMENT: i64 = 64_000_000;
 pub(crate) const FIRST_TERM: u64 = 1;
 
 /// Writes the first file of a log into the folder `dir`. Returns the position of the snapshot.
-pub(crate) fn create(dir: &Path, cluster: &NewCluster, member: &Member) -> io::Result<LogPosition> {
-    let path = dir.join(format!("{:016x}-{:016x}.wal", 0, 0));
-    let mut options = File::options();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
+pub(crate) fn create(dir: &SafePath, cluster: &NewCluster, member: &Member) -> io::Result<LogPosition> {
+    let mut file = dir.join(format!("{:016x}-{:016x}.wal", 0, 0)).create()?;
     let mut log = LogBuilder::default();
     let snapshot = log.bootstrap(cluster, member)?;
     file.write_all(&log.bytes)?;
