@@ -81,3 +81,24 @@ async fn a_database_of_an_unknown_cluster_is_reported_and_not_restored() -> anyh
     ensure!(rig.members[0].set_aside()?.len() == 1, "it wasn't kept");
     Ok(())
 }
+
+/// QUO-07: the member that restores has no record of the cluster, and learns of it only from a damaged volume.
+#[tokio::test]
+async fn quo_07_empty_and_damaged_volumes_are_restored() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    let revision = rig.put("/kept/", 10).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.kill_all();
+    rig.recreate_etcd("u-2")?;
+    rig.members[0].wipe_volume()?;
+    for member in &rig.members[1..] {
+        fs::write(member.data_dir().join("member/snap/db"), vec![0xff; 32 << 10])?;
+    }
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    ensure!(
+        rig.members[2].count_keys("/kept/").await? == 10,
+        "keys are missing"
+    );
+    Ok(())
+}

@@ -216,7 +216,11 @@ fn with_damaged_data(input: &DecisionInput) -> Decision {
 }
 
 fn without_data(input: &DecisionInput) -> Decision {
-    match (input.listed_as, input.bootstrapped_before) {
+    // One that was created as a learner is no founder: if it is listed as a voter, it was promoted.
+    match (
+        input.listed_as,
+        input.bootstrapped_before || input.created_as_learner,
+    ) {
         (ListedAs::OtherCluster, true | false) => Decision::Refuse(RefusalReason::WrongCluster),
         (ListedAs::NotListed, true | false) => Decision::Join,
         (ListedAs::UnstartedLearner, true | false) => Decision::StartAsLearner,
@@ -251,13 +255,13 @@ fn without_data_and_quorum(input: &DecisionInput) -> Decision {
         // No cluster is left to join, so the first member restores even if it was created as a learner.
         (Formed, PeerData::AllEmpty | PeerData::NoneUsable, First, true | false)
         | (Formed, PeerData::AllEmpty | PeerData::NoneUsable, _, false)
-        // An earlier Etcd of the same name has left damaged data.
-        | (Never, PeerData::NoneUsable, _, false) => without_usable_data_anywhere(input),
+        // No record is left of the cluster whose data is damaged.
+        | (Never | Unconfirmed, PeerData::NoneUsable, _, false) => without_usable_data_anywhere(input),
         (_, _, _, true) => Decision::Wait(WaitReason::NoClusterToJoin),
         (Unknown, _, _, false) => Decision::Wait(WaitReason::RecordUnreadable),
         (Formed, PeerData::Usable | PeerData::Unknown, _, false)
         | (Never | Unconfirmed, PeerData::Usable, _, false) => Decision::Wait(WaitReason::PeersUnreachable),
-        (Unconfirmed, PeerData::AllEmpty | PeerData::NoneUsable | PeerData::Unknown, _, false) => {
+        (Unconfirmed, PeerData::AllEmpty | PeerData::Unknown, _, false) => {
             Decision::Wait(WaitReason::MembersUnknown)
         }
         (Never, PeerData::AllEmpty | PeerData::Unknown, _, false) => without_any_cluster(input),

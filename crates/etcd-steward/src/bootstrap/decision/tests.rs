@@ -144,7 +144,7 @@ fn restored_data_is_only_used_if_the_decision_still_holds() {
 
 /// Whether a founding member, which its cluster lists, starts for the first time.
 fn is_first_start_of_founder(input: &DecisionInput) -> bool {
-    input.listed_as == UnstartedVoter && !input.bootstrapped_before
+    input.listed_as == UnstartedVoter && !input.bootstrapped_before && !input.created_as_learner
 }
 
 #[test]

@@ -253,7 +253,11 @@ pub(super) const TABLE: &[Row] = table! {
     [Missing] [UnstartedVoter]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only, First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
-        [false] [false, true] => FormCluster;
+        [false] [true] => Rejoin;
+    [Missing] [UnstartedVoter]
+        [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only, First, Later]
+        [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
+        [false] [false] => FormCluster;
     // No data, and no other member is wanted.
     [Missing] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
@@ -347,27 +351,40 @@ pub(super) const TABLE: &[Row] = table! {
         [false, true] [false] => Wait(WaitReason::PeersUnreachable);
     [Missing] [NoQuorum]
         [Formation::Unconfirmed] [First, Later]
-        [AllEmpty, NoneUsable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
+        [AllEmpty, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false] => Wait(WaitReason::MembersUnknown);
-    // The Etcd has never formed a cluster.
+    // No cluster is recorded, and all that is left is damaged.
     [Missing] [NoQuorum]
-        [Never] [First, Later]
+        [Never, Formation::Unconfirmed] [First, Later]
         [NoneUsable] [NoStore, Absent]
         [false, true] [false] => Refuse(RefusalReason::DataCorrupt);
+    [Missing] [NoQuorum]
+        [Never, Formation::Unconfirmed] [First, Later]
+        [NoneUsable] [Backups::Unknown]
+        [false, true] [false] => Wait(WaitReason::StoreUnreachable);
+    [Missing] [NoQuorum]
+        [Never, Formation::Unconfirmed] [First]
+        [NoneUsable] [Present]
+        [false, true] [false] => Restore;
+    [Missing] [NoQuorum]
+        [Never, Formation::Unconfirmed] [Later]
+        [NoneUsable] [Present]
+        [false, true] [false] => Wait(WaitReason::FirstMemberRestoring);
+    // The Etcd has never formed a cluster.
     [Missing] [NoQuorum]
         [Never] [First, Later]
         [AllEmpty, PeerData::Unknown] [NoStore, Absent]
         [false, true] [false] => FormCluster;
     [Missing] [NoQuorum]
         [Never] [First, Later]
-        [AllEmpty, NoneUsable, PeerData::Unknown] [Backups::Unknown]
+        [AllEmpty, PeerData::Unknown] [Backups::Unknown]
         [false, true] [false] => Wait(WaitReason::StoreUnreachable);
     [Missing] [NoQuorum]
         [Never] [First]
-        [AllEmpty, NoneUsable, PeerData::Unknown] [Present]
+        [AllEmpty, PeerData::Unknown] [Present]
         [false, true] [false] => Restore;
     [Missing] [NoQuorum]
         [Never] [Later]
-        [AllEmpty, NoneUsable, PeerData::Unknown] [Present]
+        [AllEmpty, PeerData::Unknown] [Present]
         [false, true] [false] => Wait(WaitReason::FirstMemberRestoring);
 };
