@@ -36,6 +36,11 @@ pub(crate) struct KubeApi {
 
 impl KubeApi {
     pub(crate) async fn start() -> anyhow::Result<Self> {
+        Self::start_with(|_| {}).await
+    }
+
+    /// `interfere` changes each object right after it was patched, which a client of a real server can't time.
+    pub(crate) async fn start_with(interfere: fn(&mut Value)) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
         let objects = Objects::default();
@@ -44,7 +49,7 @@ impl KubeApi {
             async move {
                 while let Ok((client, _)) = listener.accept().await {
                     let objects = Arc::clone(&objects);
-                    tokio::spawn(async move { serve(client, &objects).await });
+                    tokio::spawn(async move { serve(client, &objects, interfere).await });
                 }
             }
         });
@@ -64,6 +69,17 @@ impl KubeApi {
     /// The EtcdMember of a member, once its steward has written one.
     pub(crate) fn member(&self, name: &str) -> Option<EtcdMember> {
         serde_json::from_value(self.object("etcdmembers", name)?).ok()
+    }
+
+    /// Annotates the EtcdMember of a member, once its steward has written one.
+    pub(crate) fn annotate(&self, member: &str, annotations: &Value) -> anyhow::Result<()> {
+        let (mut objects, end) = (self.objects(), format!("/etcdmembers/{member}"));
+        let (_, object) = objects
+            .iter_mut()
+            .find(|(path, _)| path.ends_with(&end))
+            .context("an EtcdMember")?;
+        merge(&mut object["metadata"]["annotations"], annotations);
+        Ok(())
     }
 
     /// The raft index in the annotation of a member's Lease.
@@ -131,7 +147,7 @@ impl Drop for KubeApi {
     }
 }
 
-async fn serve(client: TcpStream, objects: &Objects) -> Option<()> {
+async fn serve(client: TcpStream, objects: &Objects, interfere: fn(&mut Value)) -> Option<()> {
     let mut client = BufReader::new(client);
     let mut line = String::new();
     client.read_line(&mut line).await.ok()?;
@@ -159,6 +175,7 @@ async fn serve(client: TcpStream, objects: &Objects) -> Option<()> {
             &method,
             &path,
             &serde_json::from_slice(&body).unwrap_or_default(),
+            interfere,
         )
     };
     let answer = answer.to_string();
@@ -169,7 +186,13 @@ async fn serve(client: TcpStream, objects: &Objects) -> Option<()> {
     client.write_all(format!("{head}{answer}").as_bytes()).await.ok()
 }
 
-fn handle(objects: &mut BTreeMap<String, Value>, method: &str, path: &str, body: &Value) -> (u16, Value) {
+fn handle(
+    objects: &mut BTreeMap<String, Value>,
+    method: &str,
+    path: &str,
+    body: &Value,
+    interfere: fn(&mut Value),
+) -> (u16, Value) {
     let failed = |code: u16, reason: &str| {
         let status =
             json!({"kind": "Status", "status": "Failure", "reason": reason, "message": reason, "code": code});
@@ -188,6 +211,7 @@ fn handle(objects: &mut BTreeMap<String, Value>, method: &str, path: &str, body:
                 || json!({"metadata": {"name": name, "namespace": "lab", "uid": name}, "spec": {}}),
             );
             merge(object, body);
+            interfere(object);
             (200, object.clone())
         }
         "POST" => {

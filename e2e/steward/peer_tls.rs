@@ -4,9 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use api::labels::annotation::WANTED_CONFIG_HASH;
+use serde_json::json;
 use tokio::time::sleep;
 
-use crate::rig::{Rig, Setup};
+use crate::{
+    kube_api::KubeApi,
+    rig::{Rig, Setup},
+};
 
 impl Rig {
     /// Switches peer TLS on or off for all members, and restarts their stewards.
@@ -48,7 +53,7 @@ async fn refuses_another_scheme(size: usize, etcd: &'static str, recorded: bool)
     let mut rig = Rig::new(Setup {
         size,
         etcd,
-        backup: serde_json::json!(null),
+        backup: json!(null),
         ..Setup::default()
     })?;
     for member in &mut rig.members {
@@ -106,7 +111,7 @@ async fn refuses_another_scheme(size: usize, etcd: &'static str, recorded: bool)
 #[tokio::test]
 async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
-        backup: serde_json::json!(null),
+        backup: json!(null),
         ..Setup::single()
     })
     .await?;
@@ -141,4 +146,38 @@ async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
         "keys are missing"
     );
     Ok(())
+}
+
+/// The switch was taken back, and the kubelet still delivers the configuration with it. The other members may be about to
+/// give up their certificates.
+#[tokio::test]
+async fn tls_04_an_outdated_configuration_switches_no_scheme() -> anyhow::Result<()> {
+    let (api, mut rig) = (
+        KubeApi::start().await?,
+        Rig::new(Setup::without_backups(1, "3.6"))?,
+    );
+    rig.members[0].mixed_peer_schemes = true;
+    rig.reconfigure()?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    api.annotate("t1-0", &json!({WANTED_CONFIG_HASH: "another"}))?;
+    rig.switch_peer_tls(true)?;
+    let member = &rig.members[0];
+    let is_switched = async || {
+        let listed = member.client().await?.member_list().await?;
+        anyhow::Ok(*listed.members()[0].peer_urls() == [member.peer_url()])
+    };
+    rig.wait_until("it has decided", async || {
+        ensure!(is_switched().await? || member.condition("Restarting").await?.1.contains("outdated"));
+        Ok(())
+    })
+    .await?;
+    ensure!(!is_switched().await?, "the new scheme was recorded");
+    api.annotate("t1-0", &json!({WANTED_CONFIG_HASH: null}))?;
+    rig.wait_until("it is switched", async || {
+        ensure!(is_switched().await?);
+        Ok(())
+    })
+    .await
 }

@@ -80,9 +80,12 @@ impl Referenced {
 
     /// What a member reports that has formed the cluster.
     pub fn status_of(&self, member: &str) -> Option<&EtcdMemberStatus> {
-        let mut members = self.formed_members.iter();
-        let member = members.find(|formed| formed.metadata.name.as_deref() == Some(member));
-        member?.status.as_ref()
+        self.formed_member(member)?.status.as_ref()
+    }
+
+    pub fn formed_member(&self, name: &str) -> Option<&EtcdMember> {
+        let mut members = self.formed_members.iter().map(AsRef::as_ref);
+        members.find(|formed| formed.metadata.name.as_deref() == Some(name))
     }
 }
 

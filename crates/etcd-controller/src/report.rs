@@ -152,7 +152,8 @@ pub fn watched_part(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
         serves,
         refusal,
         membership,
-        member.annotations().get(annotation::RECOVERY).cloned(),
+        [annotation::RECOVERY, annotation::WANTED_CONFIG_HASH]
+            .map(|key| member.annotations().get(key).cloned()),
         (is_learner, followed, versions),
     )
 }

@@ -133,12 +133,10 @@ impl Rollout {
             && (running.authorities == configured.authorities || self.accepts_connections().await);
         let may_restart = if has_no_vote_for(limit, without_vote_since, serves) {
             self.may_restart_alone(&running, config, old_scheme)?
+        } else if old_scheme.is_some() {
+            self.switch_scheme(&configured).await?
         } else {
-            let may_restart = self.coordinate().await?;
-            if may_restart && old_scheme.is_some() {
-                update_peer_urls(context).await?;
-            }
-            may_restart
+            self.coordinate().await?
         };
         if may_restart {
             info!(%running, %configured, "restarting etcd with the new configuration");
@@ -147,6 +145,31 @@ impl Rollout {
             self.wait_for_restart().await;
         }
         Ok(POLL_INTERVAL)
+    }
+
+    /// Has the cluster record the configured scheme, if this member may restart now. The mounted files lag, and the switch may
+    /// have been taken back. The second check follows the announcement of the restart: either it finds the etcd-controller's
+    /// newer hash, or the etcd-controller finds the announcement, and leaves the others their certificates.
+    async fn switch_scheme(&self, configured: &ConfigHash) -> Result<bool, RolloutError> {
+        let may_switch = self.is_wanted(configured).await?
+            && self.coordinate().await?
+            && self.is_wanted(configured).await?;
+        if may_switch {
+            update_peer_urls(&self.context).await?;
+        }
+        Ok(may_switch)
+    }
+
+    async fn is_wanted(&self, configured: &ConfigHash) -> Result<bool, RolloutError> {
+        let Some(kubernetes) = &self.context.kubernetes else {
+            return Ok(true);
+        };
+        let own = kubernetes.own_member().await?;
+        let is_wanted = own.is_none_or(|own| own.wants_config(&configured.options));
+        if !is_wanted {
+            self.report_waiting("the mounted configuration is outdated");
+        }
+        Ok(is_wanted)
     }
 
     /// Whether a member that has had no vote for long gets another configuration by a restart.

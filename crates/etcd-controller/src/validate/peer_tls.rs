@@ -4,8 +4,9 @@
 //! of both kinds, so the members can be switched one after the other.
 
 use api::{
+    conditions::member::RESTARTING,
     steward::{ClusterConfig, ClusterMember, etcd_config_hash, etcd_file},
-    v1alpha1::{Etcd, MemberRole},
+    v1alpha1::{Condition, Etcd, MemberRole, find_condition},
 };
 use serde_json::{Map, Value};
 
@@ -43,10 +44,17 @@ fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
     let runs = |member: &ClusterMember| {
         let text = files?.get(&etcd_file(&member.name))?;
         let options = serde_saphyr::from_str::<Map<String, Value>>(text).ok()?;
-        let status = referenced.status_of(&member.name)?;
+        let (record, hash) = (
+            referenced.formed_member(&member.name)?,
+            etcd_config_hash(&options),
+        );
+        let status = record.status.as_ref()?;
+        // After a switch was taken back, the member may have this hash still, and be about to carry the switch out.
+        let restarts = find_condition(&status.conditions, RESTARTING).is_some_and(Condition::is_true);
+        let stays = record.wants_config(&hash) && !restarts;
         // The data of a learner may not have its own URL yet, by which it would keep its scheme.
         let votes = status.role != Some(MemberRole::Learner);
-        Some(votes && *status.observed_config_hash.as_ref()? == etcd_config_hash(&options))
+        Some(votes && stays && *status.observed_config_hash.as_ref()? == hash)
     };
     !cluster.members.is_empty() && cluster.members.iter().all(|member| runs(member) == Some(true))
 }
@@ -55,7 +63,11 @@ fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use api::{steward::FILE, v1alpha1::EtcdMember};
+    use api::{
+        labels::annotation::WANTED_CONFIG_HASH,
+        steward::FILE,
+        v1alpha1::{ConditionStatus, EtcdMember},
+    };
     use k8s_openapi::api::core::v1::ConfigMap;
     use serde_json::json;
 
@@ -136,6 +148,26 @@ mod tests {
                 expected,
                 "{wanted} {applied:?} {updated}"
             );
+        }
+    }
+
+    #[test]
+    fn certificates_stay_while_a_member_may_still_switch() {
+        let restarts: fn(&mut EtcdMember) = |member| {
+            let restarting = Condition::new(RESTARTING, ConditionStatus::True, "ConfigurationChanged", "");
+            member.status.as_mut().unwrap().conditions.push(restarting);
+        };
+        let is_from_before_the_revert: fn(&mut EtcdMember) = |member| {
+            member.metadata.annotations = Some([(WANTED_CONFIG_HASH.to_owned(), "on".to_owned())].into());
+        };
+        for change in [restarts, is_from_before_the_revert] {
+            let mut referenced = Referenced {
+                formed_members: members(3),
+                applied_config: Some(config(PeerTls::Prepared)),
+                ..Referenced::default()
+            };
+            change(Arc::make_mut(&mut referenced.formed_members[1]));
+            assert_eq!(next(&etcd(false), &referenced), PeerTls::Prepared);
         }
     }
 
