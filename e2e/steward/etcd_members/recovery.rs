@@ -4,19 +4,24 @@ use api::labels::annotation;
 use e2e::machine::{free_port, write_kubeconfig};
 
 use super::*;
+use crate::kube_api::KubeApi;
 
-/// Has `t1-0` recover from its own data, with `t1-1`. Without a phase, the recovery is over.
+const MEMBERS: [&str; 2] = ["t1-0", "t1-1"];
+
+/// The annotation that has `t1-0` recover from its own data, with `t1-1`.
+fn recovery(cluster: u64, phase: &str) -> String {
+    json!({
+        "task": "t", "uid": "u", "phase": phase, "members": MEMBERS, "restoringMember": "t1-0",
+        "source": "Survivor", "sourceClusterID": format!("{cluster:x}"), "minRevision": 16, "highestRevision": 16,
+    })
+    .to_string()
+}
+
+/// Without a phase, the recovery is over.
 async fn set_phase(ns: &TestNamespace, cluster: u64, phase: Option<&str>) -> anyhow::Result<()> {
-    let members = ["t1-0", "t1-1"];
-    let recovery = phase.map(|phase| {
-        json!({
-            "task": "t", "uid": "u", "phase": phase, "members": members, "restoringMember": "t1-0",
-            "source": "Survivor", "sourceClusterID": format!("{cluster:x}"), "minRevision": 16, "highestRevision": 16,
-        })
-        .to_string()
-    });
+    let recovery = phase.map(|phase| recovery(cluster, phase));
     let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::RECOVERY: recovery}}}));
-    for member in members {
+    for member in MEMBERS {
         ns.api::<EtcdMember>()
             .patch(member, &PatchParams::default(), &patch)
             .await?;
@@ -79,4 +84,36 @@ async fn cluster_a_late_survivor_joins_the_recovered_cluster() -> anyhow::Result
         Ok(())
     })
     .await
+}
+
+/// The other members are released at that moment, and may have read the records without the new cluster.
+#[tokio::test]
+async fn an_abort_that_overtakes_the_restore_keeps_the_old_data() -> anyhow::Result<()> {
+    let api = KubeApi::start_with(|member| {
+        if member["status"]["lastRestoration"]["clusterID"].is_string() {
+            member["metadata"]["annotations"] = json!({});
+        }
+    })
+    .await?;
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.put("/kept/", 15).await?;
+    let old = rig.members[0].cluster_id().await?;
+    rig.members[0].stop_launcher()?;
+    rig.kill_all();
+    api.annotate("t1-0", &json!({annotation::RECOVERY: recovery(old, "Restoring")}))?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let status = api
+        .member("t1-0")
+        .and_then(|member| member.status)
+        .context("a status")?;
+    ensure!(status.last_restoration.is_some(), "nothing was restored");
+    ensure!(
+        rig.members[0].cluster_id().await? == old,
+        "the new cluster has started"
+    );
+    Ok(())
 }
