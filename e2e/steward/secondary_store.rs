@@ -2,25 +2,109 @@
 
 use std::{fs, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::rig::{Rig, Setup, restore_and_dump, snapshots_in};
+use crate::rig::{Rig, Setup, restore_and_dump, revisions, snapshots_in};
+
+/// Retention keeps one full snapshot.
+fn setup(retention_period: &str) -> Setup {
+    Setup {
+        backup: json!({
+            "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "maxBackupsLimitBasedGC": 1,
+            "garbageCollectionPeriod": retention_period, "secondary": {"syncPeriod": "1s"},
+        }),
+        ..Setup::single()
+    }
+}
+
+async fn start_with_both_stores(retention_period: &str) -> anyhow::Result<Rig> {
+    let mut rig = Rig::new(setup(retention_period))?;
+    fs::create_dir(rig.secondary_store())?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    Ok(rig)
+}
+
+/// Writes keys, and waits until the secondary store has them. Returns its snapshots.
+async fn put_and_sync(rig: &Rig) -> anyhow::Result<Vec<String>> {
+    let revision = rig.put("/kept/", 3).await?;
+    rig.wait_until("the secondary store has the keys", async || {
+        let names = snapshots_in(&rig.secondary_store())?;
+        ensure!(
+            names.iter().any(|name| revisions(name).1 == revision),
+            "{names:?}"
+        );
+        Ok(names)
+    })
+    .await
+}
+
+fn ensure_kept(rig: &Rig, names: &[String]) -> anyhow::Result<()> {
+    let now = snapshots_in(&rig.secondary_store())?;
+    ensure!(
+        names.iter().all(|name| now.contains(name)),
+        "{names:?} were there, {now:?} are"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_damaged_copy_replaces_no_older_backups() -> anyhow::Result<()> {
+    let mut rig = start_with_both_stores("0s").await?;
+    put_and_sync(&rig).await?;
+    sleep(Duration::from_secs(1)).await;
+    rig.take_full_snapshot().await?;
+    let before = put_and_sync(&rig).await?;
+    let newest = rig
+        .secondary_store()
+        .join("v2")
+        .join(rig.full_snapshots()?.pop().context("a full snapshot")?);
+    let mut bytes = fs::read(&newest)?;
+    bytes[100] ^= 1;
+    fs::write(&newest, bytes)?;
+    rig.change_backup(setup("1s").backup)?;
+    rig.restart_stewards()?;
+    rig.wait_until("the damage is reported", async || {
+        let (reason, message) = rig.members[0].condition("SecondaryBackupReady").await?;
+        ensure!(
+            reason == "Corrupt" || ensure_kept(&rig, &before).is_err(),
+            "{reason}: {message}"
+        );
+        Ok(())
+    })
+    .await?;
+    ensure_kept(&rig, &before)?;
+    // It is copied again.
+    fs::remove_file(newest)?;
+    rig.wait_until("the older chain is deleted", async || {
+        let names = snapshots_in(&rig.secondary_store())?;
+        ensure!(
+            names == rig.snapshots()? && names.len() < before.len(),
+            "{names:?}"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn backups_from_before_a_restore_stay_in_both_stores() -> anyhow::Result<()> {
+    let mut rig = start_with_both_stores("1s").await?;
+    let before = put_and_sync(&rig).await?;
+    rig.lose_all_volumes().await?;
+    for _ in 0..5 {
+        put_and_sync(&rig).await?;
+    }
+    ensure_kept(&rig, &before)
+}
 
 /// The secondary store gets the same snapshots as the primary one, retention applies to it, and it can be
 /// restored. While it is unavailable, backups to the primary store continue.
 #[tokio::test]
 async fn the_secondary_store_is_kept_in_sync() -> anyhow::Result<()> {
-    let rig = Rig::start(Setup {
-        size: 1,
-        backup: json!({
-            "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "maxBackupsLimitBasedGC": 1,
-            "garbageCollectionPeriod": "1s", "secondary": {"syncPeriod": "1s"},
-        }),
-        ..Setup::default()
-    })
-    .await?;
+    let rig = Rig::start(setup("1s")).await?;
     // The folder of the secondary store doesn't exist yet.
     let first = rig.put("/first/", 3).await?;
     rig.wait_until_stored(first).await?;

@@ -4,6 +4,7 @@
 //! those that a restore needs ([`RestorePlan`]), and hands them to the storage engine, which downloads them
 //! as it reads them.
 
+mod clusters;
 mod damage;
 mod manifests;
 mod plan;
@@ -18,8 +19,7 @@ use etcd_storage::{
     object::Chain,
 };
 use snapstore::{
-    Layout, Listing, SnapshotName, SnapshotStore, StoredSnapshot, UnknownObject, manifest::Manifest,
-    name::NameError,
+    Layout, Listing, SnapshotStore, StoredSnapshot, UnknownObject, manifest::Manifest, name::NameError,
 };
 use tokio::runtime::Handle;
 
@@ -62,7 +62,7 @@ impl Catalog {
         let unreadable = listing.unknown.into_iter().filter_map(with_unknown_compression);
         let entry =
             |(index, (name, stored, unusable)): (usize, (String, StoredSnapshot, Option<String>))| Entry {
-                link: link(&stored.name, index),
+                link: stored.name.to_ref(index),
                 name,
                 stored,
                 unusable,
@@ -132,17 +132,6 @@ pub struct RemoteChain {
     pub downloaded: Arc<AtomicU64>,
     /// Bytes of all objects in the store.
     pub size: u64,
-}
-
-fn link(name: &SnapshotName, index: usize) -> SnapshotRef {
-    SnapshotRef {
-        kind: name.kind,
-        start: name.start_revision,
-        last: name.last_revision,
-        created_on: name.created_on.as_second(),
-        cluster: None,
-        index,
-    }
 }
 
 /// The entry of a snapshot whose suffix names an unknown compression. It can't be read, but a chain that

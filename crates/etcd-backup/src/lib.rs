@@ -8,6 +8,7 @@ pub mod cli;
 pub mod delta;
 pub mod etcd;
 pub mod full;
+pub mod key_counts;
 pub mod restore;
 pub mod snapshot;
 pub mod verify;

@@ -9,7 +9,10 @@ use std::{
 };
 
 use etcd_storage::object::Object;
-use snapstore::{ErrorKind, SnapshotStore, StoredSnapshot, manifest::Manifest};
+use snapstore::{
+    ErrorKind, SnapshotStore, StoredSnapshot,
+    manifest::{Manifest, SignaturePolicy, SnapshotMetadata},
+};
 use tokio::runtime::Handle;
 
 use self::prefetch::PrefetchReader;
@@ -42,6 +45,19 @@ pub async fn check_manifest(
         ))),
         manifest => Ok(manifest),
     }
+}
+
+/// What the manifest of a snapshot says, if it has one. It is checked, unless signatures are ignored.
+pub async fn checked_metadata(
+    store: &Arc<SnapshotStore>,
+    stored: &StoredSnapshot,
+) -> Result<Option<SnapshotMetadata>, ManifestError> {
+    if store.signatures() == SignaturePolicy::Ignore {
+        return Ok(store.metadata(stored).await?);
+    }
+    Ok(check_manifest(store, stored)
+        .await?
+        .map(|manifest| manifest.metadata))
 }
 
 /// The snapshot as an object of the storage engine, which downloads it when it opens it. Reading fails before

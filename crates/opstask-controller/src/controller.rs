@@ -21,7 +21,7 @@ use service::{Reason, Retry, backoff::until};
 use tokio::sync::Mutex;
 
 use crate::{
-    dereference::{cached_tasks, live_task, task_context, live_queue},
+    dereference::{cached_tasks, live_queue, live_task, task_context},
     etcd_status::{check_intent, record_intent},
     handler::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     handlers::Handlers,

@@ -1,6 +1,6 @@
 //! Groups snapshots into chains.
 
-use etcd_storage::chain::SnapshotKind;
+use etcd_storage::chain::{SnapshotKind, plan};
 
 use crate::listing::StoredSnapshot;
 
@@ -17,6 +17,13 @@ impl<'a> Chain<'a> {
     /// All snapshots in the order in which a restore needs them.
     pub fn snapshots(&self) -> impl DoubleEndedIterator<Item = &'a StoredSnapshot> + '_ {
         self.base.into_iter().chain(self.deltas.iter().copied())
+    }
+
+    /// Whether, by the names, its usable snapshots lead to this revision without a gap.
+    pub(crate) fn reaches(&self, revision: i64) -> bool {
+        let usable = self.snapshots().filter(|stored| stored.is_usable()).enumerate();
+        let links: Vec<_> = usable.map(|(index, stored)| stored.name.to_ref(index)).collect();
+        plan(&links, Some(revision)).is_ok()
     }
 }
 

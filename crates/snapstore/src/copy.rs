@@ -104,7 +104,7 @@ pub struct CopySummary {
 }
 
 /// Copies the snapshots that `options` select. Fails if a store doesn't work. Failures of single snapshots
-/// are in the summary.
+/// are in the summary, except those of damaged ones whose revisions others have.
 pub async fn copy(
     source: &SnapshotStore,
     target: &SnapshotStore,
@@ -115,12 +115,89 @@ pub async fn copy(
         wait::for_final(source, wait, &observer).await?;
     }
     let mut listing = source.list().await?;
+    let mut summary = CopySummary::default();
+    // Each further pass has one snapshot less.
+    loop {
+        let pass = copy_listed(
+            source,
+            target,
+            &kept(&listing, options),
+            options,
+            Arc::clone(&observer),
+        )
+        .await?;
+        summary = CopySummary {
+            snapshots: summary.snapshots + pass.snapshots,
+            bytes: summary.bytes + pass.bytes,
+            replaced: summary.replaced + pass.replaced,
+            present: pass.present.saturating_sub(summary.snapshots),
+            ..pass
+        };
+        match without_damaged(source, &listing, &summary, options).await {
+            Some(rest) => listing = rest,
+            None => return Ok(summary),
+        }
+    }
+}
+
+/// The listing without a snapshot that wasn't copied because it is damaged, if a copy of the rest has its revisions.
+async fn without_damaged(
+    source: &SnapshotStore,
+    listing: &Listing,
+    summary: &CopySummary,
+    options: &CopyOptions,
+) -> Option<Listing> {
+    let corrupt = summary
+        .failed
+        .iter()
+        .filter(|(_, error)| error.kind() == ErrorKind::Corrupt);
+    for name in corrupt.map(|(name, _)| name).chain(&summary.unusable) {
+        let mut rest = listing.clone();
+        let index = rest.snapshots.iter().position(|stored| stored.name == *name)?;
+        let suspect = rest.snapshots.remove(index);
+        let kept = kept(&rest, options);
+        let chains = select(&kept, options, Timestamp::now());
+        let covering = chains.iter().find(|chain| chain.reaches(name.last_revision));
+        if let Some(base) = covering.and_then(|chain| chain.base)
+            && may_continue(source, &suspect, base).await
+            // It may have been the target that has spoiled it.
+            && let Err(error) = prepare::check(source, &suspect).await
+            && error.kind() == ErrorKind::Corrupt
+        {
+            warn!(%name, %error, "copying without it: other snapshots have its revisions");
+            return Some(rest);
+        }
+    }
+    None
+}
+
+/// False if the manifest of `snapshot` names another cluster than that of `base`, or if that can't be read.
+async fn may_continue(source: &SnapshotStore, snapshot: &StoredSnapshot, base: &StoredSnapshot) -> bool {
+    let (Ok(own), Ok(base)) = (source.metadata(snapshot).await, source.metadata(base).await) else {
+        return false;
+    };
+    own.is_none_or(|own| own.cluster_id == base.and_then(|base| base.cluster_id))
+}
+
+/// The snapshots that the policy keeps.
+fn kept(listing: &Listing, options: &CopyOptions) -> Listing {
+    let mut listing = listing.clone();
     if let Some(policy) = &options.policy {
         let is_verified =
             |full: &StoredSnapshot| !options.unverified.contains(&full.name.clone().with_final(false));
         retention::retain_kept(&mut listing, policy, is_verified, Timestamp::now());
     }
-    let chains = select(&listing, options, Timestamp::now());
+    listing
+}
+
+async fn copy_listed(
+    source: &SnapshotStore,
+    target: &SnapshotStore,
+    listing: &Listing,
+    options: &CopyOptions,
+    observer: Observer,
+) -> Result<CopySummary> {
+    let chains = select(listing, options, Timestamp::now());
     let unusable = listing.snapshots.iter().filter(|s| !s.excluded && !s.is_usable());
     let unusable = unusable.map(|stored| stored.name.clone()).collect();
     let present = SnapshotIndex::new(&target.list().await?);

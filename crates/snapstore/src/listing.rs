@@ -39,7 +39,7 @@ impl StoredSnapshot {
 
     /// The time in the name, but none after the store got the snapshot: the clock of the node may have been
     /// ahead.
-    pub(crate) fn taken_at(&self) -> Timestamp {
+    pub fn taken_at(&self) -> Timestamp {
         let named = self.name.created_on;
         self.object
             .last_modified

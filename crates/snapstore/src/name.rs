@@ -4,7 +4,10 @@
 
 use std::{cmp::Ordering, fmt, str::FromStr};
 
-use etcd_storage::{chain::SnapshotKind, compression::Compression};
+use etcd_storage::{
+    chain::{SnapshotKind, SnapshotRef},
+    compression::Compression,
+};
 use jiff::Timestamp;
 
 /// The name of one snapshot.
@@ -69,6 +72,18 @@ impl SnapshotName {
     #[must_use]
     pub fn with_final(self, is_final: bool) -> Self {
         Self { is_final, ..self }
+    }
+
+    /// The snapshot as the planner of the storage engine sees it.
+    pub fn to_ref(&self, index: usize) -> SnapshotRef {
+        SnapshotRef {
+            kind: self.kind,
+            start: self.start_revision,
+            last: self.last_revision,
+            created_on: self.created_on.as_second(),
+            cluster: None,
+            index,
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! What the manifests of the snapshots say. They are checked before the snapshots themselves are downloaded.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use etcd_storage::chain::{ChainPlan, SnapshotKind, SnapshotRef};
+use etcd_storage::chain::{ChainPlan, SnapshotRef};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use snapstore::{
     SnapshotStore, StoredSnapshot,
     manifest::{LastEvent, Manifest, SnapshotMetadata},
 };
-use tracing::{debug, info};
+use tracing::debug;
 
 use super::{Catalog, PlanError, RestorePlan, RestorePoint};
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     snapshot::{ManifestError, check_manifest},
 };
 
-const MAX_CONCURRENT_READS: usize = 16;
+pub(super) const MAX_CONCURRENT_READS: usize = 16;
 
 /// Why [`Catalog::find_plan`] found none.
 #[derive(Debug, thiserror::Error)]
@@ -75,77 +75,6 @@ impl Catalog {
     /// The manifest of a snapshot, if it was checked and accepted.
     pub fn manifest(&self, link: &SnapshotRef) -> Option<&Manifest> {
         self.0[link.index].manifest.as_ref()
-    }
-
-    /// Leaves the snapshots of other clusters out of all plans. Does nothing unless the Etcd with this UID
-    /// has stored snapshots here; if several of its clusters have, the latest one counts. Full snapshots that
-    /// name no cluster are left out, too.
-    pub async fn exclude_other_clusters(
-        &mut self,
-        store: &Arc<SnapshotStore>,
-        etcd_uid: &str,
-    ) -> Result<(), snapstore::Error> {
-        let fulls = self
-            .read_metadata(store, |link| link.kind == SnapshotKind::Full)
-            .await?;
-        let latest = fulls
-            .iter()
-            .filter(|(_, metadata)| metadata.etcd_uid.as_deref() == Some(etcd_uid))
-            .max_by_key(|(_, metadata)| metadata.owner_since)
-            .map(|(_, metadata)| metadata.cluster_id.clone());
-        let Some(Some(cluster)) = latest else {
-            return Ok(());
-        };
-        let mut others: BTreeSet<_> = fulls
-            .iter()
-            .filter(|(_, metadata)| metadata.cluster_id.as_ref() != Some(&cluster))
-            .map(|(index, _)| *index)
-            .collect();
-        if !others.is_empty() {
-            // A delta of another cluster may have higher revisions. Those before it would count as missing. Earlier
-            // ones are found when a plan has them, and there may be thousands.
-            let own = fulls.iter().filter(|(index, _)| !others.contains(index));
-            let newest = own.map(|(index, _)| self.0[*index].link.last).max().unwrap_or(0);
-            let is_later = |link: &SnapshotRef| link.kind == SnapshotKind::Delta && link.last > newest;
-            let deltas = self.read_metadata(store, is_later).await?;
-            let of_others = deltas.iter().filter(|(_, metadata)| {
-                let named = metadata.cluster_id.as_ref();
-                named.is_some_and(|named| *named != cluster)
-            });
-            others.extend(of_others.map(|(index, _)| *index));
-        }
-        for index in others {
-            let entry = &mut self.0[index];
-            info!(
-                name = entry.name,
-                cluster, "left out: it doesn't name this Etcd's latest cluster"
-            );
-            entry.is_other_cluster = true;
-        }
-        Ok(())
-    }
-
-    /// What the manifests of some snapshots say, by the index of the snapshot.
-    async fn read_metadata(
-        &self,
-        store: &Arc<SnapshotStore>,
-        is_wanted: impl Fn(&SnapshotRef) -> bool,
-    ) -> Result<Vec<(usize, SnapshotMetadata)>, snapstore::Error> {
-        let entries = self.0.iter().enumerate();
-        let snapshots = entries
-            .filter(|(_, entry)| is_wanted(&entry.link))
-            .map(|(index, entry)| (index, entry.stored.clone()));
-        let reads = snapshots.collect::<Vec<_>>().into_iter().map(|(index, stored)| {
-            let store = Arc::clone(store);
-            async move {
-                let found = store.metadata(&stored).await?;
-                Ok::<_, snapstore::Error>((index, found.unwrap_or_default()))
-            }
-        });
-        stream::iter(reads)
-            .buffer_unordered(MAX_CONCURRENT_READS)
-            .try_collect()
-            .await
     }
 
     /// Checks the manifests of a chain, each once. Returns false if a new plan is needed: a snapshot turned

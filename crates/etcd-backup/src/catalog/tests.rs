@@ -5,7 +5,7 @@ use std::io::Read as _;
 use etcd_storage::chain;
 use jiff::Timestamp;
 use snapstore::{
-    Body, Object, Provider, StoreConfig,
+    Body, Object, Provider, SnapshotName, StoreConfig,
     manifest::{Signing, SnapshotMetadata},
 };
 

@@ -8,13 +8,14 @@ use std::{
 
 use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::{
-    Listing, SnapshotKind, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata, retention,
-};
+use snapstore::{Listing, SnapshotStore, StoredSnapshot, retention};
 use tokio::runtime::Handle;
 
 use super::{error::CliError, exit::Exit, output::Report, retention::RetentionArgs, store::CommonArgs};
-use crate::verify::{Verdict, verify_snapshot};
+use crate::{
+    key_counts::{KeyCountReader, KeyCountVerdict},
+    verify::{Verdict, verify_snapshot},
+};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -29,20 +30,16 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let own = own_snapshots(&store, &args.etcd_uid).await?;
-    let base = trusted_full(&own).cloned();
-    let listing = Listing {
-        snapshots: own.into_iter().map(|(stored, _)| stored).collect(),
-        ..Listing::default()
-    };
+    let listing = own_snapshots(&store, &args.etcd_uid).await?;
+    let base = newest_plausible(&store, &listing).await?;
     let (policy, now) = (args.retention.policy(), Timestamp::now());
-    let is_base = |full: &StoredSnapshot| base.as_ref().is_some_and(|base| base.name == full.name);
+    let is_base = |full: &StoredSnapshot| base.is_some_and(|base| base.name == full.name);
     let decisions = retention::plan(&listing, &policy, is_base, now);
     let is_due = decisions
         .iter()
         .any(|decision| decision.action == retention::Action::Delete);
     let mut report = PruneReport::default();
-    if let Some(base) = base.as_ref().filter(|_| is_due) {
+    if let Some(base) = base.filter(|_| is_due) {
         if let Verdict::Damaged { reason } | Verdict::Unknown { reason } =
             verify_snapshot(&store, base, &Handle::current()).await?
         {
@@ -60,10 +57,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 }
 
 /// The snapshots of the Etcd's latest cluster, oldest first.
-async fn own_snapshots(
-    store: &Arc<SnapshotStore>,
-    etcd_uid: &str,
-) -> Result<Vec<(StoredSnapshot, SnapshotMetadata)>, CliError> {
+async fn own_snapshots(store: &Arc<SnapshotStore>, etcd_uid: &str) -> Result<Listing, CliError> {
     let mut own = Vec::new();
     for stored in store.list().await?.snapshots {
         let metadata = store.metadata(&stored).await?.unwrap_or_default();
@@ -74,23 +68,22 @@ async fn own_snapshots(
     let latest = own.iter().max_by_key(|(_, metadata)| metadata.owner_since);
     let cluster = latest.and_then(|(_, metadata)| metadata.cluster_id.clone());
     own.retain(|(_, metadata)| metadata.cluster_id == cluster);
-    Ok(own)
+    Ok(Listing {
+        snapshots: own.into_iter().map(|(stored, _)| stored).collect(),
+        ..Listing::default()
+    })
 }
 
-/// The newest full snapshot that may replace those before it. One with less than half of their keys may have lost some.
-fn trusted_full(snapshots: &[(StoredSnapshot, SnapshotMetadata)]) -> Option<&StoredSnapshot> {
-    let fulls = snapshots
+/// The newest full snapshot that may replace those before it.
+async fn newest_plausible<'a>(
+    store: &Arc<SnapshotStore>,
+    listing: &'a Listing,
+) -> Result<Option<&'a StoredSnapshot>, CliError> {
+    let compared = KeyCountReader::default().compare(store, listing.clone()).await?;
+    let newest = compared
         .iter()
-        .filter(|(stored, _)| stored.name.kind == SnapshotKind::Full && stored.is_usable());
-    let trusted = fulls.reduce(|before, next| {
-        let has_keys = next.1.keys.unwrap_or(0) >= before.1.keys.unwrap_or(0) / 2;
-        if has_keys || next.1.fewer_keys_accepted {
-            next
-        } else {
-            before
-        }
-    });
-    trusted.map(|(stored, _)| stored)
+        .rfind(|(_, verdict)| *verdict == KeyCountVerdict::Plausible);
+    Ok(newest.and_then(|(full, _)| listing.snapshots.iter().find(|stored| stored.name == full.name)))
 }
 
 /// Numbers of deleted snapshots.

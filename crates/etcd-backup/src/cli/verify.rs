@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use futures::{StreamExt as _, stream};
 use snapstore::{
-    SnapshotName, SnapshotStore, StoredSnapshot,
+    Listing, SnapshotName, SnapshotStore, StoredSnapshot,
     chain::{self, Chain},
 };
 use tokio::runtime::Handle;
@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use self::report::{ChainView, NewestState, SnapshotVerdict, VerifyReport};
 use super::{error::CliError, exit::Exit, progress::ProgressBar, store::CommonArgs};
 use crate::{
-    catalog::{Catalog, PlanError, RestorePoint},
+    catalog::{Catalog, FindError, PlanError, RestorePoint},
     verify::{Verdict, verify_snapshot},
 };
 
@@ -27,11 +27,14 @@ pub struct Args {
     /// Verify all snapshots, not only the newest full one and its deltas.
     #[arg(long)]
     all: bool,
+    /// If several Etcds have stored their backups in the same place: the UID of the one to verify.
+    #[arg(long, value_name = "UID")]
+    etcd_uid: Option<String>,
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = store.list().await?;
+    let (listing, mut catalog) = list(&store, args.etcd_uid.as_deref()).await?;
     let (mut chains, _) = chain::group(&listing.snapshots, |snapshot| !snapshot.excluded);
     if !args.all {
         chains = chains.split_off(chains.len().saturating_sub(1));
@@ -44,7 +47,6 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     };
     let snapshots: Vec<_> = chains.iter().enumerate().flat_map(snapshots_of).collect();
     let mut views: Vec<_> = chains.iter().map(ChainView::new).collect();
-    let mut catalog = Catalog::new(listing.clone());
     let mut results = Results::default();
     for (index, stored, verdict) in verify_all(&store, snapshots).await? {
         results.add(&mut catalog, &stored, &verdict);
@@ -54,11 +56,10 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     }
     // If snapshots are damaged, the plan has others in their place, which must be verified too.
     let plan = loop {
-        let plan = match catalog.plan(&RestorePoint::Latest, false) {
-            Err(error @ (PlanError::NotInBackups(_) | PlanError::TooEarly(_))) => {
-                return Err(CliError::Plan(error));
-            }
-            Err(error) => break Err(error),
+        let plan = match catalog.find_plan(&store, &RestorePoint::Latest, false).await {
+            Err(FindError::Plan(error @ PlanError::Damaged(_))) => break Err(error),
+            Err(FindError::Plan(error)) => return Err(CliError::Plan(error)),
+            Err(FindError::Store(error)) => return Err(error.into()),
             Ok(plan) => plan,
         };
         let unverified = catalog
@@ -83,6 +84,18 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     };
     args.common.output.print(&report)?;
     Ok(report.exit())
+}
+
+/// All snapshots, or those that a restore of this Etcd may use.
+async fn list(store: &Arc<SnapshotStore>, etcd_uid: Option<&str>) -> Result<(Listing, Catalog), CliError> {
+    let mut listing = store.list().await?;
+    let mut catalog = Catalog::new(listing.clone());
+    if let Some(uid) = etcd_uid {
+        catalog.exclude_other_clusters(store, uid).await?;
+        let others = catalog.of_other_clusters();
+        listing.snapshots.retain(|stored| !others.contains(&stored.name));
+    }
+    Ok((listing, catalog))
 }
 
 /// The last revision of each snapshot that was verified; `None` if it isn't intact.

@@ -5,26 +5,19 @@
 //!
 //! The result isn't stored: every backup owner comes to the same one from the manifests.
 
-mod comparison;
-mod reader;
-
 use std::{convert::Infallible, time::Duration};
 
 use api::{
     conditions::member as condition,
     v1alpha1::{ConditionStatus, find_condition},
 };
+use etcd_backup::key_counts::{CountedFull, KeyCountReader, KeyCountVerdict, KeyLoss};
 use jiff::{SignedDuration, Timestamp};
 use snapstore::SnapshotName;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use self::{
-    comparison::{CountedFull, KeyCountVerdict, KeyLoss},
-    reader::KeyCountReader,
-};
-use super::{context::BackupContext, plausible_fulls::Plausibility};
-use crate::backup_handle::BackupError;
+use super::{context::BackupContext, plausible_fulls::Plausibility, prefix};
 
 /// Time until the next comparison: while deltas that may explain a loss are still being stored, while the
 /// result may change, and when it is final. A new full snapshot is compared at once.
@@ -34,7 +27,7 @@ const SETTLED_INTERVAL: Duration = Duration::from_hours(1);
 /// The deltas up to a full snapshot are stored within two delta periods and this time.
 const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
 
-const ACCOUNTED_FOR: &str = "the newest full snapshot has at least half of the keys that the one before it and the deltas in \
+const ACCOUNTED_FOR: &str = "the newest full snapshot has at least half of the keys that the one before it or the deltas in \
                              between let expect, or fewer were accepted";
 
 pub(super) async fn run(context: &BackupContext) -> Infallible {
@@ -59,8 +52,9 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
 }
 
 /// Returns the time until the next comparison.
-async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> Result<Duration, BackupError> {
-    let compared = reader.compare(context).await?;
+async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapstore::Result<Duration> {
+    let listing = prefix::collectable(context, &context.store, &context.origins).await?;
+    let compared = reader.compare(&context.store, listing).await?;
     let names_cluster = |full: &SnapshotName| context.origins.get(full).is_some();
     context
         .plausible_fulls

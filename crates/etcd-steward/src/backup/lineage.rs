@@ -7,7 +7,7 @@
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::{
     delta,
-    snapshot::{ManifestError, check_manifest},
+    snapshot::{ManifestError, checked_metadata},
 };
 use etcd_client::{Client, GetOptions};
 use etcd_storage::delta::Event;
@@ -15,7 +15,7 @@ use service::error_chain;
 use sha2::{Digest as _, Sha256};
 use snapstore::{
     SnapshotKind, SnapshotName, StoredSnapshot,
-    manifest::{LastEvent, SignaturePolicy, SnapshotMetadata},
+    manifest::{LastEvent, SnapshotMetadata},
 };
 
 use super::context::BackupContext;
@@ -120,21 +120,16 @@ async fn compare(
 }
 
 /// What the manifest of a snapshot says, if it has one.
-pub(super) async fn read_metadata(
+async fn read_metadata(
     context: &BackupContext,
     stored: &StoredSnapshot,
 ) -> Result<Option<SnapshotMetadata>, ReadError> {
-    let read = async {
-        if context.store.signatures() == SignaturePolicy::Ignore {
-            return Ok::<_, ManifestError>(context.store.metadata(stored).await?);
-        }
-        let manifest = check_manifest(&context.store, stored).await?;
-        Ok(manifest.map(|manifest| manifest.metadata))
-    };
-    read.await.map_err(|error| match error {
-        ManifestError::Rejected(why) => ReadError::Unusable(format!("{}: {why}", stored.name)),
-        ManifestError::Store(error) => ReadError::new(context, &stored.name, error),
-    })
+    checked_metadata(&context.store, stored)
+        .await
+        .map_err(|error| match error {
+            ManifestError::Rejected(why) => ReadError::Unusable(format!("{}: {why}", stored.name)),
+            ManifestError::Store(error) => ReadError::new(context, &stored.name, error),
+        })
 }
 
 async fn compare_full(

@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use super::{
-    context::BackupContext, deduplicator::EventDeduplicator, fence::Fence, fenced_store::FencedStore, prefix,
+    context::BackupContext, deduplicator::EventDeduplicator, fence::Fence, fenced_store::FencedStore,
+    origins::Origins, prefix,
 };
 
 /// The first run comes at the latest after this time, because another member may lead before a whole period
@@ -38,7 +39,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         };
         let collected = match prefix::collectable(context, &context.store, &context.origins).await {
             Ok(listing) => {
-                let listing = without_recent_predecessors(context, listing);
+                let listing = without_recent_predecessors(context, &context.origins, listing);
                 let policy = &context.settings.retention;
                 Ok(collect(&store, &listing, policy, is_verified, Timestamp::now()).await)
             }
@@ -63,10 +64,14 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     }
 }
 
-fn without_recent_predecessors(context: &BackupContext, listing: Listing) -> Listing {
+pub(super) fn without_recent_predecessors(
+    context: &BackupContext,
+    origins: &Origins,
+    listing: Listing,
+) -> Listing {
     match context.origin() {
         Some(own) if Timestamp::now().duration_since(own.since) < PREDECESSOR_RETENTION => {
-            context.origins.without_others(listing, &own.cluster, |_| false)
+            origins.without_others(listing, &own.cluster, |_| false)
         }
         _ => listing,
     }

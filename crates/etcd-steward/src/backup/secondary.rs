@@ -7,14 +7,18 @@ use api::{
     conditions::{backup_ready, member as condition},
     v1alpha1::ConditionStatus,
 };
+use etcd_backup::verify::{Verdict, verify_snapshot};
 use jiff::Timestamp;
 use service::{Backoff, backoff::jitter, error_chain};
 use snapstore::{
-    Error, SnapshotKind, StoredSnapshot,
-    copy::{self, Comparison, ComparisonCache, CopyEvent, CopyOptions},
+    Error, ErrorKind, Listing, SnapshotName, StoredSnapshot,
+    copy::{self, Comparison, ComparisonCache, CopyOptions},
     retention::collect,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
 use tracing::{info, warn};
 
 use super::{
@@ -24,6 +28,7 @@ use super::{
     fenced_store::FencedStore,
     origins::Origins,
     prefix,
+    retention::without_recent_predecessors,
     verified::VerifiedSnapshots,
 };
 
@@ -72,7 +77,7 @@ impl SyncFailure {
 
 #[derive(Default)]
 struct SecondarySync {
-    /// Full snapshots that were verified while they were copied.
+    /// Full snapshots that were read back from the second store.
     verified: VerifiedSnapshots,
     compared: ComparisonCache,
     /// Of the snapshots in the second store. Other Etcds may store theirs there, too.
@@ -92,14 +97,12 @@ impl SecondarySync {
             return Ok(());
         }
         let store = FencedStore::new(&secondary.store, fence);
-        let (verified, copied) = (context.verified.names(), self.verified.names());
-        let is_verified = |full: &StoredSnapshot| {
-            (verified.contains(&full.name) || copied.contains(&full.name))
-                && context.plausible_fulls.contains(&full.name)
-        };
         let listing = prefix::collectable(context, &secondary.store, &self.origins)
             .await
             .map_err(|error| SyncFailure::new("look for old backups in the second store", &error))?;
+        let listing = without_recent_predecessors(context, &self.origins, listing);
+        let base = self.verify_base(context, secondary, &listing).await?;
+        let is_verified = |full: &StoredSnapshot| base == Some(&full.name);
         let policy = &context.settings.retention;
         let collected = collect(&store, &listing, policy, is_verified, Timestamp::now()).await;
         match collected.failed.first() {
@@ -109,6 +112,40 @@ impl SecondarySync {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The newest full snapshot that may replace older ones. An intact original says nothing about what the store has kept.
+    async fn verify_base<'a>(
+        &self,
+        context: &BackupContext,
+        secondary: &SecondaryStore,
+        listing: &'a Listing,
+    ) -> Result<Option<&'a SnapshotName>, SyncFailure> {
+        self.verified.retain_listed(listing);
+        let is_plausible = |full: &&StoredSnapshot| context.plausible_fulls.contains(&full.name);
+        let plausible = listing.snapshots.iter().filter(is_plausible);
+        // Not by revision: a restored cluster may have begun at a lower one.
+        let Some(full) = plausible.max_by_key(|full| full.taken_at()) else {
+            return Ok(None);
+        };
+        if !self.verified.contains(&full.name) {
+            let failure = |kind: ErrorKind, reason: String| {
+                let error = Error::new(kind, format!("read {} back", full.name), reason);
+                Err(SyncFailure::new("old backups stay in the second store", &error))
+            };
+            match verify_snapshot(&secondary.store, full, &Handle::current()).await {
+                Ok(Verdict::Intact { .. }) => self.verified.insert(full.name.clone()),
+                Ok(Verdict::Damaged { reason }) => {
+                    return failure(
+                        ErrorKind::Corrupt,
+                        format!("{reason}; delete it there to have it copied again"),
+                    );
+                }
+                Ok(Verdict::Unknown { reason }) => return failure(ErrorKind::Other, reason),
+                Err(error) => return failure(ErrorKind::Other, error.to_string()),
+            }
+        }
+        Ok(Some(&full.name))
     }
 
     async fn copy(&self, context: &BackupContext, secondary: &SecondaryStore) -> Result<(), SyncFailure> {
@@ -123,18 +160,11 @@ impl SecondarySync {
             compared: self.compared.clone(),
             ..CopyOptions::default()
         };
-        let verified = self.verified.clone();
-        let observer = Arc::new(move |event: CopyEvent<'_>| match event {
-            CopyEvent::Copied(name) if name.kind == SnapshotKind::Full => {
-                verified.insert(name.clone().with_final(false));
-            }
-            _ => {}
-        });
         let copied = copy::copy(
             context.store.as_ref(),
             secondary.store.as_ref(),
             &options,
-            observer,
+            Arc::new(|_| {}),
         )
         .await
         .map_err(|error| SyncFailure::new("copy to the second store", &error))?;

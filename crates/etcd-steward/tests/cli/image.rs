@@ -6,6 +6,7 @@ use etcd_storage::{
     mvcc::{KeyValue, RecordKey, Revision},
 };
 use sha2::{Digest as _, Sha256};
+use snapstore::{SnapshotKind, SnapshotName};
 
 /// Bytes of a page, of its header and of an element.
 pub(crate) const PAGE: usize = 1024;
@@ -123,6 +124,17 @@ pub(crate) fn record(main: i64, value: &[u8]) -> Vec<u8> {
     let (mut before, mut after) = (Vec::new(), Vec::new());
     record.encode_around_value(&mut before, &mut after);
     [&before, value, &after].concat()
+}
+
+/// An intact snapshot with the revisions in its name.
+pub(crate) fn snapshot(name: &SnapshotName) -> Vec<u8> {
+    match name.kind {
+        SnapshotKind::Full => Image::of(&["key", "meta"], name.last_revision, |main| {
+            record(main, b"a value")
+        })
+        .with_hash(),
+        SnapshotKind::Delta => delta(name.start_revision..=name.last_revision),
+    }
 }
 
 /// A delta with one event in each of these revisions.

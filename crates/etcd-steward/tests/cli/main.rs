@@ -7,6 +7,7 @@ mod bounds;
 mod cases;
 mod commands;
 mod damage;
+mod detours;
 mod etcd;
 mod fixtures;
 mod format;
@@ -15,6 +16,7 @@ mod ids;
 mod image;
 mod kill;
 mod live;
+mod manifests;
 mod program;
 #[path = "../../../etcd-storage/tests/common/rng.rs"]
 mod rng;

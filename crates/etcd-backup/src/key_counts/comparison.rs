@@ -9,12 +9,12 @@ const MIN_KEYS: i64 = 100;
 
 /// A full snapshot, and what its manifest says about its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct CountedFull {
-    pub(super) name: SnapshotName,
+pub struct CountedFull {
+    pub name: SnapshotName,
     /// `None` if there is no manifest that says it.
-    pub(super) keys: Option<i64>,
+    pub keys: Option<i64>,
     /// Whether somebody has accepted that there are fewer keys.
-    pub(super) is_accepted: bool,
+    pub is_accepted: bool,
 }
 
 /// Revisions after `after`, up to `to`.
@@ -34,7 +34,7 @@ pub(super) struct KeyChanges {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum KeyCountVerdict {
+pub enum KeyCountVerdict {
     Plausible,
     /// More than half of the expected keys are missing.
     Lost(KeyLoss),
@@ -44,8 +44,8 @@ pub(super) enum KeyCountVerdict {
 
 /// An unexplained loss of keys. Its text is the message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KeyLoss {
-    pub(super) full: SnapshotName,
+pub struct KeyLoss {
+    pub full: SnapshotName,
     keys: i64,
     /// The full snapshot that it was compared with.
     before: SnapshotName,
@@ -53,7 +53,7 @@ pub(super) struct KeyLoss {
     /// The number of keys by the deltas in between.
     expected: i64,
     /// Whether the deltas have all revisions in between.
-    pub(super) has_all_deltas: bool,
+    pub has_all_deltas: bool,
     /// The last revision that can be restored from the full snapshot before.
     end: i64,
 }
@@ -89,7 +89,8 @@ fn compare_with(
     keys: i64,
     changes: impl Fn(Span) -> Option<KeyChanges>,
 ) -> Result<KeyCountVerdict, Span> {
-    if !is_loss(keys_before, keys) {
+    // Reading deltas costs requests. But the first full snapshot of a cluster is empty, and only they have its keys.
+    if keys_before >= MIN_KEYS && !is_loss(keys_before, keys) {
         return Ok(KeyCountVerdict::Plausible);
     }
     let span = Span {
@@ -183,6 +184,9 @@ mod tests {
             (vec![plain(10, 100), plain(20, 0)], &[], "pl"),
             // Fewer keys than the minimum.
             (vec![plain(10, 99), plain(20, 0)], &[], "pp"),
+            // Created since the cluster began.
+            (vec![plain(1, 0), plain(20, 5)], &[(15, 1000)], "pl"),
+            (vec![plain(1, 0), plain(20, 1000)], &[(15, 1000)], "pp"),
             // Deleted, all or most of them.
             (vec![plain(10, 1000), plain(20, 1)], &[(15, -999)], "pp"),
             (vec![plain(10, 1000), plain(20, 400)], &[(15, -300)], "pp"),

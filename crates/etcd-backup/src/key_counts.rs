@@ -1,49 +1,51 @@
-//! Reads what the comparison needs: the manifest of each full snapshot once, and deltas only after a loss of
-//! keys.
+//! Finds full snapshots that have lost most of their keys, and must not replace older backups. It reads the manifest of each
+//! full snapshot once, and deltas only where that isn't enough. See docs/design/0019-full-snapshots-that-lost-keys.md.
 
-use std::collections::{HashMap, HashSet};
+mod comparison;
 
-use etcd_backup::delta::net_new_keys;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
 use service::error_chain;
-use snapstore::{ErrorKind, Listing, SnapshotKind, SnapshotName, StoredSnapshot, manifest::SnapshotMetadata};
+use snapstore::{
+    ErrorKind, Listing, Result, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
+    manifest::SnapshotMetadata,
+};
 use tracing::warn;
 
-use super::comparison::{CountedFull, KeyChanges, KeyCountVerdict, Span, compare};
+pub use self::comparison::{CountedFull, KeyCountVerdict, KeyLoss};
+use self::comparison::{KeyChanges, Span, compare};
 use crate::{
-    backup::{
-        context::BackupContext,
-        lineage::{read_metadata, usable},
-        prefix,
-    },
-    backup_handle::BackupError,
+    delta::net_new_keys,
+    snapshot::{ManifestError, checked_metadata},
 };
 
 /// Remembers what was read before.
 #[derive(Debug, Default)]
-pub(super) struct KeyCountReader {
+pub struct KeyCountReader {
     fulls: HashMap<SnapshotName, SnapshotMetadata>,
     /// Keys created less keys deleted, by delta and the part of it that was counted.
     deltas: HashMap<(SnapshotName, Span), i64>,
 }
 
 impl KeyCountReader {
-    /// Compares the full snapshots that retention may delete, the oldest first.
-    pub(super) async fn compare(
+    /// Compares the full snapshots of a listing, the oldest first.
+    pub async fn compare(
         &mut self,
-        context: &BackupContext,
-    ) -> Result<Vec<(CountedFull, KeyCountVerdict)>, BackupError> {
-        let store_error = |source| context.store_error(source);
-        let listing = prefix::collectable(context, &context.store, &context.origins).await;
-        let mut listing = listing.map_err(store_error)?;
+        store: &Arc<SnapshotStore>,
+        mut listing: Listing,
+    ) -> Result<Vec<(CountedFull, KeyCountVerdict)>> {
         listing.snapshots.retain(StoredSnapshot::is_usable);
         self.retain_listed(&listing);
-        let fulls = self.count_fulls(context, &listing).await?;
+        let fulls = self.count_fulls(store, &listing).await?;
         let mut spans = HashMap::new();
         loop {
             match compare(&fulls, |span| spans.get(&span).copied()) {
                 Ok(verdicts) => return Ok(fulls.into_iter().zip(verdicts).collect()),
                 Err(span) => {
-                    let changes = self.key_changes(context, &listing, span).await?;
+                    let changes = self.key_changes(store, &listing, span).await?;
                     spans.insert(span, changes);
                 }
             }
@@ -58,16 +60,16 @@ impl KeyCountReader {
 
     async fn count_fulls(
         &mut self,
-        context: &BackupContext,
+        store: &Arc<SnapshotStore>,
         listing: &Listing,
-    ) -> Result<Vec<CountedFull>, BackupError> {
+    ) -> Result<Vec<CountedFull>> {
         let mut counted = Vec::new();
         let fulls = listing
             .snapshots
             .iter()
             .filter(|stored| stored.name.kind == SnapshotKind::Full);
         for stored in fulls {
-            let metadata = self.metadata(context, stored).await?;
+            let metadata = self.metadata(store, stored).await?;
             counted.push(CountedFull {
                 name: stored.name.clone(),
                 keys: metadata.keys,
@@ -82,16 +84,19 @@ impl KeyCountReader {
     /// Empty if there is no manifest, or if its signature doesn't allow it to be used.
     async fn metadata(
         &mut self,
-        context: &BackupContext,
+        store: &Arc<SnapshotStore>,
         stored: &StoredSnapshot,
-    ) -> Result<SnapshotMetadata, BackupError> {
+    ) -> Result<SnapshotMetadata> {
         if let Some(metadata) = self.fulls.get(&stored.name) {
             return Ok(metadata.clone());
         }
         if stored.manifest.is_none() {
             return Ok(SnapshotMetadata::default());
         }
-        let metadata = usable(read_metadata(context, stored).await)?.flatten();
+        let metadata = match checked_metadata(store, stored).await {
+            Err(ManifestError::Store(error)) if error.is_retryable() => return Err(error),
+            read => read.ok().flatten(),
+        };
         if let Some(metadata) = &metadata {
             self.fulls.insert(stored.name.clone(), metadata.clone());
         }
@@ -100,10 +105,10 @@ impl KeyCountReader {
 
     async fn key_changes(
         &mut self,
-        context: &BackupContext,
+        store: &Arc<SnapshotStore>,
         listing: &Listing,
         span: Span,
-    ) -> Result<KeyChanges, BackupError> {
+    ) -> Result<KeyChanges> {
         let deltas = listing.snapshots.iter().filter(|stored| {
             let name = &stored.name;
             name.kind == SnapshotKind::Delta
@@ -124,7 +129,7 @@ impl KeyCountReader {
                 after: counted.max(name.start_revision - 1),
                 to: span.to.min(name.last_revision),
             };
-            net += self.net_new_keys(context, delta, part).await?;
+            net += self.net_new_keys(store, delta, part).await?;
             counted = name.last_revision;
         }
         Ok(KeyChanges { net, end })
@@ -133,21 +138,21 @@ impl KeyCountReader {
     /// 0 for a damaged delta, which can't explain a loss.
     async fn net_new_keys(
         &mut self,
-        context: &BackupContext,
+        store: &Arc<SnapshotStore>,
         delta: &StoredSnapshot,
         part: Span,
-    ) -> Result<i64, BackupError> {
+    ) -> Result<i64> {
         let key = (delta.name.clone(), part);
         if let Some(net) = self.deltas.get(&key) {
             return Ok(*net);
         }
-        let net = match net_new_keys(&context.store, delta, part.after, part.to).await {
+        let net = match net_new_keys(store, delta, part.after, part.to).await {
             Ok(net) => net,
             Err(error) if error.kind() == ErrorKind::Corrupt => {
                 warn!(name = %delta.name, error = error_chain(&error), "a damaged delta can't explain a loss of keys");
                 0
             }
-            Err(error) => return Err(context.store_error(error)),
+            Err(error) => return Err(error),
         };
         self.deltas.insert(key, net);
         Ok(net)

@@ -1,0 +1,139 @@
+//! Finds the snapshots of an Etcd's latest cluster. A manifest that is damaged or forged may stop a restore, but must not
+//! make it go back to an earlier cluster.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use etcd_storage::chain::{SnapshotKind, SnapshotRef};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use snapstore::{SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
+use tracing::info;
+
+use super::{Catalog, manifests::MAX_CONCURRENT_READS};
+use crate::snapshot::{ManifestError, checked_metadata};
+
+/// Whose a snapshot is, by its manifest.
+struct Origin {
+    link: SnapshotRef,
+    /// Empty if there is no manifest that can be decoded.
+    metadata: SnapshotMetadata,
+    /// Whether there is a manifest, and it fails its check.
+    is_rejected: bool,
+}
+
+impl Origin {
+    async fn read(
+        store: Arc<SnapshotStore>,
+        stored: StoredSnapshot,
+        link: SnapshotRef,
+    ) -> Result<Self, snapstore::Error> {
+        let (metadata, is_rejected) = match checked_metadata(&store, &stored).await {
+            Ok(metadata) => (metadata, false),
+            Err(ManifestError::Rejected(_)) => (store.metadata(&stored).await?, stored.manifest.is_some()),
+            Err(ManifestError::Store(error)) => return Err(error),
+        };
+        Ok(Self {
+            link,
+            metadata: metadata.unwrap_or_default(),
+            is_rejected,
+        })
+    }
+
+    fn cluster(&self) -> Option<&str> {
+        self.metadata.cluster_id.as_deref()
+    }
+
+    fn is_full_of(&self, cluster: &str) -> bool {
+        self.link.kind == SnapshotKind::Full && self.cluster() == Some(cluster)
+    }
+}
+
+impl Catalog {
+    /// Leaves the snapshots of other clusters out of all plans. Does nothing unless the Etcd with this UID
+    /// has stored snapshots here; if several of its clusters have, the latest one counts. Full snapshots that
+    /// name no cluster aren't used either.
+    pub async fn exclude_other_clusters(
+        &mut self,
+        store: &Arc<SnapshotStore>,
+        etcd_uid: &str,
+    ) -> Result<(), snapstore::Error> {
+        let mut origins = self
+            .read_origins(store, |link| link.kind == SnapshotKind::Full)
+            .await?;
+        if let Some(cluster) = latest_cluster(&origins, etcd_uid)
+            && !origins.iter().all(|full| full.is_full_of(cluster))
+        {
+            // A delta of another cluster may have higher revisions. Those before it would count as missing. Earlier
+            // ones are found when a plan has them, and there may be thousands.
+            let own = origins.iter().filter(|full| full.is_full_of(cluster));
+            let newest = own.map(|full| full.link.last).max().unwrap_or(0);
+            let is_later = |link: &SnapshotRef| link.kind == SnapshotKind::Delta && link.last > newest;
+            origins.extend(self.read_origins(store, is_later).await?);
+        }
+        if let Some(cluster) = latest_cluster(&origins, etcd_uid) {
+            self.keep_only(cluster, &origins);
+        }
+        Ok(())
+    }
+
+    /// The snapshots that [`Catalog::exclude_other_clusters`] has left out.
+    pub fn of_other_clusters(&self) -> BTreeSet<&SnapshotName> {
+        let others = self.0.iter().filter(|entry| entry.is_other_cluster);
+        others.map(|entry| &entry.stored.name).collect()
+    }
+
+    fn keep_only(&mut self, cluster: &str, origins: &[Origin]) {
+        let own_fulls = origins.iter().filter(|origin| origin.is_full_of(cluster));
+        let newest_full = own_fulls.map(|full| full.link.created_on).max();
+        for origin in origins {
+            let entry = &mut self.0[origin.link.index];
+            match origin.cluster() {
+                Some(named) if named == cluster => {}
+                // These may be this cluster's. A plan that needs one checks its manifest.
+                None if origin.link.kind == SnapshotKind::Delta => {}
+                None if origin.is_rejected && Some(origin.link.created_on) >= newest_full => {}
+                None if newest_full.is_none() => {
+                    let reason =
+                        format!("no manifest says that it is of cluster {cluster}, like the newest deltas");
+                    entry.unusable.get_or_insert(reason);
+                }
+                Some(_) | None => {
+                    info!(
+                        name = entry.name,
+                        cluster, "left out: it doesn't name this Etcd's latest cluster"
+                    );
+                    entry.is_other_cluster = true;
+                }
+            }
+        }
+    }
+
+    async fn read_origins(
+        &self,
+        store: &Arc<SnapshotStore>,
+        is_wanted: impl Fn(&SnapshotRef) -> bool,
+    ) -> Result<Vec<Origin>, snapstore::Error> {
+        let entries = self.0.iter().filter(|entry| is_wanted(&entry.link));
+        let reads: Vec<_> = entries
+            .map(|entry| Origin::read(Arc::clone(store), entry.stored.clone(), entry.link))
+            .collect();
+        stream::iter(reads)
+            .buffer_unordered(MAX_CONCURRENT_READS)
+            .try_collect()
+            .await
+    }
+}
+
+/// Rejected manifests count only for a cluster that has no others: its signing key may be missing, and then nothing is restored.
+fn latest_cluster<'a>(origins: &'a [Origin], etcd_uid: &str) -> Option<&'a str> {
+    let accepted: BTreeSet<_> = origins
+        .iter()
+        .filter(|origin| !origin.is_rejected)
+        .map(Origin::cluster)
+        .collect();
+    origins
+        .iter()
+        .filter(|origin| origin.metadata.etcd_uid.as_deref() == Some(etcd_uid))
+        .filter(|origin| !origin.is_rejected || !accepted.contains(&origin.cluster()))
+        .max_by_key(|origin| origin.metadata.owner_since)?
+        .cluster()
+}
