@@ -97,6 +97,16 @@ cluster-objects *args: build up
     {{ cluster }}/build.sh etcd-3.6
     cargo test --workspace --tests --no-fail-fast -- --ignored cluster_ --skip etcd_members:: {{ args }}
 
+# Scenarios of `test-unit` with faults of volumes, peers and stores, again with EtcdMembers in a real API server
+test-with-members *args=fault_scenarios: build up stores
+    {{ cluster }}/build.sh etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7
+    kubectl apply --server-side --force-conflicts -f deploy/helm/druid/crds
+    RIG_ETCD_MEMBERS=1 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 3))} \
+      cargo test --workspace --test steward -- --include-ignored --skip drill_ {{ args }}
+
+fault_scenarios := append("::", "backups compaction_jobs damaged_data elections history_compaction identity key_counts partial_uploads " + \
+    "peer_tls quorum raised_revision restores secondary_store shared_prefix slow_store volume_rollback")
+
 # What all stores must do, on real servers: S3 and Google's; Azure's if there is npm, Swift if there are Python and apt
 test-stores *args:
     #!/usr/bin/env bash

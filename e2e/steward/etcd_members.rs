@@ -3,7 +3,7 @@
 
 mod recovery;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{EtcdMember, EtcdMemberStatus, MemberState, find_condition};
@@ -18,17 +18,14 @@ use tokio::time::sleep;
 
 use crate::{
     member::Member,
-    rig::{Rig, Setup},
+    rig::{Rig, Setup, member_objects},
 };
 
 /// Creates the EtcdMembers, as the etcd-controller does.
 async fn create_etcd_members(ns: &TestNamespace) -> anyhow::Result<()> {
     for ordinal in 0..3 {
-        let name = format!("t1-{ordinal}");
-        let manifest = json!({
-            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdMember", "metadata": {"name": name},
-        });
-        ns.apply::<EtcdMember>(&manifest).await?;
+        let [member, _] = member_objects(&format!("t1-{ordinal}"), false);
+        ns.apply::<EtcdMember>(&member).await?;
     }
     Ok(())
 }
@@ -221,6 +218,33 @@ async fn cluster_a_volume_from_before_a_restore_rejoins() -> anyhow::Result<()> 
             rig.members[1].count_keys("/kept/after/").await? == 3,
             "keys are missing"
         );
+        Ok(())
+    })
+    .await
+}
+
+/// QUO-09: the EtcdMember of a member without a quorum doesn't stay ready.
+#[tokio::test]
+#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+async fn cluster_quo_09_a_lost_quorum_is_in_the_status() -> anyhow::Result<()> {
+    namespace::run("quo-09", |ns| async move {
+        let rig = start_with_etcd_members(&ns).await?;
+        let has_reason = async |wanted: &[&str]| {
+            let status = status(&ns, 0).await?;
+            let ready = find_condition(&status.conditions, "Ready").context("no condition")?;
+            ensure!(wanted.contains(&ready.reason.as_str()), "{ready:?}");
+            Ok(())
+        };
+        rig.wait_until("it serves", || has_reason(&["Serving"])).await?;
+        let (_frozen, begun) = (
+            [1, 2].map(|other| rig.members[other].pause_etcd()),
+            Instant::now(),
+        );
+        rig.wait_until("it has no quorum", || has_reason(&["NoQuorum", "NoLeader"]))
+            .await?;
+        let took = begun.elapsed();
+        println!("QUO-09: the EtcdMember isn't ready after {took:.1?}");
+        ensure!(took < Duration::from_mins(1), "after {took:?}");
         Ok(())
     })
     .await

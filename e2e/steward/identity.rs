@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     member::{Member, free_port},
     proxy::Proxy,
-    rig::{Rig, Setup},
+    rig::{Rig, Setup, has_etcd_members},
 };
 
 /// In this time a member that doesn't wait would have started.
@@ -71,6 +71,15 @@ async fn wait_until_waiting(
     .await
 }
 
+/// Why a member with an empty volume waits. Only EtcdMembers tell it that there was a cluster.
+fn reason_with_silent_peers() -> &'static str {
+    if has_etcd_members() {
+        "PeersUnreachable"
+    } else {
+        "MembersUnknown"
+    }
+}
+
 /// A condition in a response of `GET /member`.
 fn condition<'a>(status: &'a Value, type_: &str) -> anyhow::Result<&'a Value> {
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
@@ -89,6 +98,7 @@ async fn with_unstored_keys() -> anyhow::Result<Rig> {
     let rig = Rig::start(Setup::default()).await?;
     let revision = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(revision).await?;
+    wait_until_recorded(&rig).await?;
     rig.block_store()?;
     rig.put("/kept/later/", 5).await?;
     Ok(rig)
@@ -119,7 +129,7 @@ async fn boot_01_members_that_answer_slowly_have_not_lost_their_data() -> anyhow
     wait_until_waiting(
         &rig,
         0,
-        "MembersUnknown",
+        reason_with_silent_peers(),
         "t1-1 doesn't say what is on its volume",
     )
     .await?;
@@ -148,7 +158,7 @@ async fn boot_01_members_that_start_late_have_not_lost_their_data() -> anyhow::R
     wait_until_waiting(
         &rig,
         0,
-        "MembersUnknown",
+        reason_with_silent_peers(),
         "t1-2 doesn't say what is on its volume",
     )
     .await?;
@@ -225,7 +235,7 @@ async fn old_volumes_rejoin_the_recreated_cluster() -> anyhow::Result<()> {
     let new = rig.members[0].cluster_id().await?;
     ensure!(old != new, "it is the old cluster");
     rig.members.extend(rest);
-    rig.reconfigure()?;
+    rig.configure_new_members(1)?;
     rig.members[0].kill_steward();
     rig.start_all()?;
     wait_until_all_serve(&rig, new).await?;
@@ -271,12 +281,18 @@ async fn data_of_an_earlier_cluster_is_not_started() -> anyhow::Result<()> {
     rig.put("/kept/", 10).await?;
     let cluster = rig.members[1].cluster_id().await?;
     ensure!(old != cluster, "it is the old cluster");
+    wait_until_recorded(&rig).await?;
     rig.kill_all();
     rig.members[0].wipe_volume()?;
     fs::remove_dir(rig.members[0].volume())?;
     copy(&aside, &rig.members[0].volume())?;
     rig.members[0].start()?;
-    wait_until_waiting(&rig, 0, "DataUnconfirmed", &format!("cluster {old:x}")).await?;
+    let reason = if has_etcd_members() {
+        "DataOfOtherCluster"
+    } else {
+        "DataUnconfirmed"
+    };
+    wait_until_waiting(&rig, 0, reason, &format!("cluster {old:x}")).await?;
     ensure!(rig.members[0].etcd_pid().is_none(), "etcd runs");
     rig.start_all()?;
     wait_until_all_serve(&rig, cluster).await?;
@@ -389,13 +405,17 @@ async fn quo_07_without_data_and_backups_nothing_starts() -> anyhow::Result<()> 
     for member in 0..3 {
         wait_until_waiting(&rig, member, "DataLost", "identity.json").await?;
     }
-    for member in &rig.members {
-        fs::remove_file(member.volume().join("identity.json"))?;
+    if has_etcd_members() {
+        rig.recreate_etcd_members()?;
+    } else {
+        for member in &rig.members {
+            fs::remove_file(member.volume().join("identity.json"))?;
+        }
     }
     rig.wait_until_ready().await
 }
 
-/// Waits until all members have recorded the cluster ID on their volumes.
+/// Waits until all members have recorded the cluster ID.
 pub(crate) async fn wait_until_recorded(rig: &Rig) -> anyhow::Result<()> {
     let cluster = rig.members[0].cluster_id().await?;
     rig.wait_until("the cluster is recorded", async || {
@@ -403,7 +423,7 @@ pub(crate) async fn wait_until_recorded(rig: &Rig) -> anyhow::Result<()> {
             let identity = fs::read_to_string(member.volume().join("identity.json"))?;
             ensure!(identity.contains(&format!("\"{cluster:x}\"")), "{identity}");
         }
-        Ok(())
+        rig.check_etcd_members(cluster)
     })
     .await
 }

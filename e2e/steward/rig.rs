@@ -3,6 +3,7 @@
 
 mod backups;
 mod config;
+mod namespace;
 
 use std::{
     fs,
@@ -15,9 +16,11 @@ use etcd_client::{Client, CompactionOptions};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
+use self::namespace::Namespace;
 pub(crate) use self::{
     backups::{last_revision, restore_and_dump, restore_and_dump_with, revisions, snapshots_in},
     config::Setup,
+    namespace::{has_etcd_members, member_objects},
 };
 use crate::member::Member;
 
@@ -34,6 +37,8 @@ pub(crate) struct Rig {
     uid: String,
     /// Namespace of the Etcd.
     namespace: String,
+    /// With the EtcdMembers that the rig creates itself.
+    own_namespace: Option<Namespace>,
     folder: TempDir,
 }
 
@@ -46,6 +51,7 @@ impl Rig {
             setup,
             uid: "u-1".to_owned(),
             namespace: "lab".to_owned(),
+            own_namespace: has_etcd_members().then(Namespace::create).transpose()?,
             folder,
         };
         rig.resize(rig.setup.size)?;
@@ -103,6 +109,18 @@ impl Rig {
     pub(crate) fn keep_folder(&mut self) -> &Path {
         self.folder.disable_cleanup(true);
         self.folder.path()
+    }
+
+    /// Checks that all EtcdMembers record this cluster, if the rig has its own.
+    pub(crate) fn check_etcd_members(&self, cluster: u64) -> anyhow::Result<()> {
+        if let Some(namespace) = &self.own_namespace {
+            let recorded = namespace.recorded_clusters()?;
+            ensure!(
+                recorded == vec![format!("{cluster:x}"); self.members.len()],
+                "{recorded:?}"
+            );
+        }
+        Ok(())
     }
 
     /// A client with the URLs of all members.

@@ -57,13 +57,25 @@ impl Setup {
 impl Rig {
     /// Configures all members for a cluster of another size. Additional members aren't started.
     pub(crate) fn resize(&mut self, size: usize) -> anyhow::Result<()> {
-        for ordinal in self.members.len()..size {
+        let before = self.members.len();
+        for ordinal in before..size {
             let name = format!("t1-{ordinal}");
             let folder = self.folder.path().join(&name);
             self.members.push(Member::new(name, folder, self.setup.etcd)?);
         }
         fs::create_dir_all(self.store())?;
-        self.reconfigure()
+        self.configure_new_members(before)
+    }
+
+    /// Creates the EtcdMembers from an ordinal on, if the rig has its own, and configures all members.
+    pub(crate) fn configure_new_members(&mut self, from: usize) -> anyhow::Result<()> {
+        match &self.own_namespace {
+            Some(namespace) if from < self.members.len() => {
+                namespace.add_members(self.members[from..].iter().map(|member| member.name.as_str()))?;
+                self.use_kubernetes(&namespace.name.clone())
+            }
+            _ => self.reconfigure(),
+        }
     }
 
     /// Has the stewards use the Kubernetes API of `KUBECONFIG`, and the EtcdMembers in a namespace.
@@ -84,7 +96,15 @@ impl Rig {
     /// Changes the UID, as if the Etcd had been deleted and created again under its name.
     pub(crate) fn recreate_etcd(&mut self, uid: &str) -> anyhow::Result<()> {
         uid.clone_into(&mut self.uid);
-        self.reconfigure()
+        self.recreate_etcd_members()
+    }
+
+    /// Deletes and creates the EtcdMembers, if the rig has its own.
+    pub(crate) fn recreate_etcd_members(&mut self) -> anyhow::Result<()> {
+        if let Some(namespace) = &self.own_namespace {
+            namespace.delete_members()?;
+        }
+        self.configure_new_members(0)
     }
 
     /// Changes the options of etcd at all members.

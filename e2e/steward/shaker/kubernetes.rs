@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use api::{
     labels,
     v1alpha1::{Condition, EtcdMember, MemberState, find_condition},
@@ -11,15 +11,11 @@ use e2e::{
     api_server::{ADMIN, ApiServer},
     namespace::TestNamespace,
 };
-use k8s_openapi::api::{coordination::v1::Lease, core::v1::Namespace};
-use kube::{
-    Api, ResourceExt as _,
-    api::{DeleteParams, PostParams},
-};
-use serde_json::json;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::{ResourceExt as _, api::DeleteParams};
 
 use super::link::{Link, LinkMode};
-use crate::rig::Rig;
+use crate::rig::{Rig, member_objects};
 
 /// The Kubernetes objects of a run's members.
 pub(crate) struct KubernetesObjects {
@@ -33,18 +29,8 @@ impl KubernetesObjects {
     /// Creates a namespace with the objects of a rig's members, and has the stewards use it from their next
     /// start on.
     pub(crate) async fn create(api: &Arc<ApiServer>, rig: &mut Rig, seed: u64) -> anyhow::Result<Self> {
-        let client = api.client().await?;
-        let namespace = format!("shaker-{seed}");
-        let object = serde_json::from_value(json!({"metadata": {"name": namespace}}))?;
-        Api::<Namespace>::all(client.clone())
-            .create(&PostParams::default(), &object)
-            .await
-            .with_context(|| format!("namespace {namespace}"))?;
         let objects = Self {
-            ns: TestNamespace {
-                client,
-                name: namespace,
-            },
+            ns: TestNamespace::create(&api.client().await?, format!("shaker-{seed}")).await?,
             api: Arc::clone(api),
             link: Link::open(api.port).await?,
         };
@@ -64,19 +50,9 @@ impl KubernetesObjects {
     }
 
     async fn create_member(&self, name: &str, formed: bool) -> anyhow::Result<()> {
-        let learner = labels::annotation::CREATE_AS_LEARNER;
-        let annotations = if formed { json!({learner: ""}) } else { json!({}) };
-        let metadata = json!({"name": name, "annotations": annotations});
-        self.ns
-            .apply::<EtcdMember>(&json!({
-                "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdMember", "metadata": metadata,
-            }))
-            .await?;
-        self.ns
-            .apply::<Lease>(&json!({
-                "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name},
-            }))
-            .await?;
+        let [member, lease] = member_objects(name, formed);
+        self.ns.apply::<EtcdMember>(&member).await?;
+        self.ns.apply::<Lease>(&lease).await?;
         Ok(())
     }
 
