@@ -29,7 +29,8 @@ pub(crate) async fn check(run: &Run) -> anyhow::Result<()> {
     check_single_cluster(&run.history.records().responses)?;
     let registers = run.history.records().registers.clone();
     check_registers(registers, &run.losses)?;
-    let (cluster, log) = final_log(run).await?;
+    // A member may be restarting with changed options.
+    let (cluster, log) = run.rig.wait_until("the keys are read", || final_log(run)).await?;
     check_no_lost_writes(&run.history.records(), &run.losses, cluster, &log)?;
     check_watch(&run.history.records(), &log)?;
     check_backups(run, &log).await?;
