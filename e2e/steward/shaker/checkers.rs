@@ -159,7 +159,10 @@ fn check_watch(records: &Records, log: &Log) -> anyhow::Result<()> {
 
 /// Waits until everything is stored, and a restore has the keys of the cluster.
 async fn check_backups(run: &Run, log: &Log) -> anyhow::Result<()> {
-    let (revision, _) = run.rig.hash().await?;
+    let (revision, _) = run
+        .rig
+        .wait_until("the revision is read", || run.rig.hash())
+        .await?;
     run.rig.wait_until_stored(revision).await?;
     // A name may belong to a partial object, which is stored again.
     let what = "a restore has the keys of the cluster";
