@@ -17,8 +17,8 @@ default:
 # Style, lints, and all tests but those of `test-long`
 test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests swift-race helm-lint
 
-# The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
-test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
+# The long scenarios in the dev cluster: changes under load, lost nodes, and tasks with faults. CI runs them after `test`
+test-long *args: (lone-scenarios args) (shared-scenarios args)
 
 [private]
 build-tests:
@@ -182,7 +182,7 @@ basic := "basic::e2e_ compaction::e2e_ control::e2e_ documented::e2e_ examples::
 not_basic := "e2e_ " + prepend("--skip=", basic)
 
 [private]
-basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args)
+basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args) (scenarios-of "interruptions" "1" "e2e_" args)
     e2e/uninstall.sh
 
 [parallel]
