@@ -23,6 +23,7 @@ use snapstore::{
 };
 use tokio::runtime::Handle;
 
+pub(crate) use self::clusters::list_latest_cluster;
 pub use self::{
     damage::{Damage, DamageCause, Fallback, RevisionRange, UnusableSnapshot, is_damage},
     manifests::FindError,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use etcd_storage::chain::{SnapshotKind, SnapshotRef};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use snapstore::{SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
+use snapstore::{Listing, SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
 use tracing::info;
 
 use super::{Catalog, manifests::MAX_CONCURRENT_READS};
@@ -36,6 +36,25 @@ impl Origin {
             metadata: metadata.unwrap_or_default(),
             is_rejected,
         })
+    }
+
+    /// Keeps the order.
+    async fn read_all(
+        store: &Arc<SnapshotStore>,
+        snapshots: Vec<(&StoredSnapshot, SnapshotRef)>,
+    ) -> Result<Vec<Self>, snapstore::Error> {
+        let reads: Vec<_> = snapshots
+            .into_iter()
+            .map(|(stored, link)| Self::read(Arc::clone(store), stored.clone(), link))
+            .collect();
+        stream::iter(reads)
+            .buffered(MAX_CONCURRENT_READS)
+            .try_collect()
+            .await
+    }
+
+    fn is_of_etcd(&self, uid: &str) -> bool {
+        self.metadata.etcd_uid.as_deref() == Some(uid)
     }
 
     fn cluster(&self) -> Option<&str> {
@@ -113,14 +132,29 @@ impl Catalog {
         is_wanted: impl Fn(&SnapshotRef) -> bool,
     ) -> Result<Vec<Origin>, snapstore::Error> {
         let entries = self.0.iter().filter(|entry| is_wanted(&entry.link));
-        let reads: Vec<_> = entries
-            .map(|entry| Origin::read(Arc::clone(store), entry.stored.clone(), entry.link))
-            .collect();
-        stream::iter(reads)
-            .buffer_unordered(MAX_CONCURRENT_READS)
-            .try_collect()
-            .await
+        Origin::read_all(store, entries.map(|entry| (&entry.stored, entry.link)).collect()).await
     }
+}
+
+/// The snapshots whose manifests name the latest cluster of the Etcd with this UID, oldest first.
+pub(crate) async fn list_latest_cluster(
+    store: &Arc<SnapshotStore>,
+    etcd_uid: &str,
+) -> Result<Listing, snapstore::Error> {
+    let listed = store.list().await?.snapshots;
+    let snapshots = listed
+        .iter()
+        .enumerate()
+        .map(|(index, stored)| (stored, stored.name.to_ref(index)));
+    let origins = Origin::read_all(store, snapshots.collect()).await?;
+    let latest = latest_cluster(&origins, etcd_uid);
+    let own = origins
+        .iter()
+        .filter(|origin| origin.is_of_etcd(etcd_uid) && origin.cluster() == latest);
+    Ok(Listing {
+        snapshots: own.map(|origin| listed[origin.link.index].clone()).collect(),
+        ..Listing::default()
+    })
 }
 
 /// Rejected manifests count only for a cluster that has no others: its signing key may be missing, and then nothing is restored.
@@ -132,7 +166,7 @@ fn latest_cluster<'a>(origins: &'a [Origin], etcd_uid: &str) -> Option<&'a str> 
         .collect();
     origins
         .iter()
-        .filter(|origin| origin.metadata.etcd_uid.as_deref() == Some(etcd_uid))
+        .filter(|origin| origin.is_of_etcd(etcd_uid))
         .filter(|origin| !origin.is_rejected || !accepted.contains(&origin.cluster()))
         .max_by_key(|origin| origin.metadata.owner_since)?
         .cluster()

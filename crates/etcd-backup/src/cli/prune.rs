@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 
 use super::{error::CliError, exit::Exit, output::Report, retention::RetentionArgs, store::CommonArgs};
 use crate::{
+    catalog::list_latest_cluster,
     key_counts::{KeyCountReader, KeyCountVerdict},
     verify::{Verdict, verify_snapshot},
 };
@@ -30,7 +31,7 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = own_snapshots(&store, &args.etcd_uid).await?;
+    let listing = list_latest_cluster(&store, &args.etcd_uid).await?;
     let base = newest_plausible(&store, &listing).await?;
     let (policy, now) = (args.retention.policy(), Timestamp::now());
     let is_base = |full: &StoredSnapshot| base.is_some_and(|base| base.name == full.name);
@@ -54,24 +55,6 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     }
     args.common.output.print(&report)?;
     Ok(Exit::Done)
-}
-
-/// The snapshots of the Etcd's latest cluster, oldest first.
-async fn own_snapshots(store: &Arc<SnapshotStore>, etcd_uid: &str) -> Result<Listing, CliError> {
-    let mut own = Vec::new();
-    for stored in store.list().await?.snapshots {
-        let metadata = store.metadata(&stored).await?.unwrap_or_default();
-        if metadata.etcd_uid.as_deref() == Some(etcd_uid) {
-            own.push((stored, metadata));
-        }
-    }
-    let latest = own.iter().max_by_key(|(_, metadata)| metadata.owner_since);
-    let cluster = latest.and_then(|(_, metadata)| metadata.cluster_id.clone());
-    own.retain(|(_, metadata)| metadata.cluster_id == cluster);
-    Ok(Listing {
-        snapshots: own.into_iter().map(|(stored, _)| stored).collect(),
-        ..Listing::default()
-    })
 }
 
 /// The newest full snapshot that may replace those before it.

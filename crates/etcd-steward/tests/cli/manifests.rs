@@ -140,6 +140,21 @@ async fn a_forged_manifest_does_not_bring_an_earlier_cluster_back() {
         &["--etcd-uid=u", "--signing-keys", keys.path().to_str().unwrap()],
     );
     assert_eq!(done.ok().json()["revision"], 140);
+
+    put_all(&store, &["Full-00000000-00000140-220"], origin("u", "b", 200)).await;
+    let keys = keys.path().to_str().unwrap();
+    on(
+        folder.path(),
+        "prune",
+        &["--etcd-uid=u", "--max-backups=1", "--signing-keys", keys],
+    )
+    .ok();
+    let left = store.list().await.unwrap().snapshots;
+    let is_left = |name: &&str| left.iter().any(|stored| stored.name.to_string() == *name);
+    assert!(
+        EARLIER.iter().all(is_left) && !LATER.iter().any(is_left),
+        "{left:?}"
+    );
 }
 
 #[tokio::test]
