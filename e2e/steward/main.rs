@@ -53,6 +53,7 @@ mod signing;
 mod slow_store;
 mod snapshots;
 mod traces;
+mod unreadable_store;
 mod versions;
 mod volume_rollback;
 

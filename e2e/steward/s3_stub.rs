@@ -18,7 +18,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, response::Builder},
     response::{IntoResponse as _, Response},
 };
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use crate::rig::Rig;
 
-const BUCKET: &str = "backups";
+pub(crate) const BUCKET: &str = "backups";
 const TOKEN: HeaderName = HeaderName::from_static("x-amz-meta-upload-token");
 
 /// How the server fails.
@@ -49,6 +49,10 @@ pub(crate) enum S3Fault {
     Unavailable,
     /// Connections are closed in the middle of a body.
     TruncatedBody,
+    /// Objects are listed, and downloads are denied.
+    DeniedDownload,
+    /// Objects arrive at one byte per 5 s.
+    SlowBody,
     /// Listings have half of the objects, and are marked as truncated, but have no continuation token.
     TruncatedListing,
     /// Listings don't have the objects that were stored since the fault began.
@@ -334,8 +338,7 @@ impl Shared {
     fn delete(&self, key: &str) -> anyhow::Result<Response> {
         let state = self.state()?;
         if state.fault == S3Fault::PartialUploadUndeletable {
-            let document = "<Error><Code>AccessDenied</Code></Error>";
-            return Ok((StatusCode::FORBIDDEN, document).into_response());
+            return Ok(access_denied());
         }
         let path = self.folder.join(key);
         if path.exists() {
@@ -382,16 +385,30 @@ impl Shared {
         self.body(response, content[from..end].to_vec())
     }
 
-    /// A response with a body, which the fault may truncate.
+    /// A response with an object, as the fault lets it arrive.
     fn body(&self, response: Builder, content: Vec<u8>) -> anyhow::Result<Response> {
-        if self.state()?.fault != S3Fault::TruncatedBody {
-            return Ok(response.body(Body::from(content))?);
-        }
-        let half = Bytes::copy_from_slice(&content[..content.len() / 2]);
-        let ends = stream::iter([Ok(half), Err(io::Error::from(io::ErrorKind::ConnectionReset))]);
         let response = response.header("content-length", content.len());
-        Ok(response.body(Body::from_stream(ends))?)
+        let body = match self.state()?.fault {
+            S3Fault::DeniedDownload => return Ok(access_denied()),
+            S3Fault::TruncatedBody => {
+                let half = Bytes::copy_from_slice(&content[..content.len() / 2]);
+                Body::from_stream(stream::iter([
+                    Ok(half),
+                    Err(io::Error::from(io::ErrorKind::ConnectionReset)),
+                ]))
+            }
+            S3Fault::SlowBody => Body::from_stream(stream::iter(content).then(|byte| async move {
+                sleep(Duration::from_secs(5)).await;
+                io::Result::Ok(vec![byte])
+            })),
+            _ => Body::from(content),
+        };
+        Ok(response.body(body)?)
     }
+}
+
+fn access_denied() -> Response {
+    (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response()
 }
 
 fn etag(content: &[u8]) -> String {
