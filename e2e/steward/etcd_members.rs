@@ -1,6 +1,7 @@
 //! Members with EtcdMembers in a real API server, but without controllers and kubelet: what EtcdMembers show,
 //! and how they help members that lost their data.
 
+mod outdated_config;
 mod recovery;
 
 use std::time::{Duration, Instant};

@@ -44,6 +44,8 @@ pub(crate) struct Member {
     pub(crate) peer_tls: bool,
     /// Whether all members reach peers with TLS and without, so that it can be switched.
     pub(crate) mixed_peer_schemes: bool,
+    /// Whether changes of the configuration don't reach it, as with a kubelet that is late.
+    pub(crate) keeps_config: bool,
     steward: Option<Child>,
     launcher: Option<Child>,
     /// With which the steward connects to a Kubernetes API; without one it runs with `--no-kubernetes`.
@@ -72,6 +74,7 @@ impl Member {
             client_tls: false,
             peer_tls: false,
             mixed_peer_schemes: false,
+            keeps_config: false,
             steward: None,
             launcher: None,
             kubeconfig: None,

@@ -217,6 +217,7 @@ pub mod member {
     pub const DATA_DIR_UNREADABLE: &str = "DataDirUnreadable";
     pub const RECORD_UNREADABLE: &str = "RecordUnreadable";
     pub const STORE_UNREACHABLE: &str = "StoreUnreachable";
+    pub const CONFIG_OUTDATED: &str = "ConfigOutdated";
     pub const PEERS_UNREACHABLE: &str = "PeersUnreachable";
     pub const MEMBERS_UNKNOWN: &str = "MembersUnknown";
     pub const DATA_UNCONFIRMED: &str = "DataUnconfirmed";

@@ -82,6 +82,9 @@ pub mod annotation {
     /// On an EtcdMember: the hash of the configuration that its etcd is to run with, as
     /// `status.observedConfigHash`.
     pub const WANTED_CONFIG_HASH: &str = "druid.gardener.cloud/wanted-config-hash";
+    /// On an EtcdMember: the number of members in the ConfigMap. It is set before their pods are created, while the
+    /// kubelet may take a minute to update the files of a running pod.
+    pub const WANTED_MEMBERS: &str = "druid.gardener.cloud/wanted-members";
     /// On an EtcdMember: when the etcd-controller last began to replace the member's pod while it served, in
     /// RFC 3339. Stewards don't restart their etcd meanwhile.
     pub const POD_REPLACED_AT: &str = "druid.gardener.cloud/pod-replaced-at";

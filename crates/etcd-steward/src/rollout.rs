@@ -48,6 +48,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_mins(1);
 const RESTART_ALONE_AFTER: Duration = Duration::from_mins(1);
 /// Added per ordinal, so that such members don't all restart at the same time.
 const RESTART_ALONE_STAGGER: Duration = Duration::from_secs(20);
+const OUTDATED_CONFIG: &str = "the mounted configuration is outdated";
 
 /// Restarts this member's etcd.
 #[derive(Debug)]
@@ -167,7 +168,7 @@ impl Rollout {
         let own = kubernetes.own_member().await?;
         let is_wanted = own.is_none_or(|own| own.wants_config(&configured.options));
         if !is_wanted {
-            self.report_waiting("the mounted configuration is outdated");
+            self.report_waiting(OUTDATED_CONFIG);
         }
         Ok(is_wanted)
     }
@@ -212,6 +213,13 @@ impl Rollout {
 
     async fn decide(&self) -> Result<RestartDecision, RolloutError> {
         let context = &self.context;
+        if let Some(kubernetes) = &context.kubernetes
+            && let Some(own) = kubernetes.own_member().await?
+            && kubernetes.lacks_members(&own)
+        {
+            // The members that it lacks can't be asked.
+            return Ok(RestartDecision::Wait(OUTDATED_CONFIG.to_owned()));
+        }
         if context.cluster.members.len() <= 1 {
             return Ok(RestartDecision::Restart);
         }

@@ -146,6 +146,7 @@ impl Rig {
             .collect();
         self.members
             .iter()
+            .filter(|member| !member.keeps_config)
             .try_for_each(|member| member.write_config(&self.steward_config(member), &etcd))
     }
 

@@ -55,12 +55,19 @@ pub fn member(cluster: &ValidatedCluster, ordinal: u32) -> EtcdMember {
 }
 
 /// What the object in which a member reports has for its steward: the hash of the configuration that its etcd is to run
-/// with, and whether it joins or leaves. A member that is created after the cluster has formed joins as a learner.
+/// with, the number of members, and whether it joins or leaves. A member that is created after the cluster has formed
+/// joins as a learner.
 fn annotations(cluster: &ValidatedCluster, ordinal: u32) -> BTreeMap<String, String> {
-    let mut annotations = BTreeMap::from([(
-        labels::annotation::WANTED_CONFIG_HASH.to_owned(),
-        config::hash(cluster, ordinal),
-    )]);
+    let mut annotations = BTreeMap::from([
+        (
+            labels::annotation::WANTED_CONFIG_HASH.to_owned(),
+            config::hash(cluster, ordinal),
+        ),
+        (
+            labels::annotation::WANTED_MEMBERS.to_owned(),
+            cluster.replicas.to_string(),
+        ),
+    ]);
     if cluster.has_formed {
         annotations.insert(labels::annotation::CREATE_AS_LEARNER.to_owned(), String::new());
     }

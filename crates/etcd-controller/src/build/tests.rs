@@ -401,9 +401,9 @@ fn labels_of_the_user_do_not_replace_those_of_druid() {
     assert_eq!(service.annotations()["a"], "b");
 }
 
-/// Stewards compare it with the hash of the file that their etcd has read.
+/// Stewards compare them with the files that they have.
 #[test]
-fn the_wanted_hash_is_the_hash_of_the_configuration_file() {
+fn the_annotations_of_members_describe_the_configuration() {
     use api::steward::etcd_config_hash;
     for change in [json!({}), tls()] {
         let objects = built(3, &change);
@@ -411,6 +411,7 @@ fn the_wanted_hash_is_the_hash_of_the_configuration_file() {
             let file = file(&objects, &format!("etcd-{}.yaml", member.name_any()));
             let wanted = &member.annotations()[labels::annotation::WANTED_CONFIG_HASH];
             assert_eq!(*wanted, etcd_config_hash(file.as_object().unwrap()));
+            assert_eq!(member.annotations()[labels::annotation::WANTED_MEMBERS], "3");
         }
     }
 }

@@ -16,8 +16,8 @@ pub mod input;
 mod message;
 
 use self::input::{
-    ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, RecoveryRole,
-    StoredBackups,
+    ClusterFormation, ConfiguredMembers, DataState, DecisionInput, ListedAs, MemberPosition, PeerData,
+    RecoveryRole, StoredBackups,
 };
 
 /// How to start the member, if it may start.
@@ -63,8 +63,10 @@ pub enum WaitReason {
     /// Another process uses the data directory.
     DataDirLocked,
     DataDirUnreadable,
-    /// The Kubernetes API doesn't say whether this Etcd has ever formed a cluster.
+    /// The Kubernetes API doesn't say whether this Etcd has ever formed a cluster, or how many members it has.
     RecordUnreadable,
+    /// Members that the configuration lacks may run the cluster.
+    ConfigOutdated,
     StoreUnreachable,
     /// The other members have no quorum, and at least one may have data.
     PeersUnreachable,
@@ -107,8 +109,9 @@ pub enum RefusalReason {
 
 impl WaitReason {
     /// The reasons that occur only for members without usable data. Other members rely on that.
-    pub const WITHOUT_DATA: [Self; 6] = [
+    pub const WITHOUT_DATA: [Self; 7] = [
         Self::RecordUnreadable,
+        Self::ConfigOutdated,
         Self::StoreUnreachable,
         Self::PeersUnreachable,
         Self::MembersUnknown,
@@ -155,9 +158,18 @@ fn without_recovery(input: &DecisionInput) -> Decision {
         (DataState::OtherCluster, First | Later) => with_data_of_other_cluster(input.listed_as),
         (DataState::MemberRemoved, Only | First | Later) => with_data_of_removed_member(input.listed_as),
         (DataState::StaleReplaceable, Only | First | Later) => Decision::Rejoin,
-        (DataState::Damaged, Only) => without_usable_data_anywhere(input),
-        (DataState::Damaged, First | Later) => with_damaged_data(input),
-        (DataState::Missing, Only | First | Later) => without_data(input),
+        (DataState::Damaged | DataState::Missing, Only | First | Later) => without_usable_data(input),
+    }
+}
+
+fn without_usable_data(input: &DecisionInput) -> Decision {
+    match (input.listed_as, input.configured_members) {
+        // The members that weren't asked may have a quorum.
+        (ListedAs::NoQuorum, ConfiguredMembers::Incomplete) => Decision::Wait(WaitReason::ConfigOutdated),
+        (ListedAs::NoQuorum, ConfiguredMembers::Unknown) => Decision::Wait(WaitReason::RecordUnreadable),
+        _ if input.data == DataState::Missing => without_data(input),
+        _ if input.position == MemberPosition::Only => without_usable_data_anywhere(input),
+        _ => with_damaged_data(input),
     }
 }
 

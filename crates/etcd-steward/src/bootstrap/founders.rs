@@ -97,6 +97,7 @@ mod tests {
             ("other", [Unknown, Unknown], Absent, Some(Unconfirmed)),
         ] {
             let peers = peers.map(|contents| PeerVolume {
+                applied_index: 0,
                 member: String::new(),
                 contents,
             });

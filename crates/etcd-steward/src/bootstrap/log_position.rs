@@ -3,15 +3,23 @@
 //!
 //! Raft can't recover from that: the leader relies on what the member has acknowledged, and etcd panics soon
 //! after each start. The data itself doesn't show it, so its log is compared with the index in the member's
-//! Lease and, after panics, with the other members.
+//! Lease and, after panics, with the other members. Data that lists its member as the only voter is compared with
+//! them at once: it would serve beside them, without a panic.
 
 use etcd_client::StatusResponse;
-use etcd_storage::validate::{self, DataDir, Verdict};
+use etcd_storage::{
+    cluster::Id,
+    validate::{self, DataDir, Verdict},
+};
+use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use tracing::warn;
 
-use super::{data_dir_check::LOCK_TIMEOUT, decision::input::DataState, running_cluster::RunningCluster};
-use crate::member::MemberContext;
+use super::{
+    data_dir_check::LOCK_TIMEOUT, decision::input::DataState, peer_volumes::PeerVolume,
+    running_cluster::RunningCluster,
+};
+use crate::{etcd::hex_id, member::MemberContext};
 
 /// After so many panics in a row, each soon after a start, the log is compared with the other members.
 const MIN_PANICS: u32 = 2;
@@ -61,9 +69,15 @@ pub(super) async fn compare_log(
     data_dir: &DataDir,
     panics: u32,
     cluster: Option<&mut RunningCluster>,
+    volumes: &[PeerVolume],
     notes: &mut Vec<String>,
 ) -> DataState {
-    match (lacks_stored_entries(context, data_dir, notes).await, cluster) {
+    let (of_others, in_lease) = tokio::join!(
+        entry_for_only_voter(context, data_dir, cluster.as_deref(), volumes),
+        entry_in_lease(context, data_dir),
+    );
+    let required: Vec<_> = of_others.into_iter().chain(in_lease).collect();
+    match (lacks_entries(context, data_dir, &required, notes).await, cluster) {
         (true, Some(cluster)) => check_replaceable(context, cluster, notes).await,
         (true, None) => DataState::Stale,
         (false, Some(cluster)) => compare_after_panics(context, data_dir, panics, cluster, notes)
@@ -76,28 +90,85 @@ pub(super) async fn compare_log(
     }
 }
 
-/// Whether the log ends before the index that, by its Lease, the member had stored.
-async fn lacks_stored_entries(context: &MemberContext, data_dir: &DataDir, notes: &mut Vec<String>) -> bool {
-    let Some(kubernetes) = &context.kubernetes else {
-        return false;
+/// An entry that this member's log must have.
+struct RequiredEntry {
+    index: u64,
+    /// Says to users how that is known.
+    evidence: String,
+}
+
+async fn entry_in_lease(context: &MemberContext, data_dir: &DataDir) -> Option<RequiredEntry> {
+    let stored = context
+        .kubernetes
+        .as_ref()?
+        .stored_index(&context.member.name)
+        .await?;
+    stored.is_of(data_dir).then(|| RequiredEntry {
+        index: stored.index,
+        evidence: format!("this member had stored {} by its Lease", stored.index),
+    })
+}
+
+/// Nothing is committed without the only voter, so it has every entry that another member has reached: by that member's
+/// etcd, steward or Lease.
+async fn entry_for_only_voter(
+    context: &MemberContext,
+    data_dir: &DataDir,
+    cluster: Option<&RunningCluster>,
+    volumes: &[PeerVolume],
+) -> Option<RequiredEntry> {
+    let voters = data_dir.members.iter().filter(|member| !member.is_learner);
+    if voters.map(|voter| Id(voter.id)).ne([data_dir.member_id?]) {
+        return None;
+    }
+    let id = hex_id(data_dir.cluster_id?.0);
+    let statuses = match cluster {
+        Some(cluster) => cluster.other_voter_statuses(context).await,
+        None => Vec::new(),
     };
-    let stored = kubernetes.stored_index().await;
-    let Some(stored) = stored.filter(|stored| stored.is_of(data_dir)) else {
-        return false;
-    };
-    if stored.index <= data_dir.consistent_index {
+    let reads = context
+        .other_members()
+        .map(|member| async { context.kubernetes.as_ref()?.stored_index(&member.name).await });
+    let leases = join_all(reads).await.into_iter().flatten();
+    let index = volumes
+        .iter()
+        .filter(|volume| volume.contents.cluster_id() == Some(&id))
+        .map(|volume| volume.applied_index)
+        .chain(statuses.iter().map(StatusResponse::raft_applied_index))
+        .chain(leases.filter_map(|stored| (stored.cluster_id == id).then_some(stored.index)))
+        .max()?;
+    Some(RequiredEntry {
+        index,
+        evidence: format!(
+            "has no other voter, although another member has reached {index}; to use it, the data and the Leases of \
+             the others have to be gone too"
+        ),
+    })
+}
+
+/// Whether the log ends before one of these entries.
+async fn lacks_entries(
+    context: &MemberContext,
+    data_dir: &DataDir,
+    required: &[RequiredEntry],
+    notes: &mut Vec<String>,
+) -> bool {
+    if required
+        .iter()
+        .all(|entry| entry.index <= data_dir.consistent_index)
+    {
         return false;
     }
     let Some(last) = last_log_index(context, data_dir).await else {
         return false;
     };
-    if last < stored.index {
-        notes.push(format!(
-            "the log on the volume ends at raft index {last}, and this member had stored {} by its Lease",
-            stored.index
-        ));
-    }
-    last < stored.index
+    let Some(RequiredEntry { evidence, .. }) = required.iter().find(|entry| entry.index > last) else {
+        return false;
+    };
+    notes.push(format!(
+        "the log on the volume ends at raft index {last}, and {evidence}"
+    ));
+    true
 }
 
 /// Reads the whole log if the check after a clean exit has skipped that.

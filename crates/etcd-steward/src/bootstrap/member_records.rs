@@ -14,7 +14,10 @@ use tracing::warn;
 
 use super::{
     data_origin::majority_of_others,
-    decision::{WaitReason, input::ClusterFormation},
+    decision::{
+        WaitReason,
+        input::{ClusterFormation, ConfiguredMembers},
+    },
     peer_volumes::PeerVolume,
 };
 use crate::{
@@ -36,6 +39,7 @@ pub(super) struct MemberRecords {
     pub(super) created_as_learner: bool,
     /// Whether scaling in removes this member.
     pub(super) is_leaving: bool,
+    pub(super) configured_members: ConfiguredMembers,
     /// This member's annotation of a recovery.
     pub(super) recovery: Option<String>,
     /// What this member has reported.
@@ -80,6 +84,12 @@ impl MemberRecords {
                     status.is_some_and(|status| status.bootstrap.is_some() || status.id.is_some());
                 records.created_as_learner = own.as_ref().is_some_and(Kubernetes::is_created_as_learner);
                 records.is_leaving = own.as_ref().is_some_and(Kubernetes::is_leaving);
+                records.configured_members = if own.as_ref().is_some_and(|own| kubernetes.lacks_members(own))
+                {
+                    ConfiguredMembers::Incomplete
+                } else {
+                    ConfiguredMembers::Complete
+                };
                 records.recovery = own
                     .as_ref()
                     .and_then(|own| own.annotations().get(annotation::RECOVERY).cloned());
@@ -103,6 +113,7 @@ impl MemberRecords {
             Ok(cluster) => Self {
                 bootstrapped_before: cluster.is_some(),
                 clusters: cluster.into_iter().collect(),
+                configured_members: ConfiguredMembers::Complete,
                 is_readable: true,
                 ..Self::default()
             },
@@ -301,6 +312,7 @@ mod tests {
     fn without_all_records_more_members_have_to_report() {
         let volume = |(n, letter)| PeerVolume {
             member: format!("t1-{n}"),
+            applied_index: 0,
             contents: match letter {
                 'e' => VolumeContents::Empty,
                 's' => VolumeContents::Starting,

@@ -16,8 +16,8 @@ use super::{
     decision::{
         Decision,
         input::{
-            ClusterFormation, DataState, DecisionInput, ListedAs, MemberPosition, PeerData, RecoveryRole,
-            StoredBackups,
+            ClusterFormation, ConfiguredMembers, DataState, DecisionInput, ListedAs, MemberPosition,
+            PeerData, RecoveryRole, StoredBackups,
         },
     },
     founders,
@@ -69,9 +69,10 @@ pub(super) async fn observe(
 ) -> Observation {
     let mut notes = Vec::new();
     let (data, data_dir) = check_data_dir(context, cache, &mut notes).await;
-    context
-        .volume_contents
-        .set(volume_contents(data, data_dir.as_ref()));
+    context.volume_contents.set_with_index(
+        volume_contents(data, data_dir.as_ref()),
+        data_dir.as_ref().map_or(0, |data_dir| data_dir.consistent_index),
+    );
     let mut observation = Observation {
         input: DecisionInput {
             data,
@@ -87,6 +88,7 @@ pub(super) async fn observe(
                 (_, 0) => MemberPosition::First,
                 _ => MemberPosition::Later,
             },
+            configured_members: ConfiguredMembers::Unknown,
             created_as_learner: false,
             recovery: RecoveryRole::None,
         },
@@ -124,6 +126,7 @@ impl Observation {
         );
         (self.input.recovery, self.recovery) = recovery::observe(context, &records, None);
         self.input.formation = records.formation(context.cluster.members.len(), &volumes);
+        self.input.configured_members = records.configured_members;
         self.input.created_as_learner = records.created_as_learner;
         self.input.bootstrapped_before |= records.bootstrapped_before;
         self.input.backups = backups;
@@ -214,7 +217,8 @@ impl Observation {
         match origin {
             DataOrigin::ThisEtcd if self.input.data == DataState::Valid => {
                 let cluster = self.cluster.as_mut().filter(|_| data_cluster_runs);
-                self.input.data = compare_log(context, data_dir, panics, cluster, &mut self.notes).await;
+                self.input.data =
+                    compare_log(context, data_dir, panics, cluster, &volumes, &mut self.notes).await;
             }
             DataOrigin::ThisEtcd => {}
             DataOrigin::OtherCluster => self.found_other_cluster(context),

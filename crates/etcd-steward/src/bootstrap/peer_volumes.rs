@@ -14,32 +14,35 @@ use super::decision::input::PeerData;
 use crate::{member::MemberContext, volume::contents::VolumeContents};
 
 /// What the steward of one other member reports.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct PeerVolume {
     /// Name of the member.
     pub(super) member: String,
     pub(super) contents: VolumeContents,
+    /// A Raft index that it has applied in the cluster of `contents`.
+    pub(super) applied_index: u64,
 }
 
 /// Asks the stewards of all other members at once. The contents are unknown for those that don't answer in
 /// time.
 pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> Vec<PeerVolume> {
     let queries = context.other_members().map(|member| async move {
-        let contents = match timeout(limit, query_volume(context, member)).await {
-            Ok(Ok(volume)) => contents_of(&volume, &context.cluster.uid, &member.name),
+        let volume = match timeout(limit, query_volume(context, member)).await {
+            Ok(Ok(volume)) => volume,
             Ok(Err(error)) => {
                 let error = format!("{error:#}");
                 debug!(member = member.name, error, "its steward doesn't answer");
-                VolumeContents::Unknown
+                Volume::default()
             }
             Err(_) => {
                 debug!(member = member.name, ?limit, "its steward doesn't answer in time");
-                VolumeContents::Unknown
+                Volume::default()
             }
         };
         PeerVolume {
             member: member.name.clone(),
-            contents,
+            contents: contents_of(&volume, &context.cluster.uid, &member.name),
+            applied_index: volume.raft_applied_index,
         }
     });
     join_all(queries).await
@@ -129,8 +132,8 @@ mod tests {
             (vec![Damaged, Running("a".into())], PeerData::Usable),
         ] {
             let volumes = contents.into_iter().map(|contents| PeerVolume {
-                member: String::new(),
                 contents,
+                ..PeerVolume::default()
             });
             let volumes: Vec<_> = volumes.collect();
             assert_eq!(summarize(&volumes), expected, "{volumes:?}");
@@ -144,6 +147,7 @@ mod tests {
             member: member.into(),
             data: data.into(),
             cluster_id: cluster.into(),
+            raft_applied_index: 0,
         };
         for (volume, expected) in [
             (volume("u", "m", VolumeData::Empty, ""), Empty),

@@ -150,6 +150,12 @@ impl Kubernetes {
             .contains_key(labels::annotation::LEAVES_CLUSTER)
     }
 
+    /// Whether this member's record names more members than its configuration, which is then outdated.
+    pub fn lacks_members(&self, own: &EtcdMember) -> bool {
+        let wanted = own.annotations().get(labels::annotation::WANTED_MEMBERS);
+        wanted.and_then(|wanted| wanted.parse().ok()) > Some(self.member_names.len())
+    }
+
     /// Removes the learner annotation, once the member votes.
     pub async fn remove_learner_annotation(&self) -> kube::Result<()> {
         let (member, lease) = self.objects(&self.name).await?;

@@ -14,7 +14,7 @@ use crate::etcd::hex_id;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredIndex {
     member_id: String,
-    cluster_id: String,
+    pub cluster_id: String,
     pub index: u64,
 }
 

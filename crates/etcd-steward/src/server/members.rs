@@ -75,7 +75,12 @@ impl Api {
 
     /// What the steward has found on its volume since it was started.
     pub(super) fn own_volume(&self) -> Volume {
-        let (data, cluster_id) = match self.context.volume_contents.get() {
+        let (contents, mut raft_applied_index) = self.context.volume_contents.get_with_index();
+        if let VolumeContents::Running(_) = contents {
+            let reported = self.context.status.read(|status| status.raft_applied_index);
+            raft_applied_index = reported.map_or(0, i64::cast_unsigned);
+        }
+        let (data, cluster_id) = match contents {
             VolumeContents::Unknown => (VolumeData::Unspecified, String::new()),
             VolumeContents::Empty => (VolumeData::Empty, String::new()),
             VolumeContents::Starting => (VolumeData::Starting, String::new()),
@@ -88,6 +93,7 @@ impl Api {
             member: self.context.member.name.clone(),
             data: data.into(),
             cluster_id,
+            raft_applied_index,
         }
     }
 

@@ -53,14 +53,23 @@ impl fmt::Display for VolumeContents {
 /// The contents of this member's volume: written by the bootstrap, read by the API that other members'
 /// stewards ask.
 #[derive(Debug, Clone, Default)]
-pub struct OwnVolumeContents(watch::Sender<VolumeContents>);
+pub struct OwnVolumeContents(watch::Sender<(VolumeContents, u64)>);
 
 impl OwnVolumeContents {
     pub fn get(&self) -> VolumeContents {
+        self.get_with_index().0
+    }
+
+    /// With the applied Raft index of intact data, and 0 for all other contents.
+    pub fn get_with_index(&self) -> (VolumeContents, u64) {
         self.0.borrow().clone()
     }
 
     pub fn set(&self, contents: VolumeContents) {
-        self.0.send_replace(contents);
+        self.set_with_index(contents, 0);
+    }
+
+    pub fn set_with_index(&self, contents: VolumeContents, applied_index: u64) {
+        self.0.send_replace((contents, applied_index));
     }
 }

@@ -11,6 +11,7 @@ pub struct DecisionInput {
     pub peer_data: PeerData,
     pub backups: StoredBackups,
     pub position: MemberPosition,
+    pub configured_members: ConfiguredMembers,
     /// Whether the member was created by a scale-out: it has to join the cluster, and must not form one.
     pub created_as_learner: bool,
     pub recovery: RecoveryRole,
@@ -136,4 +137,16 @@ pub enum MemberPosition {
     Later,
     /// The last of several, which scaling in removes from the cluster.
     Leaving,
+}
+
+/// Whether this member's configuration lists all members. Only those that it lists are asked for their data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConfiguredMembers {
+    /// Its record names no higher number of members.
+    Complete,
+    /// The Etcd was scaled out, and the new configuration hasn't arrived yet.
+    Incomplete,
+    /// Its record can't be read.
+    #[default]
+    Unknown,
 }

@@ -13,6 +13,7 @@ impl WaitReason {
             Self::DataDirLocked => condition::DATA_DIR_LOCKED,
             Self::DataDirUnreadable => condition::DATA_DIR_UNREADABLE,
             Self::RecordUnreadable => condition::RECORD_UNREADABLE,
+            Self::ConfigOutdated => condition::CONFIG_OUTDATED,
             Self::StoreUnreachable => condition::STORE_UNREACHABLE,
             Self::PeersUnreachable => condition::PEERS_UNREACHABLE,
             Self::MembersUnknown => condition::MEMBERS_UNKNOWN,
@@ -47,7 +48,12 @@ impl fmt::Display for WaitReason {
             Self::DataDirLocked => "waiting for the process that uses the data directory to release it",
             Self::DataDirUnreadable => "the data directory can't be read; trying again",
             Self::RecordUnreadable => {
-                "the Kubernetes API doesn't say whether this cluster has formed before; trying again"
+                "the Kubernetes API doesn't say whether this cluster has formed before, and with how many members; \
+                 trying again"
+            }
+            Self::ConfigOutdated => {
+                "the Etcd was scaled out, and its new members may run the cluster; waiting for the configuration \
+                 that lists them"
             }
             Self::StoreUnreachable => "the backup store can't be searched for backups; trying again",
             Self::PeersUnreachable => "waiting for a quorum of the other members, to join them",

@@ -81,6 +81,7 @@ fn all_inputs() -> Vec<DecisionInput> {
                         peer_data,
                         backups,
                         position,
+                        configured_members: ConfiguredMembers::Complete,
                         created_as_learner,
                         recovery: RecoveryRole::None,
                     }),
@@ -122,6 +123,25 @@ fn every_combination_with_a_recovery_is_in_its_table_once() {
             .filter(|(roles, data, _)| roles.contains(&recovery) && data.contains(&input.data));
         let decisions: Vec<_> = rows.map(|(.., decision)| *decision).collect();
         assert_eq!(decisions, [decide(&input)], "{input:?}");
+    }
+}
+
+#[test]
+fn members_that_were_not_asked_may_run_the_cluster() {
+    let doubts = [
+        (ConfiguredMembers::Incomplete, WaitReason::ConfigOutdated),
+        (ConfiguredMembers::Unknown, WaitReason::RecordUnreadable),
+    ];
+    for (&(configured_members, reason), &complete) in pairs(&doubts, &all_inputs()) {
+        let input = DecisionInput {
+            configured_members,
+            ..complete
+        };
+        let expected = match (input.data, input.listed_as, input.position) {
+            (Missing | Damaged, NoQuorum, Only | First | Later) => Wait(reason),
+            _ => decide(&complete),
+        };
+        assert_eq!(decide(&input), expected, "{input:?}");
     }
 }
 

@@ -67,18 +67,22 @@ impl Kubernetes {
         }
     }
 
-    /// The index up to which this member's log was stored, by its last heartbeat. `None` if there is none, or
+    /// The index up to which a member's log was stored, by its last heartbeat. `None` if there is none, or
     /// the API server doesn't answer soon: a member with intact data must not depend on it.
-    pub async fn stored_index(&self) -> Option<StoredIndex> {
-        let read = timeout(READ_TIMEOUT, self.leases.get_opt(&self.name)).await;
+    pub async fn stored_index(&self, member: &str) -> Option<StoredIndex> {
+        let read = timeout(READ_TIMEOUT, self.leases.get_opt(member)).await;
         let lease = match read {
             Ok(Ok(lease)) => lease?,
             Ok(Err(error)) => {
-                warn!(error = error_chain(&error), "failed to read the member's Lease");
+                warn!(
+                    member,
+                    error = error_chain(&error),
+                    "failed to read the member's Lease"
+                );
                 return None;
             }
             Err(_) => {
-                warn!(after = ?READ_TIMEOUT, "failed to read the member's Lease in time");
+                warn!(member, after = ?READ_TIMEOUT, "failed to read the member's Lease in time");
                 return None;
             }
         };
@@ -139,7 +143,7 @@ mod tests {
                 assert!(path.ends_with("/leases/t1-0"), "{path}");
                 json!({"metadata": {"name": "t1-0", "annotations": annotations}})
             });
-            let stored = kubernetes.stored_index().await;
+            let stored = kubernetes.stored_index("t1-0").await;
             assert_eq!(stored.map(|stored| stored.to_string()).as_deref(), expected);
         }
     }

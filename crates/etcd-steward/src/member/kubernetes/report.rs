@@ -234,11 +234,12 @@ where
 }
 
 /// Reasons of `Initialized` for members without usable data, or with data of another cluster than the recorded one.
-const WITHOUT_OWN_DATA: [&str; 9] = [
+const WITHOUT_OWN_DATA: [&str; 10] = [
     condition::DATA_LOST,
     condition::DATA_CORRUPT,
     condition::DATA_OF_OTHER_CLUSTER,
     condition::RECORD_UNREADABLE,
+    condition::CONFIG_OUTDATED,
     condition::STORE_UNREACHABLE,
     condition::PEERS_UNREACHABLE,
     condition::MEMBERS_UNKNOWN,
