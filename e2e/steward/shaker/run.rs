@@ -5,6 +5,7 @@ mod store_faults;
 use std::{
     collections::BTreeMap,
     fs,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -210,7 +211,11 @@ impl Run {
                 self.wipe(*one)?;
                 self.wipe(*other)?;
             }
-            Fault::RollBack(member, time) => self.roll_back(*member, *time).await?,
+            Fault::RollBack(member, time) => {
+                let copy = self.copy_volume(*member)?;
+                self.keep_running(*time).await?;
+                self.roll_back(*member, &copy)?;
+            }
             Fault::Corrupt(member, part) => {
                 self.rig.members[*member].kill();
                 volume::corrupt(&self.rig.members[*member].data_dir(), *part)?;
@@ -237,6 +242,7 @@ impl Run {
             Fault::Compact(member) => self.request(*member, "/maintenance/compact").await,
             Fault::ChangeOption(count) => self.rig.change_options(json!({"snapshot-count": count}))?,
             Fault::ScaleOut => self.scale_out(load).await?,
+            Fault::ScaleOutAndRollBack => self.scale_out_and_roll_back(load).await?,
             Fault::Recreate { lost } => self.recreate_etcd(*lost).await?,
         }
         Ok(())
@@ -247,16 +253,25 @@ impl Run {
         self.rig.members[member].wipe_volume()
     }
 
-    /// Copies a volume, and puts it back after `age`.
-    async fn roll_back(&mut self, member: usize, age: Duration) -> anyhow::Result<()> {
-        let copy = self.rig.members[member].temp().join("volume-copy");
-        let volume = self.rig.members[member].volume();
-        self.rig.members[member].kill();
-        volume::copy(&volume, &copy)?;
-        self.keep_running(age).await?;
+    fn copy_volume(&mut self, member: usize) -> anyhow::Result<PathBuf> {
+        let member = &mut self.rig.members[member];
+        let copy = member.temp().join("volume-copy");
+        member.kill();
+        volume::copy(&member.volume(), &copy)?;
+        Ok(copy)
+    }
+
+    fn roll_back(&mut self, member: usize, copy: &Path) -> anyhow::Result<()> {
         self.wipe(member)?;
-        volume::copy(&copy.join("."), &volume)?;
+        volume::copy(&copy.join("."), &self.rig.members[member].volume())?;
         Ok(fs::remove_dir_all(copy)?)
+    }
+
+    async fn scale_out_and_roll_back(&mut self, load: &Load) -> anyhow::Result<()> {
+        let copy = self.copy_volume(0)?;
+        self.scale_out(load).await?;
+        self.wait_until_recovered("after the scale-out").await?;
+        self.roll_back(0, &copy)
     }
 
     async fn lose_all(&mut self, store: Option<(StoreFault, Duration)>) -> anyhow::Result<()> {

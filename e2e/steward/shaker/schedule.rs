@@ -69,6 +69,8 @@ pub(crate) enum Fault {
     /// An option of etcd changes.
     ChangeOption(u32),
     ScaleOut,
+    /// After a scale-out, the first member gets back its volume from before.
+    ScaleOutAndRollBack,
     /// The Etcd is created again over its old volumes, of which one may be lost.
     Recreate {
         lost: Option<usize>,
@@ -110,6 +112,7 @@ impl Fault {
             Self::Wipe(_)
                 | Self::WipeTwo(..)
                 | Self::RollBack(..)
+                | Self::ScaleOutAndRollBack
                 | Self::Corrupt(..)
                 | Self::Recreate { lost: Some(_) }
                 | Self::LoseAll { .. }
@@ -135,7 +138,7 @@ impl FaultSchedule {
         let mut scaled = size == 5;
         while schedule.steps.len() < count {
             let fault = schedule.choose(&mut random);
-            if fault == Fault::ScaleOut {
+            if matches!(fault, Fault::ScaleOut | Fault::ScaleOutAndRollBack) {
                 if scaled {
                     continue;
                 }
@@ -188,6 +191,7 @@ impl FaultSchedule {
             29 => Fault::Defragment(member),
             30 => Fault::Compact(member),
             31 => Fault::ChangeOption(random.random_range(100..100_000)),
+            32 if self.steps.len() % 2 == 1 => Fault::ScaleOutAndRollBack,
             32 => Fault::ScaleOut,
             33 | 34 => Fault::Recreate {
                 lost: (size > 1 && random.random_bool(0.5)).then_some(member),
