@@ -15,10 +15,10 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests lint generate-check deny waiting-tests swift-race helm-lint
+test: fmt-check shellcheck tools-ahead build-tests generate-check deny waiting-tests swift-race helm-lint
 
-# The long scenarios in the dev cluster: changes under load, lost nodes, and tasks with faults. CI runs them after `test`
-test-long *args: (lone-scenarios args) (shared-scenarios args)
+# The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
+test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
 
 [private]
 build-tests:
@@ -27,10 +27,23 @@ build-tests:
 # These mostly wait, and leave the processors to each other
 [parallel]
 [private]
-waiting-tests: test-unit cluster-tests store-tests
+waiting-tests: rig-tests crate-tests cluster-tests store-tests
+
+# `test-unit` in two halves. The lints get the processors while the last scenarios wait
+[private]
+rig-tests:
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
+    nice {{ just_executable() }} lint
 
 [private]
-cluster-tests: cluster-ahead basic-scenarios
+crate-tests:
+    tests=$(cargo metadata --no-deps --format-version 1 | \
+      jq -r '.packages[].targets[] | select(.kind == ["test"] and .name != "steward") | "--test=" + .name'); \
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((($(nproc) + 1) / 2))} cargo test --workspace --no-fail-fast --lib --bins $tests
+    cargo test --workspace --doc
+
+[private]
+cluster-tests: cluster-ahead basic-scenarios shake-slice
 
 [parallel]
 [private]
@@ -40,7 +53,7 @@ cluster-ahead: test-cluster images-ahead
 images-ahead: build (up "3") images
 
 [private]
-store-tests: up (test-stores "--skip" swift_race) shake-slice
+store-tests: up (test-stores "--skip" swift_race)
 
 # Swift doesn't create objects atomically. On a busy machine, an upload may be confirmed before the other one replaces it
 swift_race := "store_swift::one_of_two_uploads_wins"
@@ -182,7 +195,7 @@ basic := "basic::e2e_ compaction::e2e_ control::e2e_ documented::e2e_ examples::
 not_basic := "e2e_ " + prepend("--skip=", basic)
 
 [private]
-basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args) (scenarios-of "interruptions" "1" "e2e_" args)
+basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args)
     e2e/uninstall.sh
 
 [parallel]
