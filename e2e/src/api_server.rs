@@ -1,4 +1,4 @@
-//! A real API server with an etcd of its own, and nothing else: no controllers, no kubelet.
+//! A real API server with an etcd of its own. It has no nodes, and only the controllers that a test asks for.
 
 use std::{
     fs::{self, File},
@@ -23,12 +23,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     machine::{free_port, tool},
-    namespace::reach_condition,
+    namespace::{TestNamespace, reach_condition},
     pki::Authority,
 };
 
 /// The user that [`ApiServer::client`] connects as.
 pub const ADMIN: &str = "admin";
+
+/// The controller that deletes objects whose owners are gone, and ends deletions in the foreground.
+pub const GARBAGE_COLLECTOR: &str = "garbage-collector-controller";
 
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -119,14 +122,14 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Starts the garbage collector of Kubernetes: deletes objects whose owners are gone, and ends deletions in the
-    /// foreground.
-    pub fn start_garbage_collector(&mut self) -> anyhow::Result<()> {
+    /// Starts controllers of Kubernetes, by their names in `kube-controller-manager --controllers`. Install CRDs before:
+    /// the garbage collector takes half a minute to find new ones.
+    pub fn start_controllers(&mut self, names: &[&str]) -> anyhow::Result<()> {
         let kubeconfig = self.folder.path().join("kubeconfig");
         self.write_kubeconfig(ADMIN, self.port, &kubeconfig)?;
         let arguments = [
             format!("--kubeconfig={}", kubeconfig.display()),
-            "--controllers=garbage-collector-controller".to_owned(),
+            format!("--controllers={}", names.join(",")),
             "--leader-elect=false".to_owned(),
             "--secure-port=0".to_owned(),
             "--kube-api-qps=1000".to_owned(),
@@ -215,6 +218,23 @@ fn audit_policy(users: &[&str]) -> Value {
         rules.insert(0, json!({"level": "Metadata", "users": users}));
     }
     json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"], "rules": rules})
+}
+
+/// Runs a scenario that starts a controller of Druid itself, with these controllers of Kubernetes. It can't use the dev
+/// cluster: a controller acts on the Etcds of all namespaces, and so does a Druid that is installed there.
+pub async fn run(
+    controllers: &[&str],
+    scenario: impl AsyncFnOnce(TestNamespace) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut api = ApiServer::start(&[]).await?;
+    let client = api.client().await?;
+    install_crds(&client).await?;
+    if !controllers.is_empty() {
+        api.start_controllers(controllers)?;
+    }
+    let ns = TestNamespace::create(&client, "test").await?;
+    // Without optimizations, each caller has copies of a future on its stack.
+    Box::pin(scenario(ns)).await
 }
 
 /// Installs or updates the CRDs of Druid.

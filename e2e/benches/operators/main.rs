@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
-    api_server::{ApiServer, install_crds},
+    api_server::{ApiServer, GARBAGE_COLLECTOR, install_crds},
     audit::{AuditLog, NAMESPACE},
     controllers::{CONTROLLERS, Controllers},
     simulation::{self, ETCD},
@@ -87,7 +87,7 @@ impl Bench {
         self.measure("Services deleted", repair(&repaired)).await?;
         self.restart().await?;
         heartbeats.abort();
-        self.api.start_garbage_collector()?;
+        self.api.start_controllers(&[GARBAGE_COLLECTOR])?;
         self.measure("delete", for_each(&namespaces, delete)).await
     }
 

@@ -8,16 +8,12 @@ use api::{
     steward::certificates_hash,
     v1alpha1::{Etcd, EtcdMember},
 };
-use e2e::{
-    TestNamespace,
-    api_server::install_crds,
-    namespace::{etcd, run},
-};
+use e2e::{TestNamespace, api_server::run, namespace::etcd};
 use etcd_controller::Config;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::{
     Api,
-    api::{DeleteParams, Patch, PatchParams},
+    api::{Patch, PatchParams},
 };
 use operator::Context;
 use serde_json::json;
@@ -92,15 +88,11 @@ async fn sides(
 }
 
 #[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+#[ignore = "needs kube-apiserver: just test-cluster"]
 async fn cluster_the_ca_of_the_installation_is_replaced_in_steps() -> anyhow::Result<()> {
-    run("ca", |ns| async move {
-        install_crds(&ns.client).await?;
+    run(&[], async |ns| {
         let controller = Controller::start(&ns);
-        let mut manifest = etcd("t1", 3, &json!({}));
-        // No pod is needed, and none could start.
-        manifest["spec"]["backup"]["image"] = json!("localhost/steward:missing");
-        ns.apply::<Etcd>(&manifest).await?;
+        ns.apply::<Etcd>(&etcd("t1", 3, &json!({}))).await?;
         let secrets: Api<Secret> = ns.api();
         let first = sides(&ns, 1, None).await?;
         ns.wait_until("t1-2", "be created", |_: &EtcdMember| true).await?;
@@ -128,9 +120,6 @@ async fn cluster_the_ca_of_the_installation_is_replaced_in_steps() -> anyhow::Re
             sides(&ns, 1, None).await? == second,
             "the certificates have changed again"
         );
-
-        ns.api::<Etcd>().delete("t1", &DeleteParams::default()).await?;
-        ns.wait_until_deleted::<Etcd>("t1").await?;
         controller.stop().await
     })
     .await

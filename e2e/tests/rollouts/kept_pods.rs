@@ -4,32 +4,35 @@ use anyhow::ensure;
 use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
-    namespace::{etcd, observed, run},
+    api_server::run,
+    namespace::{etcd, observed},
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolume, PersistentVolumeClaim, Pod},
+    storage::v1::StorageClass,
 };
 use kube::{
     Api, ResourceExt as _,
-    api::{DeleteParams, Patch, PatchParams, PropagationPolicy},
+    api::{DeleteParams, Patch, PatchParams, PostParams, PropagationPolicy},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::{
-    no_node,
-    stand_ins::{Controller, Kubelet},
-};
+use crate::stand_ins::{CONTROLLERS, Controller, Kubelet};
 
-fn one_member() -> Value {
-    let mut manifest = etcd("t1", 1, &json!({}));
-    manifest["spec"]["schedulingConstraints"] = no_node();
-    manifest["spec"]["storageCapacity"] = json!("1Gi");
-    manifest
+/// Creates the default class, which allows to enlarge volumes.
+async fn create_storage_class(ns: &TestNamespace) -> anyhow::Result<()> {
+    let class = serde_json::from_value(json!({
+        "metadata": {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": true,
+    }))?;
+    let classes = Api::<StorageClass>::all(ns.client.clone());
+    classes.create(&PostParams::default(), &class).await?;
+    Ok(())
 }
 
 /// Only claims with a volume can be enlarged.
-async fn bind_claim(ns: &TestNamespace) -> anyhow::Result<Api<PersistentVolume>> {
+async fn bind_claim(ns: &TestNamespace) -> anyhow::Result<()> {
     let volumes = Api::<PersistentVolume>::all(ns.client.clone());
     let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": ns.name},
@@ -46,18 +49,19 @@ async fn bind_claim(ns: &TestNamespace) -> anyhow::Result<Api<PersistentVolume>>
         status.is_some_and(|status| status.phase.as_deref() == Some("Bound"))
     })
     .await?;
-    Ok(volumes)
+    Ok(())
 }
 
 #[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+#[ignore = "needs kube-apiserver: just test-cluster"]
 async fn cluster_pods_stay_when_volumes_are_enlarged() -> anyhow::Result<()> {
-    run("larger", |ns| async move {
-        let controller = Controller::start(&ns).await?;
-        let mut manifest = one_member();
+    run(&CONTROLLERS, async |ns| {
+        create_storage_class(&ns).await?;
+        let controller = Controller::start(&ns);
+        let mut manifest = etcd("t1", 1, &json!({}));
         ns.apply::<Etcd>(&manifest).await?;
         Kubelet(&ns).report(0, true).await?;
-        let volumes = bind_claim(&ns).await?;
+        bind_claim(&ns).await?;
         let (pods, sets) = (ns.api::<Pod>(), ns.api::<StatefulSet>());
         let (pod, set) = (pods.get("t1-0").await?.uid(), sets.get("t1").await?.uid());
 
@@ -76,18 +80,17 @@ async fn cluster_pods_stay_when_volumes_are_enlarged() -> anyhow::Result<()> {
 
         ns.api::<Etcd>().delete("t1", &DeleteParams::default()).await?;
         ns.wait_until_deleted::<Etcd>("t1").await?;
-        volumes.delete(&ns.name, &DeleteParams::default()).await?;
         controller.stop().await
     })
     .await
 }
 
 #[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+#[ignore = "needs kube-apiserver: just test-cluster"]
 async fn cluster_pods_stay_when_an_etcd_is_deleted_without_them() -> anyhow::Result<()> {
-    run("orphaned", |ns| async move {
-        let controller = Controller::start(&ns).await?;
-        ns.apply::<Etcd>(&one_member()).await?;
+    run(&CONTROLLERS, async |ns| {
+        let controller = Controller::start(&ns);
+        ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
         Kubelet(&ns).report(0, true).await?;
         let pod = ns.api::<Pod>().get("t1-0").await?.uid();
         let params = DeleteParams {

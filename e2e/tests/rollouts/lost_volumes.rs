@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use api::v1alpha1::Etcd;
-use e2e::namespace::{etcd, run};
+use e2e::{api_server::run, namespace::etcd};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::{
     ResourceExt as _,
@@ -10,19 +10,15 @@ use kube::{
 };
 use serde_json::json;
 
-use crate::{
-    no_node,
-    stand_ins::{Controller, Kubelet},
-};
+use crate::stand_ins::{CONTROLLERS, Controller, Kubelet};
 
 #[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+#[ignore = "needs kube-apiserver: just test-cluster"]
 async fn cluster_a_lost_volume_is_replaced() -> anyhow::Result<()> {
-    run("lost-volume", |ns| async move {
-        let controller = Controller::start(&ns).await?;
+    run(&CONTROLLERS, async |ns| {
+        let controller = Controller::start(&ns);
         let kubelet = Kubelet(&ns);
         let mut manifest = etcd("t1", 3, &json!({}));
-        manifest["spec"]["schedulingConstraints"] = no_node();
         manifest["spec"]["maintenance"] = json!({"replaceLostVolumesAfter": "1s"});
         ns.apply::<Etcd>(&manifest).await?;
         for ordinal in 0..3 {

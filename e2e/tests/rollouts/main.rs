@@ -9,25 +9,23 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use api::v1alpha1::Etcd;
-use e2e::namespace::{etcd, run};
+use e2e::{api_server::run, namespace::etcd};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{ResourceExt, api::DeleteParams};
-use serde_json::{Value, json};
-use stand_ins::{Controller, Kubelet};
+use serde_json::json;
+use stand_ins::{CONTROLLERS, Controller, Kubelet};
 
 /// How long pods are watched that must not be replaced.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// With the real StatefulSet controller, but without Druid's processes and nodes: no node takes the pods, and the
-/// test reports their state.
+/// With the real StatefulSet controller, but without Druid's processes and nodes: the test reports the state of the pods.
 #[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+#[ignore = "needs kube-apiserver: just test-cluster"]
 async fn cluster_pods_are_replaced_one_at_a_time() -> anyhow::Result<()> {
-    run("pods", |ns| async move {
-        let controller = Controller::start(&ns).await?;
+    run(&CONTROLLERS, async |ns| {
+        let controller = Controller::start(&ns);
         let kubelet = Kubelet(&ns);
         let mut manifest = etcd("t1", 3, &json!({}));
-        manifest["spec"]["schedulingConstraints"] = no_node();
         ns.apply::<Etcd>(&manifest).await?;
         for ordinal in 0..3 {
             kubelet.report(ordinal, true).await?;
@@ -74,10 +72,4 @@ async fn cluster_pods_are_replaced_one_at_a_time() -> anyhow::Result<()> {
         controller.stop().await
     })
     .await
-}
-
-fn no_node() -> Value {
-    let never = json!({"key": "druid.gardener.cloud/no-such-label", "operator": "Exists"});
-    let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [never]}]});
-    json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}})
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use api::v1alpha1::EtcdMember;
 use async_trait::async_trait;
-use e2e::{TestNamespace, api_server::install_crds};
+use e2e::{TestNamespace, api_server::GARBAGE_COLLECTOR};
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
@@ -17,21 +17,23 @@ use steward_proto::v1::{CreateSnapshotRequest, Member, MemberRole, MoveLeaderRes
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-/// A controller acts on the Etcds of all namespaces, so there is one at a time.
-static CONTROLLER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// The controllers of Kubernetes that act on the StatefulSet of an Etcd, its pods and their claims.
+pub(crate) const CONTROLLERS: [&str; 4] = [
+    GARBAGE_COLLECTOR,
+    "statefulset-controller",
+    "persistentvolume-binder-controller",
+    "persistentvolumeclaim-protection-controller",
+];
 
 /// The etcd-controller.
 pub(crate) struct Controller {
     pub(crate) stewards: Arc<Stewards>,
     context: Context,
     task: JoinHandle<anyhow::Result<()>>,
-    _only_one: tokio::sync::MutexGuard<'static, ()>,
 }
 
 impl Controller {
-    pub(crate) async fn start(ns: &TestNamespace) -> anyhow::Result<Self> {
-        let only_one = CONTROLLER.lock().await;
-        install_crds(&ns.client).await?;
+    pub(crate) fn start(ns: &TestNamespace) -> Self {
         let context = Context::new(ns.client.clone(), "etcd-controller", "e2e", ns.name.clone());
         let stewards = Arc::new(Stewards::default());
         let task = tokio::spawn(etcd_controller::run_with(
@@ -39,12 +41,11 @@ impl Controller {
             etcd_controller::Config::default(),
             Arc::clone(&stewards) as Arc<dyn StewardCalls>,
         ));
-        Ok(Self {
+        Self {
             stewards,
             context,
             task,
-            _only_one: only_one,
-        })
+        }
     }
 
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
