@@ -135,9 +135,10 @@ impl TestNamespace {
         if let Ok(object) = timeout(limit, reach_condition(&api, name, condition)).await {
             object.context("it was deleted")
         } else {
+            // On one line, so that it doesn't push other failures out of the end of a log.
             let now = self.api::<K>().get_opt(name).await?;
             Err(anyhow!(
-                "waited {limit:?} for {} {name} to {what}; it is {now:#?}",
+                "waited {limit:?} for {} {name} to {what}; it is {now:?}",
                 K::kind(&())
             ))
         }
