@@ -15,7 +15,7 @@ use crate::{
 
 impl Rig {
     /// Switches peer TLS on or off for all members, and restarts their stewards.
-    fn switch_peer_tls(&mut self, on: bool) -> anyhow::Result<()> {
+    pub(crate) fn switch_peer_tls(&mut self, on: bool) -> anyhow::Result<()> {
         for member in &mut self.members {
             member.peer_tls = on;
         }

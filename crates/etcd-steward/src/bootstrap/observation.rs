@@ -290,14 +290,19 @@ impl Observation {
     }
 
     /// The peer URLs whose scheme the configuration has to keep if `decision` is carried out: for existing
-    /// data those that it has for this member, else those of the running cluster. A restore makes a new
-    /// cluster, which records the configured ones.
+    /// data those of this member, else those of the running cluster. A restore makes a new cluster, which
+    /// records the configured ones.
     pub(super) fn recorded_peer_urls(&self, decision: Decision) -> Vec<String> {
+        let mut members = self.cluster.iter().flat_map(|cluster| &cluster.members);
+        let own_id = self.data_dir.as_ref().and_then(|data_dir| data_dir.member_id);
         match decision {
             Decision::Restore | Decision::Recover | Decision::Wait(_) | Decision::Refuse(_) => Vec::new(),
-            Decision::StartOnData => self.data_dir.iter().flat_map(own_peer_urls).cloned().collect(),
+            // The cluster comes first: the data may be from before a switch of the scheme.
+            Decision::StartOnData => match members.find(|member| Some(Id(member.id())) == own_id) {
+                Some(own) => own.peer_urls().to_vec(),
+                None => self.data_dir.iter().flat_map(own_peer_urls).cloned().collect(),
+            },
             Decision::FormCluster | Decision::StartAsLearner | Decision::Join | Decision::Rejoin => {
-                let members = self.cluster.iter().flat_map(|cluster| &cluster.members);
                 members.flat_map(|member| member.peer_urls().to_vec()).collect()
             }
         }
