@@ -104,7 +104,12 @@ impl KubeApi {
     }
 
     pub(crate) fn create_lease(&self, name: &str) {
-        let path = format!("{}/{name}", Lease::url_path(&(), Some("lab")));
+        self.create::<Lease>(name);
+    }
+
+    /// Creates an object with nothing but its name, or replaces one by that.
+    pub(crate) fn create<K: Resource<DynamicType = ()>>(&self, name: &str) {
+        let path = format!("{}/{name}", K::url_path(&(), Some("lab")));
         let metadata = json!({"name": name, "namespace": "lab", "uid": name});
         self.objects().insert(path, json!({"metadata": metadata}));
     }

@@ -344,7 +344,7 @@ impl Bootstrap {
     }
 }
 
-/// Reports the member's IDs from the data that etcd is started on. etcd itself can be asked only when it
+/// Reports the member's IDs and its index from the data that etcd is started on. etcd itself can be asked only when it
 /// serves, which takes long for a learner.
 fn report_identity(context: &MemberContext, data_dir: &DataDir) {
     context.stored_voters.set(data_dir);
@@ -358,6 +358,7 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir) {
     context.status.update(|status| {
         status.id = Some(hex_id(member_id.0));
         status.cluster_id = Some(hex_id(cluster_id.0));
+        status.raft_applied_index = data_dir.consistent_index.try_into().ok();
         if let Some(scheme) = own_peer_urls(data_dir).next().and_then(|url| scheme_of(url)) {
             status.peer_tls_enabled = Some(scheme == "https");
         }

@@ -1,6 +1,7 @@
 //! A volume from before a scale-out, by which its member is the only voter. It would elect itself, under the cluster's ID.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use api::v1alpha1::EtcdMember;
 use tempfile::TempDir;
 
 use super::{
@@ -60,7 +61,32 @@ async fn rol_01_the_only_voter_waits_while_the_others_are_down() -> anyhow::Resu
     wait_until_recorded(&rig, &api, 1, raft_index(&rig.members[0]).await?).await?;
     rig.kill_all();
     api.delete_lease("t1-0");
-    roll_back_volume(&rig.members[0], &earlier)?;
+    waits_with(&mut rig, &earlier).await
+}
+
+/// The Etcd was created again, so the Leases have no index. Another member has recorded the cluster, and is down again.
+#[tokio::test]
+async fn rol_01_the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Result<()> {
+    let (mut rig, api) = with_leases(1).await?;
+    let earlier = scale_out(&mut rig, Some(&api)).await?;
+    rig.members[1].stop_launcher()?;
+    rig.kill_all();
+    for member in &rig.members {
+        api.delete_lease(&member.name);
+        api.create::<EtcdMember>(&member.name);
+    }
+    rig.members[1].start()?;
+    rig.wait_until("it has recorded the cluster", async || {
+        let status = api.member("t1-1").and_then(|member| member.status);
+        status.and_then(|status| status.cluster_id).context("not yet")
+    })
+    .await?;
+    rig.members[1].kill();
+    waits_with(&mut rig, &earlier).await
+}
+
+async fn waits_with(rig: &mut Rig, earlier: &TempDir) -> anyhow::Result<()> {
+    roll_back_volume(&rig.members[0], earlier)?;
     rig.members[0].start()?;
     let first = &rig.members[0];
     rig.wait_until("it has decided", async || {

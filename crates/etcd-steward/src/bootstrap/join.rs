@@ -98,7 +98,7 @@ pub(super) async fn join(
     context.identity().record_cluster(&context.volume, &cluster_id)?;
     context.status.update(|status| {
         status.id = Some(hex_id(own.id()));
-        status.cluster_id = Some(cluster_id);
+        (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0));
     });
     Ok(initial_cluster(context, listed.members()))
 }

@@ -6,6 +6,8 @@
 //! Lease and, after panics, with the other members. Data that lists its member as the only voter is compared with
 //! them at once: it would serve beside them, without a panic.
 
+use std::path::Path;
+
 use etcd_client::StatusResponse;
 use etcd_storage::{
     cluster::Id,
@@ -77,7 +79,10 @@ pub(super) async fn compare_log(
         entry_in_lease(context, data_dir),
     );
     let required: Vec<_> = of_others.into_iter().chain(in_lease).collect();
-    match (lacks_entries(context, data_dir, &required, notes).await, cluster) {
+    let Some(is_stale) = lacks_entries(&context.data_dir, data_dir, &required, notes).await else {
+        return DataState::Unknown;
+    };
+    match (is_stale, cluster) {
         (true, Some(cluster)) => check_replaceable(context, cluster, notes).await,
         (true, None) => DataState::Stale,
         (false, Some(cluster)) => compare_after_panics(context, data_dir, panics, cluster, notes)
@@ -110,7 +115,7 @@ async fn entry_in_lease(context: &MemberContext, data_dir: &DataDir) -> Option<R
 }
 
 /// Nothing is committed without the only voter, so it has every entry that another member has reached: by that member's
-/// etcd, steward or Lease.
+/// etcd, steward, record or Lease.
 async fn entry_for_only_voter(
     context: &MemberContext,
     data_dir: &DataDir,
@@ -146,40 +151,46 @@ async fn entry_for_only_voter(
     })
 }
 
-/// Whether the log ends before one of these entries.
+/// Whether the log ends before one of these entries. `None` if it can't be read.
 async fn lacks_entries(
-    context: &MemberContext,
+    path: &Path,
     data_dir: &DataDir,
     required: &[RequiredEntry],
     notes: &mut Vec<String>,
-) -> bool {
+) -> Option<bool> {
     if required
         .iter()
         .all(|entry| entry.index <= data_dir.consistent_index)
     {
-        return false;
+        return Some(false);
     }
-    let Some(last) = last_log_index(context, data_dir).await else {
-        return false;
-    };
+    let last = last_log_index(path, data_dir, notes).await?;
     let Some(RequiredEntry { evidence, .. }) = required.iter().find(|entry| entry.index > last) else {
-        return false;
+        return Some(false);
     };
     notes.push(format!(
         "the log on the volume ends at raft index {last}, and {evidence}"
     ));
-    true
+    Some(true)
 }
 
 /// Reads the whole log if the check after a clean exit has skipped that.
-async fn last_log_index(context: &MemberContext, data_dir: &DataDir) -> Option<u64> {
+async fn last_log_index(path: &Path, data_dir: &DataDir, notes: &mut Vec<String>) -> Option<u64> {
     if data_dir.last_log_index.is_some() {
         return data_dir.last_log_index;
     }
-    let path = context.data_dir.clone();
-    let validation = tokio::task::spawn_blocking(move || validate::full(&path, LOCK_TIMEOUT)).await;
-    match validation {
+    let path = path.to_owned();
+    match tokio::task::spawn_blocking(move || validate::full(&path, LOCK_TIMEOUT)).await {
         Ok(Verdict::Valid(data_dir)) => data_dir.last_log_index,
+        // Nothing shows that it has more than the database.
+        Ok(Verdict::Invalid { reason }) => {
+            notes.push(format!("the data directory is damaged: {reason}"));
+            Some(data_dir.consistent_index)
+        }
+        Ok(Verdict::Unknown { reason }) => {
+            notes.push(format!("read the data directory: {reason}"));
+            None
+        }
         result => {
             warn!(?result, "failed to find the end of the log");
             None
@@ -272,6 +283,24 @@ fn has_room(context: &MemberContext, others: &[StatusResponse], notes: &mut Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The check after a clean exit has passed, and the complete one doesn't.
+    #[tokio::test]
+    async fn a_log_that_cannot_be_checked_does_not_count_as_complete() {
+        let data_dir = DataDir {
+            consistent_index: 10,
+            ..DataDir::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let lacks = async |index| {
+            let evidence = String::new();
+            let required = [RequiredEntry { index, evidence }];
+            lacks_entries(folder.path(), &data_dir, &required, &mut Vec::new()).await
+        };
+        assert_eq!((lacks(10).await, lacks(11).await), (Some(false), None));
+        std::fs::create_dir_all(folder.path().join("member/wal")).unwrap();
+        assert_eq!((lacks(10).await, lacks(11).await), (Some(false), Some(true)));
+    }
 
     #[test]
     fn compares_committed_entries() {

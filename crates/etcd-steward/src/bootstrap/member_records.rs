@@ -46,6 +46,8 @@ pub(super) struct MemberRecords {
     pub(super) own_status: Option<Box<EtcdMemberStatus>>,
     /// Names of other members that have recorded that they have no data.
     members_without_data: BTreeSet<String>,
+    /// The data that members had when they last reported.
+    recorded_volumes: Vec<PeerVolume>,
     pub(super) uncovered: Option<UncoveredRevisions>,
 }
 
@@ -133,6 +135,7 @@ impl MemberRecords {
                 // EtcdMembers may be switched off, or somebody has deleted this one.
                 Ok(None) => records.is_complete = false,
                 Ok(Some(status)) => {
+                    records.recorded_volumes.extend(recorded_volume(&name, &status));
                     if name != context.member.name && reports_no_data(&status) {
                         records.members_without_data.insert(name);
                     }
@@ -148,6 +151,17 @@ impl MemberRecords {
         records.clusters = current_clusters(&statuses);
         records.uncovered = uncovered_revisions(&statuses);
         records
+    }
+
+    /// Replaces the volumes of members whose stewards don't answer by what they have recorded.
+    pub(super) fn with_recorded_volumes(&self, volumes: &[PeerVolume]) -> Vec<PeerVolume> {
+        let or_recorded = |volume: &PeerVolume| {
+            let mut recorded = self.recorded_volumes.iter();
+            let recorded = recorded.find(|recorded| recorded.member == volume.member);
+            let recorded = recorded.filter(|_| volume.contents == VolumeContents::Unknown);
+            recorded.unwrap_or(volume).clone()
+        };
+        volumes.iter().map(or_recorded).collect()
     }
 
     /// Whether this Etcd, with `members` wanted members, has ever formed a cluster. Without the records of
@@ -186,6 +200,15 @@ impl MemberRecords {
 pub(super) fn recorded_cluster(context: &MemberContext) -> Result<Option<String>, VolumeError> {
     let recorded = context.identity().recorded_cluster(&context.volume);
     recorded.inspect_err(|error| warn!(%error, "failed to read this member's record on the volume"))
+}
+
+/// Wherever a member records a cluster, it records its index in that cluster too.
+fn recorded_volume(member: &str, status: &EtcdMemberStatus) -> Option<PeerVolume> {
+    Some(PeerVolume {
+        member: member.to_owned(),
+        contents: VolumeContents::Intact(status.cluster_id.clone()?),
+        applied_index: status.raft_applied_index?.try_into().ok()?,
+    })
 }
 
 /// Whether a member has reported that it has no usable data. Members that found a cluster or restore one had

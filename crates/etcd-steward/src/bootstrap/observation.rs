@@ -217,6 +217,7 @@ impl Observation {
         match origin {
             DataOrigin::ThisEtcd if self.input.data == DataState::Valid => {
                 let cluster = self.cluster.as_mut().filter(|_| data_cluster_runs);
+                let volumes = records.with_recorded_volumes(&volumes);
                 self.input.data =
                     compare_log(context, data_dir, panics, cluster, &volumes, &mut self.notes).await;
             }

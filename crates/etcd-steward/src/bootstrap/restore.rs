@@ -332,6 +332,7 @@ async fn record_cluster(
     identity.record_restored_cluster(&context.volume, cluster_id, previous)?;
     context.status.update(|status| {
         (status.id, status.cluster_id) = (None, Some(cluster_id.to_owned()));
+        status.raft_applied_index = Some(0);
         if let Some(restoration) = &mut status.last_restoration {
             restoration.cluster_id = Some(cluster_id.to_owned());
         }
@@ -351,17 +352,16 @@ async fn record_unless_aborted(
     record: impl Future<Output = Result<(), RestoreError>>,
 ) -> Result<(), RestoreError> {
     let identity = context.identity().recorded(&context.volume)?;
-    let ids = context
-        .status
-        .read(|status| (status.id.clone(), status.cluster_id.clone()));
+    let before = context.status.read(Clone::clone);
     let error = match record.await {
         Ok(()) if super::recovery::is_wanted(context, recovery).await => return Ok(()),
         Ok(()) => RestoreError::Superseded,
         Err(error) => error,
     };
-    context
-        .status
-        .update(|status| (status.id, status.cluster_id) = ids);
+    context.status.update(|status| {
+        (status.id, status.cluster_id) = (before.id, before.cluster_id);
+        status.raft_applied_index = before.raft_applied_index;
+    });
     identity.write(&context.volume)?;
     Err(error)
 }
