@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
 use e2e::{
     TestNamespace,
-    namespace::{WAIT_TIMEOUT, etcd, has_error, has_no_errors, run},
+    namespace::{WAIT_TIMEOUT, etcd, has_error, has_no_errors, reach_condition, run},
 };
 use k8s_openapi::{
     api::core::v1::Pod, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
@@ -16,7 +16,7 @@ use kube::{
     api::{DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Removes all rules from a schema, except for the field that tasks are selected by.
 fn accept_anything(crd: &mut Value) {
@@ -105,6 +105,12 @@ async fn check_undecodable(ns: &TestNamespace) -> anyhow::Result<()> {
     })
     .await?;
     ns.wait_for_events("Undecodable", "broken", 1).await?;
+    let is_reported = |task: Option<&DynamicObject>| {
+        task.is_some_and(|task| task.data["status"]["conditions"][0]["reason"] == "Undecodable")
+    };
+    timeout(WAIT_TIMEOUT, reach_condition(&tasks, "broken", is_reported))
+        .await
+        .context("the task has no condition")?;
 
     members.delete("bad-7", &DeleteParams::default()).await?;
     tasks.delete("broken", &DeleteParams::default()).await?;

@@ -151,6 +151,8 @@ pub mod tls_ready {
 pub mod shared {
     /// Unknown or as before: the Etcd is scaled to zero.
     pub const NOT_CHECKED: &str = "NotChecked";
+    /// Unknown: this version can't decode the object. Tasks have this reason too.
+    pub const UNDECODABLE: &str = "Undecodable";
 }
 
 /// Conditions of an EtcdMember.

@@ -7,8 +7,9 @@ use std::{
 };
 
 use api::{
+    conditions::{all_members_ready, ready},
     labels::{self, annotation, component},
-    v1alpha1::{Etcd, EtcdMember, EtcdStatus, MemberStatus},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdStatus, MemberStatus},
 };
 use async_trait::async_trait;
 use futures::{Stream, StreamExt as _};
@@ -223,6 +224,10 @@ impl Reconciler for Custodian {
         Ok(valid_until.map_or_else(Action::await_change, |time| {
             Action::requeue(backoff::until(time).saturating_add(EXPIRY_DELAY))
         }))
+    }
+
+    fn unknown_if_undecodable(_: &[Condition]) -> &'static [&'static str] {
+        &[ready::TYPE, all_members_ready::TYPE]
     }
 }
 

@@ -1,6 +1,8 @@
 //! Runs a controller's reconciles. An object that can't be decoded, fails or panics is retried with a backoff
 //! of its own, and the controller continues with the others.
 
+mod undecodable;
+
 use std::{
     any::Any,
     collections::HashMap,
@@ -10,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::{conditions::shared::UNDECODABLE, v1alpha1::Condition};
 use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::{
@@ -26,7 +29,7 @@ use service::{Backoff, Reason, Retry, error_chain};
 use tokio::time::timeout;
 use tracing::{Instrument as _, debug, error, info_span, warn};
 
-use crate::runtime::Context;
+use crate::{RequestError, request_error, runtime::Context};
 
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_mins(5);
@@ -54,6 +57,12 @@ pub trait Reconciler: Send + Sync + 'static {
 
     /// Brings the cluster in line with the object. Is repeated after errors and when something has changed.
     async fn reconcile(&self, object: Arc<Self::Object>) -> Result<Action, Self::Error>;
+
+    /// The types of the conditions that become unknown when an object with these conditions can't be decoded.
+    /// [`Reconciler::reconcile`] has to write them again. None if another controller reports it.
+    fn unknown_if_undecodable(_conditions: &[Condition]) -> &'static [&'static str] {
+        &[]
+    }
 }
 
 /// An object as it is watched: one that can't be decoded arrives as such and doesn't break the watch.
@@ -69,6 +78,8 @@ enum DriverError<E: Reason> {
     Timeout,
     #[error("{0}")]
     Undecodable(String),
+    #[error(transparent)]
+    Request(#[from] RequestError),
 }
 
 impl<E: Reason> DriverError<E> {
@@ -77,14 +88,15 @@ impl<E: Reason> DriverError<E> {
             Self::Reconcile(error) => error.reason(),
             Self::Panic(_) => "Panic",
             Self::Timeout => "Timeout",
-            Self::Undecodable(_) => "Undecodable",
+            Self::Undecodable(_) => UNDECODABLE,
+            Self::Request(error) => error.reason(),
         }
     }
 
     fn retry(&self) -> Retry {
         match self {
             Self::Reconcile(error) => error.retry(),
-            Self::Panic(_) | Self::Timeout => Retry::Backoff,
+            Self::Panic(_) | Self::Timeout | Self::Request(_) => Retry::Backoff,
             Self::Undecodable(_) => Retry::OnChange,
         }
     }
@@ -149,13 +161,9 @@ impl<R: Reconciler> Driver<R> {
             match &guard.0 {
                 Ok(object) => self.reconcile_within_limits(Arc::new(object.clone())).await,
                 Err(invalid) => {
-                    let note = format!(
-                        "{} {name} can't be decoded, and nothing is done for it before it is corrected: {}",
-                        R::Object::kind(&()),
-                        invalid.error
-                    );
-                    let events = &self.context.events;
-                    events.warning(&*guard, "Reconcile", "Undecodable", note).await;
+                    undecodable::report(&self.context, &guard, &invalid.error, R::unknown_if_undecodable)
+                        .await
+                        .map_err(request_error("report that it can't be decoded"))?;
                     Err(DriverError::Undecodable(invalid.error.clone()))
                 }
             }

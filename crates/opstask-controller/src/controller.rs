@@ -5,7 +5,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use api::{
     conditions::task as condition,
     labels,
-    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask, TaskState},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdOpsTask, TaskState, find_condition},
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
@@ -108,6 +108,14 @@ impl Reconciler for TaskController {
             ControlFlow::Break(action) => return Ok(action),
         };
         Box::pin(self.execute(task)).await
+    }
+
+    /// The status of a task that has ended is final.
+    fn unknown_if_undecodable(conditions: &[Condition]) -> &'static [&'static str] {
+        match find_condition(conditions, condition::SUCCEEDED) {
+            Some(_) => &[],
+            None => &[condition::PROGRESSING],
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use operator::{
 };
 use serde_json::json;
 
-use crate::controller::ReconcileError;
+use crate::controller::{ReconcileError, TaskController};
 
 const STATUS_FIELDS: &[&str] = &[
     "conditions",
@@ -76,6 +76,10 @@ impl Reconciler for CopyBackupsController {
             }
         }
         Ok(Action::await_change())
+    }
+
+    fn unknown_if_undecodable(conditions: &[Condition]) -> &'static [&'static str] {
+        TaskController::unknown_if_undecodable(conditions)
     }
 }
 

@@ -89,6 +89,9 @@ struct NextStatus {
 impl NextStatus {
     fn wait(&mut self, blocked_by: &str) {
         self.set_state(TaskState::Pending);
+        // It has one if it couldn't be decoded before.
+        let conditions = &mut self.status.conditions;
+        conditions.retain(|old| old.type_ != condition::PROGRESSING);
         let message = format!("waits for task {blocked_by} to end");
         self.set_condition(
             condition::ADMITTED,

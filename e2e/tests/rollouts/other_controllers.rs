@@ -13,17 +13,21 @@ use e2e::{
     api_server::{ApiServer, install_crds},
     audit::NAMESPACE,
     controllers::{CONTROLLERS, Controllers},
+    namespace::{WAIT_TIMEOUT, etcd, observed, reach_condition},
     probe::is_overloaded,
     simulation::{self, ETCD},
 };
 use jiff::Timestamp;
-use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+use k8s_openapi::{
+    api::{batch::v1::Job, core::v1::Pod},
+    apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
 use kube::{
-    Client,
-    api::{DeleteParams, Patch, PatchParams},
+    Api, Client, CustomResourceExt as _,
+    api::{DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams, PostParams},
 };
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The members of [`simulation`] renew their Leases for this time.
 const LEASE_DURATION: Duration = Duration::from_secs(40);
@@ -35,6 +39,7 @@ async fn cluster_controllers_follow_what_is_reported() -> anyhow::Result<()> {
     let api = ApiServer::start(&CONTROLLERS).await?;
     let client = api.client().await?;
     install_crds(&client).await?;
+    let undecodable = store_undecodable_etcd(&client).await?;
     TestNamespace::create(&client, NAMESPACE).await?;
     // Nothing would start a controller again that has lost its Lease.
     let mut settings = CONTROLLERS
@@ -48,6 +53,7 @@ async fn cluster_controllers_follow_what_is_reported() -> anyhow::Result<()> {
         with_heartbeats(&client, "pods", the_status_follows_the_pods),
         with_heartbeats(&client, "compaction", a_failed_compaction_is_reported),
         with_heartbeats(&client, "tasks", tasks_wait_for_each_other),
+        an_undecodable_etcd_is_not_ready(&undecodable),
     )?;
     Ok(())
 }
@@ -110,6 +116,64 @@ async fn the_status_follows_the_pods(ns: &TestNamespace) -> anyhow::Result<()> {
         .context("a status")?;
     ensure!(status.members_ready.as_deref() == Some("1/3"), "{status:?}");
     Ok(())
+}
+
+fn untyped_etcds(ns: &TestNamespace) -> Api<DynamicObject> {
+    let kind = GroupVersionKind::gvk("druid.gardener.cloud", "v1alpha1", "Etcd");
+    ns.dynamic_api(&kind, "etcds")
+}
+
+/// Stores a ready Etcd as if by a version of Druid in which a field has another type.
+async fn store_undecodable_etcd(client: &Client) -> anyhow::Result<TestNamespace> {
+    let field = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/runAsRoot";
+    let retype = json!([{"op": "replace", "path": field, "value": {"type": "integer"}}]);
+    let (params, retype) = (
+        PatchParams::default(),
+        Patch::<()>::Json(serde_json::from_value(retype)?),
+    );
+    let crds = Api::<CustomResourceDefinition>::all(client.clone());
+    crds.patch(Etcd::crd_name(), &params, &retype).await?;
+    let ns = TestNamespace::create(client, "undecodable").await?;
+    let etcds = untyped_etcds(&ns);
+    let mut manifest = etcd(ETCD, 3, &json!({}));
+    manifest["spec"]["runAsRoot"] = json!(7);
+    let (manifest, begun) = (serde_json::from_value(manifest)?, Instant::now());
+    // The API server uses a changed schema some time after it has accepted it.
+    while let Err(error) = etcds.create(&PostParams::default(), &manifest).await {
+        ensure!(begun.elapsed() < WAIT_TIMEOUT, error);
+        sleep(Duration::from_millis(200)).await;
+    }
+    let ready = json!({"type": "Ready", "status": "True", "reason": "Quorate", "message": ""});
+    let status = json!({"status": {"conditions": [ready], "reason": "Quorate"}});
+    etcds.patch_status(ETCD, &params, &Patch::Merge(status)).await?;
+    install_crds(client).await?;
+    Ok(ns)
+}
+
+async fn an_undecodable_etcd_is_not_ready(ns: &TestNamespace) -> anyhow::Result<()> {
+    let etcds = untyped_etcds(ns);
+    let is_reported = |etcd: Option<&DynamicObject>| {
+        etcd.is_some_and(|etcd| etcd.data["status"]["reason"] == "Undecodable")
+    };
+    let reported = timeout(WAIT_TIMEOUT, reach_condition(&etcds, ETCD, is_reported)).await;
+    let reported = reported.ok().flatten().context("the status doesn't say it")?;
+    let ready = &reported.data["status"]["conditions"][0];
+    ensure!(
+        ready["type"] == "Ready" && ready["status"] == "Unknown",
+        "{ready}"
+    );
+    // Each write of the status triggers a reconcile.
+    sleep(Duration::from_secs(3)).await;
+    ensure!(etcds.get(ETCD).await? == reported, "it is written again");
+
+    let correction = Patch::Merge(json!({"spec": {"runAsRoot": null}}));
+    etcds.patch(ETCD, &PatchParams::default(), &correction).await?;
+    ns.wait_until(ETCD, "be observed", observed).await?;
+    simulation::start(ns).await?;
+    tokio::select! {
+        ready = ns.wait_until_ready(ETCD) => ready.map(drop),
+        failure = simulation::send_heartbeats(vec![ns.clone()]) => failure,
+    }
 }
 
 async fn a_failed_compaction_is_reported(ns: &TestNamespace) -> anyhow::Result<()> {

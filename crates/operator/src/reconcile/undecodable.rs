@@ -1,0 +1,69 @@
+//! Reports objects that can't be decoded. Nothing is done for them, so their status would go on saying what was true
+//! before.
+
+use api::{
+    conditions::shared::UNDECODABLE,
+    v1alpha1::{Condition, ConditionStatus},
+};
+use jiff::Timestamp;
+use kube::{
+    Api, Resource, ResourceExt as _,
+    api::{ApiResource, DynamicObject, Patch, PatchParams},
+    core::DeserializeGuard,
+};
+use serde::{Deserialize as _, de::DeserializeOwned};
+use serde_json::json;
+
+use crate::runtime::Context;
+
+/// Publishes an Event, and makes conditions unknown: those whose types `select` returns for the present ones.
+pub(super) async fn report<K>(
+    context: &Context,
+    object: &DeserializeGuard<K>,
+    error: &str,
+    select: fn(&[Condition]) -> &'static [&'static str],
+) -> kube::Result<()>
+where
+    K: Resource<DynamicType = ()> + DeserializeOwned + Sync,
+{
+    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+    let message = format!(
+        "{} {name} can't be decoded, and nothing is done for it before it is corrected: {error}",
+        K::kind(&()),
+    );
+    let events = &context.events;
+    events.warning(object, "Reconcile", UNDECODABLE, &message).await;
+
+    // The cache has only its metadata.
+    let kind = ApiResource::erase::<K>(&());
+    let api = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &kind);
+    let live = api.get_opt(&name).await?;
+    let Some(live) = live.filter(|live| live.clone().try_parse::<K>().is_err()) else {
+        return Ok(());
+    };
+    let before = Vec::<Condition>::deserialize(&live.data["status"]["conditions"]).unwrap_or_default();
+    let mut conditions = before.clone();
+    for type_ in select(&before) {
+        let unknown = Condition::new(*type_, ConditionStatus::Unknown, UNDECODABLE, &message)
+            .observed(live.metadata.generation)
+            .since(&before, Timestamp::now());
+        match conditions.iter_mut().find(|old| old.type_ == *type_) {
+            Some(old) => *old = unknown,
+            None => conditions.push(unknown),
+        }
+    }
+    if conditions == before {
+        return Ok(());
+    }
+    // Server-side apply fails for an object that doesn't fit its schema.
+    let mut patch = json!({
+        "metadata": {"resourceVersion": live.resource_version()}, "status": {"conditions": conditions},
+    });
+    // An Etcd repeats the reason of its most urgent condition there.
+    if live.data["status"]["reason"].is_string() {
+        patch["status"]["reason"] = json!(UNDECODABLE);
+    }
+    api.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch))
+        .await?;
+    Ok(())
+}
