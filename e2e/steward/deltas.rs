@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::{
     backups::check_chain,
-    rig::{Rig, Setup, last_revision, restore_and_dump_with},
+    rig::{Rig, Setup, last_revision, put_key, restore_and_dump_with},
 };
 
 /// Limit for the steward's memory, in bytes.
@@ -107,11 +107,14 @@ async fn del_07_events_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<
     for number in 0..300 {
         let mut value = vec![0_u8; 1 << 20];
         rand::fill(&mut value[..]);
-        let put = client.put(format!("/large/{}", number % 8), value, None).await?;
-        revision = put.header().context("a header")?.revision();
+        revision = put_key(&mut client, &format!("/large/{}", number % 8), value).await?;
     }
     sleep(Duration::from_secs(2)).await;
     rig.unblock_store()?;
+    // Each wait has a limit of its own. How fast 300 MiB are stored depends on what else the machine does.
+    for reached in (50..revision).step_by(50) {
+        rig.wait_until_stored(reached).await?;
+    }
     check_chain(&rig, revision).await?;
     let peak = rig.members[0].peak_memory()?;
     ensure!(peak < MAX_MEMORY, "the steward took {} MiB", peak >> 20);

@@ -139,8 +139,7 @@ async fn snap_11_a_large_database_takes_little_memory() -> anyhow::Result<()> {
     rig.wait_until_stored(1).await?;
     rig.fill("/large/", 256).await?;
     let filled = rig.members[0].peak_memory()?;
-    let (status, answer) = rig.members[0].call("POST", "/snapshot/full").await?;
-    ensure!(status == 200, "{status}: {answer}");
+    rig.take_full_snapshot().await?;
     let size = rig.members[0].db_size().await?;
     ensure!(size > 256 << 20, "{size}");
     let peak = rig.members[0].peak_memory()?;
