@@ -39,7 +39,7 @@ rig-tests:
 crate-tests:
     tests=$(cargo metadata --no-deps --format-version 1 | \
       jq -r '.packages[].targets[] | select(.kind == ["test"] and .name != "steward") | "--test=" + .name'); \
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((($(nproc) + 1) / 2))} cargo test --workspace --no-fail-fast --lib --bins $tests
+    cargo test --workspace --no-fail-fast --lib --bins $tests
     cargo test --workspace --doc
 
 [private]
