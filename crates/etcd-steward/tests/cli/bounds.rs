@@ -67,12 +67,8 @@ fn bomb(path: &Path, compression: Compression, begin: &[u8], filling: u8, count:
     let mut hasher = Sha256::new();
     let piece = vec![filling; 1 << 20];
     let pieces = std::iter::repeat_n(&piece[..], usize::try_from(count >> 20).unwrap());
-    // Deltas have to be rejected long before their checksum, which takes most of the time to compute.
-    let is_delta = begin.starts_with(b"[");
     for bytes in std::iter::once(begin).chain(pieces).chain([end]) {
-        if !is_delta {
-            hasher.update(bytes);
-        }
+        hasher.update(bytes);
         encoder.write_all(bytes).unwrap();
     }
     encoder.write_all(&hasher.finalize()).unwrap();
