@@ -71,8 +71,10 @@ async fn rol_01_the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Resu
     let earlier = scale_out(&mut rig, Some(&api)).await?;
     rig.members[1].stop_launcher()?;
     rig.kill_all();
+    // The first server may still get heartbeats that were under way.
+    let api = KubeApi::start().await?;
+    api.connect(&mut rig)?;
     for member in &rig.members {
-        api.delete_lease(&member.name);
         api.create::<EtcdMember>(&member.name);
     }
     rig.members[1].start()?;
