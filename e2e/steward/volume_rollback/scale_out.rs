@@ -13,9 +13,21 @@ use crate::{
     rig::{Rig, Setup},
 };
 
+async fn wait_until_cluster_recorded(rig: &Rig, api: &KubeApi, member: &str) -> anyhow::Result<String> {
+    rig.wait_until("the cluster is recorded", async || {
+        let status = api.member(member).and_then(|member| member.status);
+        status.and_then(|status| status.cluster_id).context("not yet")
+    })
+    .await
+}
+
 /// Adds two members to a single one. Returns its earlier volume.
 async fn scale_out(rig: &mut Rig, api: Option<&KubeApi>) -> anyhow::Result<TempDir> {
     rig.put("/kept/", 10).await?;
+    if let Some(api) = api {
+        // Before that, the new members would count as founders.
+        wait_until_cluster_recorded(rig, api, "t1-0").await?;
+    }
     rig.members[0].stop_launcher()?;
     rig.members[0].kill();
     let earlier = copy_volume(&rig.members[0])?;
@@ -78,11 +90,7 @@ async fn rol_01_the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Resu
         api.create::<EtcdMember>(&member.name);
     }
     rig.members[1].start()?;
-    rig.wait_until("it has recorded the cluster", async || {
-        let status = api.member("t1-1").and_then(|member| member.status);
-        status.and_then(|status| status.cluster_id).context("not yet")
-    })
-    .await?;
+    wait_until_cluster_recorded(&rig, &api, "t1-1").await?;
     rig.members[1].kill();
     waits_with(&mut rig, &earlier).await
 }
