@@ -18,6 +18,10 @@ pub mod schedule;
 pub mod steward;
 pub mod v1alpha1;
 
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod instantiations;
+
 mod open_enum;
 mod schema;
 mod tolerant;
