@@ -17,7 +17,7 @@ fn damage_log(member: &Member, text: &str) -> anyhow::Result<()> {
     files.try_for_each(|file| {
         let path = file?.path();
         let mut bytes = fs::read(&path)?;
-        let found = bytes.windows(text.len()).position(|part| part == text.as_bytes());
+        let found = memchr::memmem::find(&bytes, text.as_bytes());
         if let Some(at) = found {
             bytes[at] ^= 1;
             fs::write(&path, bytes)?;

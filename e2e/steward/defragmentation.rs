@@ -149,7 +149,11 @@ async fn dfr_09_a_member_with_different_data_is_replaced() -> anyhow::Result<()>
     // It must be in the database file, and not only in the write-ahead log.
     rig.wait_until("the value is on the disk", async || {
         let bytes = fs::read(rig.members[altered].data_dir().join("member/snap/db"))?;
-        ensure!(find(&bytes, b"the true value").next().is_some());
+        ensure!(
+            memchr::memmem::find_iter(&bytes, b"the true value")
+                .next()
+                .is_some()
+        );
         Ok(())
     })
     .await?;
@@ -236,17 +240,9 @@ async fn wait_until_replaced(rig: &Rig, altered: usize, old: u64) -> anyhow::Res
 /// Alters the value in a database file.
 fn alter_value(db: &Path) -> anyhow::Result<()> {
     let mut bytes = fs::read(db)?;
-    let positions: Vec<_> = find(&bytes, b"the true value").collect();
+    let positions: Vec<_> = memchr::memmem::find_iter(&bytes, b"the true value").collect();
     for position in positions {
         bytes[position..position + 14].copy_from_slice(b"the fake value");
     }
     Ok(fs::write(db, bytes)?)
-}
-
-/// All positions of a text.
-fn find<'a>(bytes: &'a [u8], text: &'a [u8]) -> impl Iterator<Item = usize> + 'a {
-    let windows = bytes.windows(text.len()).enumerate();
-    windows
-        .filter(move |(_, window)| *window == text)
-        .map(|(position, _)| position)
 }

@@ -4,13 +4,13 @@
 use std::{io, sync::Arc};
 
 use base64_simd::STANDARD as BASE64;
+use etcd_storage::checksum::Sha256Sum;
 use etcd_storage::{
     compression::Decoder,
     delta::{self, Event, EventKind},
     object::Object,
 };
 use service::error_chain;
-use sha2::{Digest as _, Sha256};
 use snapstore::{Error, ErrorKind, Result, SnapshotStore, StoredSnapshot, manifest::LastEvent};
 use tokio::runtime::Handle;
 
@@ -25,7 +25,7 @@ pub fn manifest_event(event: &Event) -> LastEvent {
         key: BASE64.encode_to_string(&event.key),
         deleted: event.kind == EventKind::Delete,
         version: event.version,
-        value_sha256: hex::encode(Sha256::digest(&event.value)),
+        value_sha256: Sha256Sum::of(&event.value).to_string(),
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     io::{self, Read},
 };
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 /// Length of the checksum in bytes.
 pub const LEN: usize = 32;
@@ -19,8 +19,10 @@ const CHUNK: usize = 256 << 10;
 pub struct Sha256Sum(pub [u8; LEN]);
 
 impl Sha256Sum {
-    pub(crate) fn of(hasher: Sha256) -> Self {
-        Self(hasher.finalize().into())
+    pub fn of(bytes: &[u8]) -> Self {
+        let mut hasher = Sha256::default();
+        hasher.update(bytes);
+        hasher.finish()
     }
 }
 
@@ -35,6 +37,34 @@ impl fmt::Debug for Sha256Sum {
         let mut text = String::new();
         write!(text, "{self}")?;
         f.debug_tuple("Sha256Sum").field(&text).finish()
+    }
+}
+
+/// Computes a [`Sha256Sum`].
+#[derive(Clone)]
+pub struct Sha256(Context);
+
+impl Sha256 {
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    pub fn finish(self) -> Sha256Sum {
+        let mut sum = [0; LEN];
+        sum.copy_from_slice(self.0.finish().as_ref());
+        Sha256Sum(sum)
+    }
+}
+
+impl Default for Sha256 {
+    fn default() -> Self {
+        Self(Context::new(&SHA256))
+    }
+}
+
+impl fmt::Debug for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sha256").finish_non_exhaustive()
     }
 }
 
@@ -78,7 +108,7 @@ impl<R: Read> ChecksummedReader<R> {
         let buffer = vec![0; CHUNK + LEN].into_boxed_slice();
         Self {
             source,
-            hasher: Sha256::new(),
+            hasher: Sha256::default(),
             buffer,
             start: 0,
             data_end: 0,
@@ -153,7 +183,7 @@ impl<R: Read> ChecksummedReader<R> {
                 });
             }
         };
-        let found = Sha256Sum::of(self.hasher);
+        let found = self.hasher.finish();
         if stated == found {
             Ok(found)
         } else {
@@ -168,6 +198,8 @@ impl<R: Read> ChecksummedReader<R> {
 
 #[cfg(test)]
 mod tests {
+    use sha2::Digest as _;
+
     use super::*;
 
     /// Returns a few bytes at a time, so that the checksum is split everywhere.
@@ -183,7 +215,7 @@ mod tests {
     }
 
     fn with_checksum(data: &[u8]) -> Vec<u8> {
-        [data, &Sha256::digest(data)].concat()
+        [data, &sha2::Sha256::digest(data)].concat()
     }
 
     #[test]

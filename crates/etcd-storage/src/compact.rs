@@ -14,12 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use sha2::{Digest, Sha256};
-
 use crate::{
     assemble::{AssembleOptions, BucketRewrite, Durability, Error, LeaseReport, OnProgress, assemble},
     bolt::{self, BulkWriter, Db, Layout},
-    checksum::Sha256Sum,
+    checksum::{Sha256, Sha256Sum},
     full::{IntegrityOverrides, Warnings},
     keep_index::{KeepIndex, KeepIndexBuilder},
     mvcc::{KeyValue, RecordKey, Revision},
@@ -159,7 +157,7 @@ impl<'a> CompactionPlan<'a> {
         let layout = self.write_pages(io::sink())?.1;
         let mut out = HashingWriter {
             out,
-            hasher: Sha256::new(),
+            hasher: Sha256::default(),
         };
         out.write_all(&layout.head()).map_err(write_error)?;
         let (mut out, written) = self.write_pages(out)?;
@@ -168,7 +166,7 @@ impl<'a> CompactionPlan<'a> {
                 "the database changed while it was read",
             )));
         }
-        let sha256 = Sha256Sum::of(out.hasher);
+        let sha256 = out.hasher.finish();
         out.out
             .write_all(&sha256.0)
             .and_then(|()| out.out.flush())

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 
 use base64_simd::STANDARD;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
 use crate::{
     bolt::{self, Db},
@@ -53,7 +52,7 @@ pub fn dump(db: &Db, mut out: impl Write) -> Result<(), Error> {
             mod_revision: record.mod_revision,
             version: record.version,
             lease: record.lease,
-            value_sha256: &Sha256Sum(Sha256::digest(record.value).into()).to_string(),
+            value_sha256: &Sha256Sum::of(record.value).to_string(),
         };
         serde_json::to_writer(&mut out, &line).map_err(io::Error::from)?;
         Ok(out.write_all(b"\n")?)

@@ -20,14 +20,12 @@ mod tree_walk;
 
 use std::{fmt, io, path::Path};
 
-use sha2::{Digest, Sha256};
-
 use self::page_scanner::PageScanner;
 pub use self::{
     error::{Error, PreviousMeta},
     summary::{ChecksumFault, FullSummary, Warnings},
 };
-use crate::checksum::{self, Sha256Sum};
+use crate::checksum::{self, Sha256, Sha256Sum};
 
 /// Damage to a full snapshot that the user accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +61,7 @@ impl Scanner {
         Self {
             tail: [0; checksum::LEN],
             tail_len: 0,
-            hasher: Sha256::new(),
+            hasher: Sha256::default(),
             pages: PageScanner::new(temp_dir),
             len: 0,
             overrides,
@@ -105,7 +103,7 @@ impl Scanner {
             .into());
         }
         let stated = Sha256Sum(self.tail);
-        let found = Sha256Sum::of(self.hasher.clone());
+        let found = self.hasher.clone().finish();
         let fault = self.checksum_fault(stated, found);
         if fault == Some(ChecksumFault::Missing) {
             let tail = self.tail;
@@ -125,7 +123,7 @@ impl Scanner {
             revision: contents.last_revision.max(contents.compact_revision).max(1),
             compact_revision: contents.compact_revision,
             keys: contents.keys,
-            sha256: Sha256Sum::of(self.hasher),
+            sha256: self.hasher.finish(),
             warnings: Warnings {
                 freelist: contents.freelist_fault,
                 previous: contents.previous,

@@ -1,6 +1,6 @@
 //! Size and SHA-256 of content that is read or sent.
 
-use sha2::{Digest as _, Sha256};
+use etcd_storage::checksum::Sha256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digest {
@@ -26,7 +26,7 @@ impl Hasher {
     pub fn finish(self) -> Digest {
         Digest {
             size: self.size,
-            sha256: hex::encode(self.sha256.finalize()),
+            sha256: self.sha256.finish().to_string(),
         }
     }
 }

@@ -4,13 +4,15 @@ use std::{
     fs::{self, File},
     io::{BufWriter, Write as _},
     path::Path,
-    process::{Command, Stdio},
+    process::Command,
     thread,
     time::Duration,
 };
 
-use etcd_storage::compression::{Compression, Encoder};
-use sha2::{Digest as _, Sha256};
+use etcd_storage::{
+    checksum::Sha256,
+    compression::{Compression, Encoder},
+};
 
 use crate::{
     generated::{self, files},
@@ -36,12 +38,13 @@ fn disk(folders: &[&Path]) -> u64 {
 
 /// Runs a command, which must succeed, and measures it.
 fn measure(command: Command, folders: &[&Path]) -> Peak {
-    measure_exit(0, command, folders)
+    measure_exit(0, command, folders).0
 }
 
-/// Runs a command, which must end with this exit code, and measures it.
-fn measure_exit(expected: i32, mut command: Command, folders: &[&Path]) -> Peak {
-    let mut child = command.stdout(Stdio::null()).spawn().unwrap();
+/// Runs a command, which must end with this exit code, and measures it. Also returns its standard output.
+fn measure_exit(expected: i32, mut command: Command, folders: &[&Path]) -> (Peak, String) {
+    let output = tempfile::NamedTempFile::new().unwrap();
+    let mut child = command.stdout(output.reopen().unwrap()).spawn().unwrap();
     let status = format!("/proc/{}/status", child.id());
     let mut peak = Peak::default();
     let code = loop {
@@ -58,20 +61,20 @@ fn measure_exit(expected: i32, mut command: Command, folders: &[&Path]) -> Peak 
     };
     assert_eq!(code.code(), Some(expected), "{code}");
     assert!(peak.memory > 0, "the command wasn't measured");
-    peak
+    (peak, fs::read_to_string(output).unwrap())
 }
 
 /// Writes an object that is small in the store and large when it is decompressed.
 fn bomb(path: &Path, compression: Compression, begin: &[u8], filling: u8, count: u64, end: &[u8]) {
     let mut encoder = Encoder::new(compression, BufWriter::new(File::create(path).unwrap()), 2).unwrap();
-    let mut hasher = Sha256::new();
+    let mut hasher = Sha256::default();
     let piece = vec![filling; 1 << 20];
     let pieces = std::iter::repeat_n(&piece[..], usize::try_from(count >> 20).unwrap());
     for bytes in std::iter::once(begin).chain(pieces).chain([end]) {
         hasher.update(bytes);
         encoder.write_all(bytes).unwrap();
     }
-    encoder.write_all(&hasher.finalize()).unwrap();
+    encoder.write_all(&hasher.finish().0).unwrap();
     encoder.finish().unwrap().flush().unwrap();
 }
 
@@ -130,15 +133,15 @@ fn is_rejected_within_bounds(store: &Path, name: &str, message: &str) {
     let work = dir.path().join("restored.part");
     for args in [&["verify"][..], &[&["restore"][..], &to].concat()] {
         let command = steward([&args[..1], &store_args(store)[..], &args[1..]].concat());
-        let peak = measure_exit(3, command, &[&work]);
+        let (peak, output) = measure_exit(3, command, &[&work]);
         let (memory, disk) = (peak.memory >> 20, peak.disk >> 20);
         let measured = format!(
             "{} of {name}: {memory} MiB of memory, {disk} MiB of disk",
             args[0]
         );
         assert!(peak.memory < MAX_MEMORY_BYTES && disk < 300, "{measured}");
+        assert!(args[0] != "verify" || output.contains(message), "{output}");
     }
-    on(store, "verify", &[]).exits(3).prints(&[message]);
     assert!(!data_dir.exists());
 }
 

@@ -6,10 +6,9 @@ use std::{
 };
 
 use jiff::Timestamp;
-use sha2::{Digest, Sha256};
 
 use super::event::{Event, EventKind, MAX_EVENT_SIZE};
-use crate::checksum::{self, Sha256Sum};
+use crate::checksum::{self, Sha256, Sha256Sum};
 
 /// Bytes that are buffered before they are hashed and written.
 const BUFFER: usize = 64 << 10;
@@ -65,7 +64,7 @@ impl<W: Write> Encoder<W> {
         Self {
             sink,
             buffer,
-            hasher: Sha256::new(),
+            hasher: Sha256::default(),
             flushed: 0,
             events: 0,
             first: 0,
@@ -179,7 +178,7 @@ impl<W: Write> Encoder<W> {
         }
         self.buffer.push(b']');
         self.flush()?;
-        let sha256 = Sha256Sum::of(self.hasher);
+        let sha256 = self.hasher.finish();
         self.sink.write_all(&sha256.0)?;
         let summary = DeltaSummary {
             events: self.events,

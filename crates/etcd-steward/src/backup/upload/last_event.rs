@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::delta::MAX_EVENT_KEY_BYTES;
 use etcd_client::proto::{PbEvent, PbKeyValue};
-use sha2::{Digest as _, Sha256};
+use etcd_storage::checksum::Sha256Sum;
 use snapstore::manifest::LastEvent;
 use tokio::time::timeout;
 use tracing::debug;
@@ -64,6 +64,6 @@ fn choose(events: &[PbEvent], revision: i64) -> Option<LastEvent> {
         key: BASE64.encode_to_string(&kv.key),
         deleted,
         version: kv.version,
-        value_sha256: hex::encode(Sha256::digest(&kv.value)),
+        value_sha256: Sha256Sum::of(&kv.value).to_string(),
     })
 }
