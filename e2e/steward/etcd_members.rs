@@ -19,6 +19,8 @@ use tokio::time::sleep;
 
 use crate::{
     member::Member,
+    membership::kill_and_remove_third,
+    proxy::Proxy,
     rig::{Rig, Setup, member_objects},
 };
 
@@ -324,6 +326,25 @@ async fn cluster_boot_10_a_wrong_volume_is_in_the_status() -> anyhow::Result<()>
             Ok(())
         })
         .await
+    })
+    .await
+}
+
+/// SCL-04: the records confirm its data, so it doesn't wait long for the others. Only they know that it was removed.
+#[tokio::test]
+#[ignore = "needs the API server of the dev cluster: just test-cluster"]
+async fn cluster_scl_04_a_removed_member_rejoins_others_that_answer_late() -> anyhow::Result<()> {
+    namespace::run("scl-04-late", |ns| async move {
+        let mut rig = start_with_etcd_members(&ns).await?;
+        let removed = kill_and_remove_third(&mut rig).await?;
+        let mut proxies = Vec::new();
+        for member in &mut rig.members[..2] {
+            proxies.push(Proxy::answering_late_for(member).await?);
+        }
+        rig.reconfigure()?;
+        rig.restart_stewards()?;
+        rig.wait_until_rejoined(2, removed, 10).await?;
+        rig.wait_until_all_vote().await
     })
     .await
 }

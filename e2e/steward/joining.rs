@@ -76,6 +76,25 @@ async fn a_learner_is_promoted_with_authentication_on() -> anyhow::Result<()> {
     .await
 }
 
+/// Its own steward and the one of the new member have to wait for the answer, not give up and connect again.
+#[tokio::test]
+async fn a_member_joins_an_etcd_that_answers_new_connections_late() -> anyhow::Result<()> {
+    let mut rig = Rig::start(without_store(1)).await?;
+    rig.resize(2)?;
+    let _proxy = Proxy::answering_late_for(&mut rig.members[0]).await?;
+    rig.reconfigure()?;
+    rig.members[0].kill_steward();
+    rig.start_all()?;
+    rig.wait_until("both stewards report a voter", async || {
+        for member in &rig.members {
+            let (reason, message) = member.condition("Ready").await?;
+            ensure!(reason == "Serving", "{}: {reason}: {message}", member.name);
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// A first start fails. Its data directory must not replace the old data that was set aside.
 #[tokio::test]
 async fn old_data_stays_while_a_rejoin_fails() -> anyhow::Result<()> {

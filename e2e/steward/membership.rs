@@ -118,6 +118,14 @@ async fn scl_04_a_removed_member_rejoins() -> anyhow::Result<()> {
     })
     .await?;
     rig.put("/kept/", 10).await?;
+    let removed = kill_and_remove_third(&mut rig).await?;
+    rig.members[2].start()?;
+    rig.wait_until_rejoined(2, removed, 10).await?;
+    rig.wait_until_all_vote().await
+}
+
+/// Returns the ID that it had.
+pub(crate) async fn kill_and_remove_third(rig: &mut Rig) -> anyhow::Result<u64> {
     let removed = rig.members[2].id().await?;
     rig.members[2].kill();
     // etcd refuses until it has been connected to the others for some seconds.
@@ -130,9 +138,7 @@ async fn scl_04_a_removed_member_rejoins() -> anyhow::Result<()> {
         Ok(())
     })
     .await?;
-    rig.members[2].start()?;
-    rig.wait_until_rejoined(2, removed, 10).await?;
-    rig.wait_until_all_vote().await
+    Ok(removed)
 }
 
 /// Adds a member that doesn't run. etcd refuses until the others have been connected for some seconds.

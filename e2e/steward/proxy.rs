@@ -20,6 +20,8 @@ use tokio::{
     time::sleep,
 };
 
+use crate::member::{Member, free_port};
+
 const CHUNK: usize = 16 << 10;
 
 /// Forwards connections to a server, until it is dropped.
@@ -39,6 +41,8 @@ struct Limits {
     rate_back: AtomicU64,
     /// Bytes from the server to the client after which the connection is closed.
     cut_after: AtomicU64,
+    /// Milliseconds until the server's first byte is passed on.
+    delay: AtomicU64,
     shared: SharedLimit,
 }
 
@@ -73,6 +77,7 @@ impl Proxy {
             rate: AtomicU64::new(u64::MAX),
             rate_back: AtomicU64::new(u64::MAX),
             cut_after: AtomicU64::new(u64::MAX),
+            delay: AtomicU64::new(0),
             shared: SharedLimit {
                 rate: AtomicU64::new(u64::MAX),
                 lock: Mutex::default(),
@@ -89,6 +94,15 @@ impl Proxy {
             }
         });
         Ok(Self { port, limits, task })
+    }
+
+    /// Has the stewards, once they are configured again, reach a member's etcd with a first answer that takes 1.5 s. A
+    /// busy etcd takes as long to check the password of a new connection.
+    pub(crate) async fn answering_late_for(member: &mut Member) -> anyhow::Result<Self> {
+        let port = free_port()?;
+        let proxy = Self::start(port, member.set_client_proxy(port)).await?;
+        proxy.limits.delay.store(1500, Ordering::Relaxed);
+        Ok(proxy)
     }
 
     /// Limits each connection to so many bytes a second from the client to the server.
@@ -151,6 +165,7 @@ async fn pace(count: usize, rate: &AtomicU64) {
 
 async fn download(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, limits: &Limits) {
     let (mut buffer, mut passed, mut last_limit) = (vec![0; 64 << 10], 0, 0);
+    sleep(Duration::from_millis(limits.delay.load(Ordering::Relaxed))).await;
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
         let limit = limits.cut_after.load(Ordering::Relaxed);
         if limit != last_limit {

@@ -43,7 +43,7 @@ use self::{
     },
     decision_record::record_decision,
     error::{BootstrapError, MAX_PAUSE},
-    observation::{Observation, own_peer_urls},
+    observation::{Observation, Setbacks, own_peer_urls},
     recovery::RecoveryWatch,
     restore::Occasion,
     validation_cache::ValidationCache,
@@ -94,8 +94,7 @@ impl Attempt {
 
 /// What the attempts before one start of etcd share.
 struct Attempts {
-    /// How often in a row etcd has panicked just before.
-    panics: u32,
+    setbacks: Setbacks,
     cache: ValidationCache,
     /// The decision that was recorded last.
     recorded: Option<BootstrapDecision>,
@@ -108,9 +107,9 @@ struct Attempts {
 }
 
 impl Attempts {
-    fn new(panics: u32) -> Self {
+    fn new(setbacks: Setbacks) -> Self {
         Self {
-            panics,
+            setbacks,
             cache: ValidationCache::default(),
             recorded: None,
             pause: FIRST_PAUSE,
@@ -123,9 +122,9 @@ impl Attempts {
 
 impl Bootstrap {
     /// Returns etcd's configuration once etcd can be started, however long that takes. Meanwhile the member's
-    /// conditions say why. `panics` is how often in a row etcd has panicked just before.
-    pub async fn prepare(&self, panics: u32) -> StartConfig {
-        let mut attempts = Attempts::new(panics);
+    /// conditions say why.
+    async fn prepare(&self, setbacks: Setbacks) -> StartConfig {
+        let mut attempts = Attempts::new(setbacks);
         let mut recovery = RecoveryWatch::new(&self.context);
         loop {
             let (reason, message, max_pause) = match self.attempt(&mut attempts).await {
@@ -145,6 +144,7 @@ impl Bootstrap {
                 Ok(Attempt::Blocked { reason, message }) => (reason, message, MAX_PAUSE),
                 Err(error) => (error.reason(), error_chain(&error), error.max_pause()),
             };
+            attempts.setbacks.was_blocked = true;
             attempts.pause = attempts.pause.min(max_pause);
             self.report_blocked(&mut attempts, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
@@ -212,7 +212,7 @@ impl Bootstrap {
             &self.context,
             self.backups.as_ref(),
             &mut attempts.cache,
-            attempts.panics,
+            attempts.setbacks,
         )
         .await;
         let mut decision = decide(&observation.input);

@@ -15,6 +15,7 @@ pub mod quorum;
 mod quorum_probe;
 mod restored_keys;
 pub mod status;
+mod status_client;
 pub mod stored_index;
 pub mod stored_voters;
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::observation::Setbacks;
+
 /// A run that lasts longer ends a series of crashes.
 const RESET_AFTER: Duration = Duration::from_mins(1);
 /// Doubles with each crash after the second.
@@ -20,6 +22,15 @@ pub(super) struct CrashBackoff {
 }
 
 impl CrashBackoff {
+    /// What the next start begins with.
+    pub(super) fn setbacks(&self) -> Setbacks {
+        Setbacks {
+            crashes: self.crashes,
+            panics: self.panics,
+            was_blocked: false,
+        }
+    }
+
     pub(super) fn record_start(&mut self) {
         self.started = Some(Instant::now());
     }

@@ -70,9 +70,9 @@ impl LauncherService {
         etcd.set_running((!needs_start).then(|| ConfigHash::from(sanitize(&hello.config_hash))));
         loop {
             let event = if needs_start {
-                let panics = self.crashes.lock().await.panics;
+                let setbacks = self.crashes.lock().await.setbacks();
                 tokio::select! {
-                    config = self.bootstrap.prepare(panics) => SessionEvent::Prepared(config),
+                    config = self.bootstrap.prepare(setbacks) => SessionEvent::Prepared(config),
                     message = requests.message() => SessionEvent::Message(message),
                 }
             } else {

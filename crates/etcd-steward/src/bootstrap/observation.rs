@@ -14,7 +14,7 @@ use super::{
     data_dir_check::check_data_dir,
     data_origin::{DataOrigin, OriginInput},
     decision::{
-        Decision,
+        Decision, decide,
         input::{
             ClusterFormation, ConfiguredMembers, DataState, DecisionInput, ListedAs, MemberPosition,
             PeerData, RecoveryRole, StoredBackups,
@@ -35,9 +35,10 @@ use crate::{
     volume::contents::VolumeContents,
 };
 
-/// Limits the wait for another member while no cluster is recorded. A member that runs answers at once; one
-/// that waits for this member, to form the cluster with it, accepts connections and doesn't answer.
-const FORMING_TIMEOUT: Duration = Duration::from_millis(700);
+/// Limits the wait for another member where this one can start without its answer. A member that waits for this
+/// one, to have a quorum, accepts connections and doesn't answer. Never for an answer that is needed: a busy etcd takes
+/// longer than this to check a password, and does so again at each attempt.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Limits the wait for the other members' stewards, which answer from memory.
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits how long a member with intact data waits for the Kubernetes API.
@@ -59,13 +60,30 @@ pub(super) struct Observation {
     pub(super) notes: Vec<String>,
 }
 
-/// Observes everything that matters for this member. `panics` is how often in a row etcd has panicked just
-/// before.
+/// What has gone wrong before an observation.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Setbacks {
+    /// How often in a row etcd has ended soon after its start.
+    pub(super) crashes: u32,
+    /// How often in a row it has panicked just before.
+    pub(super) panics: u32,
+    /// Whether an earlier attempt hasn't led to a start.
+    pub(super) was_blocked: bool,
+}
+
+impl Setbacks {
+    /// Whether only the others can say why the member doesn't start. After one crash they may need its vote instead.
+    fn need_answers(self) -> bool {
+        self.was_blocked || self.crashes.max(self.panics) > 1
+    }
+}
+
+/// Observes everything that matters for this member.
 pub(super) async fn observe(
     context: &MemberContext,
     backups: Option<&BackupSource>,
     cache: &mut ValidationCache,
-    panics: u32,
+    setbacks: Setbacks,
 ) -> Observation {
     let mut notes = Vec::new();
     let (data, data_dir) = check_data_dir(context, cache, &mut notes).await;
@@ -101,7 +119,7 @@ pub(super) async fn observe(
     match (data, &data_dir) {
         (DataState::Valid, Some(data_dir)) => {
             observation
-                .observe_with_data(context, backups, data_dir, panics)
+                .observe_with_data(context, backups, data_dir, setbacks)
                 .await;
             if observation.input.data == DataState::Missing {
                 observation.observe_without_data(context, backups).await;
@@ -145,9 +163,10 @@ impl Observation {
         }
         let mut recorded = records.clusters;
         recorded.extend(recorded_cluster(context).ok().flatten());
-        let limit = match self.input.formation {
-            ClusterFormation::Never | ClusterFormation::Unconfirmed => FORMING_TIMEOUT,
-            ClusterFormation::Formed | ClusterFormation::Unknown => CALL_TIMEOUT,
+        let limit = if decide(&self.input) == Decision::FormCluster {
+            SHORT_TIMEOUT
+        } else {
+            CALL_TIMEOUT
         };
         let clusters = query_peers(context, limit).await;
         match select_cluster(clusters, &context.cluster, &recorded) {
@@ -173,13 +192,13 @@ impl Observation {
         context: &MemberContext,
         backups: Option<&BackupSource>,
         data_dir: &DataDir,
-        panics: u32,
+        setbacks: Setbacks,
     ) {
         let Some(data_cluster) = data_dir.cluster_id.map(|id| hex_id(id.0)) else {
             // Without a log there is nothing to compare.
             return;
         };
-        let (records, clusters, volumes) = query_for_valid_data(context, self.input.position).await;
+        let (records, clusters, volumes) = query_for_valid_data(context, self.input.position, setbacks).await;
         (self.input.recovery, self.recovery) = recovery::observe(context, &records, Some(&data_cluster));
         if records.is_leaving {
             self.input.position = MemberPosition::Leaving;
@@ -218,8 +237,15 @@ impl Observation {
             DataOrigin::ThisEtcd if self.input.data == DataState::Valid => {
                 let cluster = self.cluster.as_mut().filter(|_| data_cluster_runs);
                 let volumes = records.with_recorded_volumes(&volumes);
-                self.input.data =
-                    compare_log(context, data_dir, panics, cluster, &volumes, &mut self.notes).await;
+                self.input.data = compare_log(
+                    context,
+                    data_dir,
+                    setbacks.panics,
+                    cluster,
+                    &volumes,
+                    &mut self.notes,
+                )
+                .await;
             }
             DataOrigin::ThisEtcd => {}
             DataOrigin::OtherCluster => self.found_other_cluster(context),
@@ -310,19 +336,20 @@ impl Observation {
     }
 }
 
-/// Asks the records and the other members at the same time. The limits are short: a member with intact data
-/// shouldn't wait for others.
+/// Asks the records and the other members at the same time. At first the limits are short: a member with intact
+/// data shouldn't wait for others.
 async fn query_for_valid_data(
     context: &MemberContext,
     position: MemberPosition,
+    setbacks: Setbacks,
 ) -> (MemberRecords, Vec<RunningCluster>, Vec<PeerVolume>) {
     let query_others = async {
         if position == MemberPosition::Only {
             return (Vec::new(), Vec::new());
         }
         // If only the volume records the cluster, members that accept connections get more time to answer.
-        let limit = if context.kubernetes.is_some() {
-            FORMING_TIMEOUT
+        let limit = if context.kubernetes.is_some() && !setbacks.need_answers() {
+            SHORT_TIMEOUT
         } else {
             CALL_TIMEOUT
         };
@@ -330,6 +357,8 @@ async fn query_for_valid_data(
     };
     let limit = if recovery::needs_records(context) {
         Duration::MAX
+    } else if setbacks.need_answers() {
+        CALL_TIMEOUT
     } else {
         RECORDS_TIMEOUT
     };

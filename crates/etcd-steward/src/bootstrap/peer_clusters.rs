@@ -22,7 +22,7 @@ pub(super) async fn query_peers(context: &MemberContext, limit: Duration) -> Vec
         if !context.connector.is_listening(member.client_urls.first()?).await {
             return None;
         }
-        let urls = context.serving_urls(member).await;
+        let urls = context.serving_urls(member, limit / 3).await;
         let url = urls.first()?;
         match timeout(limit, RunningCluster::query(&context.connector, url)).await {
             Ok(Ok(cluster)) => Some(cluster),

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Limits the wait for the record of another member, which a connection to its etcd must not depend on.
-const RECORD_TIMEOUT: Duration = Duration::from_millis(250);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The member, its cluster, and access to both. Clones share their state.
 #[derive(Debug, Clone)]
@@ -53,7 +53,8 @@ impl MemberContext {
 
     /// Connects to another wanted member the way its etcd serves now.
     pub async fn connect_to(&self, member: &ClusterMember) -> Result<Client, EtcdError> {
-        self.connector.remote(&self.serving_urls(member).await).await
+        let urls = self.serving_urls(member, RECORD_TIMEOUT).await;
+        self.connector.remote(&urls).await
     }
 
     /// The client URLs of another wanted member, with the scheme that its etcd serves now. After a switch of TLS, etcd
@@ -62,10 +63,10 @@ impl MemberContext {
     ///
     /// The member's own record says which scheme that is. For a moment after a restart it may be the old one. Whoever can
     /// disturb a connection must not be able to have the password sent without TLS, so a failure with one scheme is no
-    /// reason to try the other.
-    pub async fn serving_urls(&self, member: &ClusterMember) -> Vec<String> {
+    /// reason to try the other. If the record can't be read within `limit`, the scheme is the configured one.
+    pub async fn serving_urls(&self, member: &ClusterMember, limit: Duration) -> Vec<String> {
         let urls = member.client_urls.iter();
-        match self.serves_clients_with_tls(member).await {
+        match self.serves_clients_with_tls(member, limit).await {
             Some(true) => urls.map(|url| with_scheme(url, "https")).collect(),
             Some(false) => urls.map(|url| with_scheme(url, "http")).collect(),
             None => urls.cloned().collect(),
@@ -73,9 +74,9 @@ impl MemberContext {
     }
 
     /// `None` if the member has recorded nothing yet, or its record can't be read soon.
-    async fn serves_clients_with_tls(&self, member: &ClusterMember) -> Option<bool> {
+    async fn serves_clients_with_tls(&self, member: &ClusterMember, limit: Duration) -> Option<bool> {
         let kubernetes = self.kubernetes.as_ref()?;
-        match timeout(RECORD_TIMEOUT, kubernetes.member(&member.name)).await {
+        match timeout(limit, kubernetes.member(&member.name)).await {
             Ok(Ok(record)) => record?.status?.client_tls_enabled,
             Ok(Err(error)) => {
                 let error = error_chain(&error);
@@ -217,7 +218,7 @@ mod tests {
                 client_urls: vec![format!("{configured}://t1-1.lab:2379")],
                 ..ClusterMember::default()
             };
-            let urls = context.serving_urls(&member).await;
+            let urls = context.serving_urls(&member, RECORD_TIMEOUT).await;
             assert_eq!(
                 urls,
                 [format!("{expected}://t1-1.lab:2379")],

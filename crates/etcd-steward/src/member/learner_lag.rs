@@ -4,24 +4,22 @@
 use std::time::Duration;
 
 use api::steward::ClusterMember;
-use etcd_client::Client;
 use futures::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::context::MemberContext;
-use crate::etcd::{EtcdError, call};
+use super::{context::MemberContext, status_client::StatusClient};
 
 /// How often a learner asks the others.
 pub(super) const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a follower does, which is rarely behind.
 pub(super) const FOLLOWER_INTERVAL: Duration = Duration::from_secs(10);
-/// A later answer is ignored: the monitor waits for it. Includes the time to read how the member serves.
+/// The monitor waits for this. A later answer counts at the next refresh.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(750);
 /// In Raft entries. Members of a busy cluster are always a little behind.
 const MIN_REPORTED_LAG: u64 = 1000;
 
 /// Asks the other members for their Raft index and keeps the highest.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct LearnerLag {
     context: MemberContext,
     others: Vec<OtherMember>,
@@ -37,25 +35,17 @@ pub(super) struct ClusterProgress {
     pub(super) db_size: u64,
 }
 
-#[derive(Clone)]
+#[derive(Debug)]
 struct OtherMember {
     member: ClusterMember,
-    client: Option<Client>,
-}
-
-impl std::fmt::Debug for OtherMember {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OtherMember")
-            .field("member", &self.member)
-            .finish_non_exhaustive()
-    }
+    client: StatusClient,
 }
 
 impl LearnerLag {
     pub(super) fn new(context: MemberContext) -> Self {
         let others = context.other_members().map(|member| OtherMember {
             member: member.clone(),
-            client: None,
+            client: StatusClient::default(),
         });
         Self {
             others: others.collect(),
@@ -95,21 +85,10 @@ impl LearnerLag {
 
 impl OtherMember {
     async fn progress(&mut self, context: &MemberContext) -> Option<ClusterProgress> {
-        let answer = timeout(STATUS_TIMEOUT, self.query(context)).await;
-        let progress = answer.ok().and_then(Result::ok);
-        if progress.is_none() {
-            self.client = None;
-        }
-        progress
-    }
-
-    async fn query(&mut self, context: &MemberContext) -> Result<ClusterProgress, EtcdError> {
-        let client = match &mut self.client {
-            Some(client) => client,
-            None => self.client.insert(context.connect_to(&self.member).await?),
-        };
-        let status = call("status of another member", STATUS_TIMEOUT, client.status()).await?;
-        Ok(ClusterProgress {
+        let (context, member) = (context.clone(), self.member.clone());
+        let connect = async move { context.connect_to(&member).await };
+        let status = self.client.status(connect, STATUS_TIMEOUT).await.ok()?;
+        Some(ClusterProgress {
             raft_index: status.raft_index(),
             db_size: u64::try_from(status.db_size()).unwrap_or(0),
         })

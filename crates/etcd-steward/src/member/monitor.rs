@@ -11,7 +11,7 @@ use api::{
     conditions::member as condition,
     v1alpha1::{ConditionStatus, EtcdMemberStatus, Initialization, MemberRole, MemberState},
 };
-use etcd_client::{Client, StatusResponse};
+use etcd_client::StatusResponse;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -26,9 +26,10 @@ use super::{
     learner_progress::LearnerProgress,
     quorum_probe::QuorumProbe,
     restored_keys,
+    status_client::StatusClient,
 };
 use crate::{
-    etcd::{CALL_TIMEOUT, EtcdError, call},
+    etcd::{CALL_TIMEOUT, EtcdError},
     etcd_config::{ConfigHash, ServedTls},
 };
 
@@ -59,7 +60,7 @@ pub struct Monitor {
 struct EtcdRun {
     started: Instant,
     last_answer: Option<Instant>,
-    client: Option<Client>,
+    client: StatusClient,
     /// When the voters were last dialed, and which ones were missing for a quorum.
     missing_quorum: Option<(Instant, Option<String>)>,
 }
@@ -69,7 +70,7 @@ impl EtcdRun {
         Self {
             started: Instant::now(),
             last_answer: None,
-            client: None,
+            client: StatusClient::default(),
             missing_quorum: None,
         }
     }
@@ -149,7 +150,6 @@ impl Monitor {
                 restored_keys::count(&self.context.connector, &self.context.status).await;
             }
             Err(error) => {
-                run.client = None;
                 debug!(%error, "etcd doesn't answer");
                 match run.last_answer {
                     None if self.context.status.read(is_joining) => self.report_joining().await,
@@ -170,18 +170,9 @@ impl Monitor {
         } else {
             CALL_TIMEOUT
         };
-        let query = async {
-            let client = match &mut run.client {
-                Some(client) => client,
-                None => run.client.insert(self.context.connector.local().await?),
-            };
-            call("status of etcd", CALL_TIMEOUT, client.status()).await
-        };
-        let late = |_| EtcdError::Timeout {
-            call: "status of etcd",
-            after: limit,
-        };
-        timeout(limit, query).await.map_err(late)?
+        let connector = self.context.connector.clone();
+        let connect = async move { connector.local().await };
+        run.client.status(connect, limit).await
     }
 
     /// A leader isn't behind anybody.

@@ -54,8 +54,14 @@ impl Api {
     }
 
     async fn completes_read(&self) -> bool {
-        let read = async { etcd::revision(&mut self.context.connector.local().await?).await };
-        matches!(timeout(READ_TIMEOUT, read).await, Ok(Ok(_)))
+        // Outside the limit: a busy etcd takes seconds to check the password.
+        let Ok(mut client) = self.context.connector.local().await else {
+            return false;
+        };
+        matches!(
+            timeout(READ_TIMEOUT, etcd::revision(&mut client)).await,
+            Ok(Ok(_))
+        )
     }
 
     async fn recovered_cluster(
