@@ -1,6 +1,7 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
 use api::{
+    conditions::shared::UNDECODABLE,
     labels::{self, COMPONENT, component},
     member_record,
     v1alpha1::Etcd,
@@ -78,7 +79,7 @@ impl Reason for ChildError {
             Self::NotOwned(_) => "NotOurs",
             Self::PredecessorLeft(_) => "PredecessorLeft",
             Self::TakeoverUnsupported(_) => "TakeoverUnsupported",
-            Self::Undecodable { .. } | Self::MemberUndecodable { .. } => "Undecodable",
+            Self::Undecodable { .. } | Self::MemberUndecodable { .. } => UNDECODABLE,
             Self::Request(error) => error.reason(),
         }
     }

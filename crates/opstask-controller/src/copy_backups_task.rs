@@ -27,7 +27,7 @@ use operator::{
 };
 use serde_json::json;
 
-use crate::controller::{ReconcileError, TaskController};
+use crate::controller::ReconcileError;
 
 const STATUS_FIELDS: &[&str] = &[
     "conditions",
@@ -53,7 +53,11 @@ impl Reconciler for CopyBackupsController {
             // etcd-druid has added it. Kubernetes deletes the EtcdOpsTask, which stops the Job.
             let removed = finalizers::remove(client, &*copy, finalizer::DRUID).await;
             removed.map_err(request_error("remove the finalizer"))?;
-        } else if !has_ended(&copy) {
+        } else if !copy
+            .status
+            .as_ref()
+            .is_some_and(|status| has_ended(&status.conditions))
+        {
             let key = ObjectRef::new(&copy.name_any()).within(&copy.namespace().unwrap_or_default());
             match self.tasks.get(&key) {
                 None => drop(create(client, &ops_task(&copy)).await?),
@@ -79,14 +83,17 @@ impl Reconciler for CopyBackupsController {
     }
 
     fn unknown_if_undecodable(conditions: &[Condition]) -> &'static [&'static str] {
-        TaskController::unknown_if_undecodable(conditions)
+        if has_ended(conditions) {
+            &[]
+        } else {
+            &[condition::PROGRESSING]
+        }
     }
 }
 
 /// By its conditions: one that etcd-druid has carried out has no state.
-fn has_ended(copy: &EtcdCopyBackupsTask) -> bool {
-    let mut conditions = copy.status.iter().flat_map(|status| &status.conditions);
-    conditions.any(|found| {
+fn has_ended(conditions: &[Condition]) -> bool {
+    conditions.iter().any(|found| {
         found.is_true() && [condition::SUCCEEDED, condition::FAILED].contains(&found.type_.as_str())
     })
 }
