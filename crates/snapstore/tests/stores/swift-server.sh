@@ -105,6 +105,8 @@ token() { # sets token and url
 up() {
   if token 2>/dev/null; then return; fi # it runs already
   install
+  # The scripts of the dev cluster use the folder only if it has this mark.
+  if [[ -z $(ls -A "$STATE" 2>/dev/null) ]]; then mkdir -p "$STATE" && touch "$STATE/.druid-dev"; fi
   (umask 077 && mkdir -p "$dir"/{etc,data/d1,logs,pids,secret})
   [[ -f $dir/secret/password ]] || (umask 077 && openssl rand -hex 16 | tr -d '\n' >"$dir/secret/password")
   echo "http://127.0.0.1:$PORT" >"$dir/endpoint"
