@@ -15,7 +15,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests generate-check deny waiting-tests swift-race helm-lint
+test: fmt-check shellcheck tools-ahead build-tests build generate-check deny waiting-tests swift-race helm-lint
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -29,11 +29,10 @@ build-tests:
 [private]
 waiting-tests: rig-tests crate-tests cluster-tests store-tests
 
-# `test-unit` in two halves. The lints get the processors while the last scenarios wait
+# `test-unit` in two halves
 [private]
 rig-tests:
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
-    nice {{ just_executable() }} lint
 
 [private]
 crate-tests:
@@ -43,7 +42,17 @@ crate-tests:
     cargo test --workspace --doc
 
 [private]
-cluster-tests: cluster-ahead basic-scenarios shake-slice
+cluster-tests: cluster-ahead basic-scenarios last-tests
+
+[parallel]
+[private]
+last-tests: shake-slice lint-meanwhile
+
+# Clippy gets the processors while the shaker waits. It holds cargo's lock to its end, so the shaker has to start first
+[private]
+lint-meanwhile:
+    sleep 15
+    nice {{ just_executable() }} lint
 
 [parallel]
 [private]
