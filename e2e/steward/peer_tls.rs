@@ -106,6 +106,30 @@ async fn refuses_another_scheme(size: usize, etcd: &'static str, recorded: bool)
     Ok(())
 }
 
+/// TLS-04: the change is reverted, and the steward reads the new file of etcd before it has noticed its own.
+#[tokio::test]
+async fn tls_04_a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
+    rig.members[2].kill();
+    rig.members[2].wipe_volume()?;
+    let file = rig.members[2].volume().with_file_name("config/steward.yaml");
+    rig.members[2].peer_tls = true;
+    rig.reconfigure()?;
+    let outdated = std::fs::read(&file)?;
+    rig.members[2].peer_tls = false;
+    rig.reconfigure()?;
+    std::fs::write(&file, outdated)?;
+    rig.restart_stewards()?;
+    rig.wait_until_refused(2, "Initialized").await?;
+    let listed = rig.members[0].client().await?.member_list().await?;
+    let mut urls = listed.members().iter().flat_map(etcd_client::Member::peer_urls);
+    ensure!(urls.all(|url| url.starts_with("http://")), "{listed:?}");
+    rig.reconfigure()?;
+    rig.restart_stewards()?;
+    rig.wait_until_ready().await?;
+    rig.wait_until_all_vote().await
+}
+
 /// TLS-01: a member whose peers reach both schemes has the cluster record the new one, then restarts etcd with it. If
 /// etcd is started for another reason before, it keeps the recorded one.
 #[tokio::test]

@@ -240,6 +240,9 @@ impl Bootstrap {
         let configured = etcd_config::peer_scheme(&config);
         if !self.context.cluster.mixed_peer_schemes {
             check_peer_scheme(&recorded, configured)?;
+            // It would join with these. They are older than the file if this process is about to start again.
+            let own_urls = &self.context.member.peer_urls;
+            check_peer_scheme(&recorded, own_urls.iter().find_map(|url| scheme_of(url)))?;
         } else if decision == Decision::StartOnData {
             return Ok(other_recorded_scheme(&recorded, configured).map(str::to_owned));
         }
