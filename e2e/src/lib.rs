@@ -16,5 +16,7 @@ pub mod store;
 pub mod tasks;
 pub mod tls;
 
+mod ports;
+
 pub use namespace::TestNamespace;
 pub use probe::WriteProbe;

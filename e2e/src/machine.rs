@@ -3,29 +3,13 @@
 
 use std::{
     env, fs,
-    net::TcpListener,
     path::{Path, PathBuf},
-    process,
-    sync::atomic::{AtomicU32, Ordering},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use serde_json::json;
 
-/// Returns a port between 13000 and 32000 on which nobody listens, and which this process hasn't returned
-/// before. The dev cluster has some below, and Linux gives outgoing connections ports from 32768 on. Each process
-/// begins its search at another port.
-pub fn free_port() -> anyhow::Result<u16> {
-    static RETURNED: AtomicU32 = AtomicU32::new(0);
-    for _ in 0..1000 {
-        let number = process::id() % 200 * 100 + RETURNED.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(13_000 + number % 19_000)?;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("no port is free")
-}
+pub use crate::ports::free_port;
 
 /// Writes a kubeconfig for a server that asks for nothing.
 pub fn write_kubeconfig(url: &str, file: &Path) -> anyhow::Result<()> {

@@ -1,13 +1,15 @@
 //! A real etcd of a given minor version on loopback, and its API.
 
+#[path = "../../../../e2e/src/ports.rs"]
+mod ports;
+
 use std::{
     env,
     fs::File,
     io::{BufRead, BufReader, Read, Write},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::{Path, PathBuf},
-    process::{self, Child, Command, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
+    process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -33,18 +35,6 @@ pub(crate) fn binaries(minor: MinorVersion) -> PathBuf {
     dir
 }
 
-/// A free port below those that Linux gives to outgoing connections, which this process hasn't returned before.
-fn free_port() -> u16 {
-    static RETURNED: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let number = process::id() % 200 * 100 + RETURNED.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(13_000 + number % 19_000).unwrap();
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// Name and ports of a member on loopback.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberAddress {
@@ -57,8 +47,8 @@ impl MemberAddress {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            client_port: free_port(),
-            peer_port: free_port(),
+            client_port: ports::free_port().unwrap(),
+            peer_port: ports::free_port().unwrap(),
         }
     }
 
