@@ -15,7 +15,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests build generate-check deny waiting-tests swift-race helm-lint
+test: fmt-check shellcheck tools-ahead build-tests build generate-check deny local-tests cluster-tests last-tests swift-race helm-lint
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -24,12 +24,12 @@ test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "in
 build-tests:
     cargo test --workspace --no-run
 
-# These mostly wait, and leave the processors to each other
+# `test-unit` in two halves. Not beside the dev cluster's tests: Linux divides the processors by sessions, each daemon has
+# its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-waiting-tests: rig-tests crate-tests cluster-tests store-tests
+local-tests: rig-tests crate-tests
 
-# `test-unit` in two halves
 [private]
 rig-tests:
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
@@ -42,7 +42,7 @@ crate-tests:
     cargo test --workspace --doc
 
 [private]
-cluster-tests: cluster-ahead basic-scenarios last-tests
+cluster-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
@@ -56,7 +56,7 @@ lint-meanwhile:
 
 [parallel]
 [private]
-cluster-ahead: test-cluster images-ahead
+cluster-ahead: test-cluster store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") images
