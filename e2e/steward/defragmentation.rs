@@ -149,11 +149,7 @@ async fn dfr_09_a_member_with_different_data_is_replaced() -> anyhow::Result<()>
     // It must be in the database file, and not only in the write-ahead log.
     rig.wait_until("the value is on the disk", async || {
         let bytes = fs::read(rig.members[altered].data_dir().join("member/snap/db"))?;
-        ensure!(
-            memchr::memmem::find_iter(&bytes, b"the true value")
-                .next()
-                .is_some()
-        );
+        ensure!(memchr::memmem::find(&bytes, b"the true value").is_some());
         Ok(())
     })
     .await?;

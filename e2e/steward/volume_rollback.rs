@@ -195,8 +195,10 @@ async fn rol_01_a_port_in_use_is_not_damage() -> anyhow::Result<()> {
     rig.members[member].start()?;
     rig.wait_until("etcd has exited several times", async || {
         let (reason, message) = rig.members[member].condition("Ready").await?;
+        // Each call waits for the listener, longer than the first pauses between two starts take.
+        let count = message.split(' ').find_map(|word| word.parse::<u32>().ok());
         ensure!(
-            reason == "NotServing" && message.contains("4 times") && message.contains("exit code 1"),
+            reason == "NotServing" && count >= Some(4) && message.contains("exit code 1"),
             "{reason}: {message}"
         );
         Ok(())
