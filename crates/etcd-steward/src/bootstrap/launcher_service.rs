@@ -1,8 +1,7 @@
 //! Serves the launcher in the etcd container: tells it when to start and stop etcd, and takes its reports.
 
-use std::{pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
-use api::{conditions::member as condition, v1alpha1::ConditionStatus};
 use futures::Stream;
 use steward_proto::v1::{
     Exited, Hello, RunRequest, RunResponse, Start, Stop, bootstrap_service_server::BootstrapService,
@@ -127,45 +126,42 @@ impl LauncherService {
         }
     }
 
-    /// After a crash, reports it and waits before the next start.
+    /// After a crash, waits before the next start.
     async fn handle_exit(&self, exited: &Exited) {
-        self.etcd().set_running(None);
         if exited.clean {
             info!("etcd has stopped as it was asked to");
+            self.etcd().set_running(None);
             return;
         }
         let (exit_code, signal) = (exited.exit_code, exited.signal);
-        let (backoff, crashes, panics) = {
-            let mut state = self.crashes.lock().await;
-            let panicked = signal == 0 && exit_code == PANIC_EXIT_CODE;
-            (state.record_exit(panicked), state.crashes, state.panics)
-        };
+        let mut crashes = self.crashes.lock().await;
+        let backoff = crashes.record_exit(signal == 0 && exit_code == PANIC_EXIT_CODE);
         warn!(exit_code, signal, ?backoff, "etcd has ended");
-        if crashes > 1 {
-            let how = if signal == 0 {
-                format!("exit code {exit_code}")
-            } else {
-                format!("signal {signal}")
-            };
-            let hint = if panics > 1 {
-                ". It panicked: its data and the others' may contradict each other, as after a volume was \
-                 put back"
-            } else {
-                ""
-            };
-            let message = format!(
-                "etcd has ended soon after its start {crashes} times, the last time with {how}: see its log; \
-                 started again after {backoff:?}{hint}"
-            );
-            self.bootstrap.context.status.set_condition(
-                condition::READY,
-                ConditionStatus::False,
-                condition::NOT_SERVING,
-                &message,
-            );
-        }
+        let crash_loop = describe_crash_loop(&crashes, exited, backoff);
+        drop(crashes);
+        self.etcd().set_crashed(crash_loop);
         sleep(backoff).await;
     }
+}
+
+/// `None` after a single crash.
+fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -> Option<String> {
+    let how = match last.signal {
+        0 => format!("exit code {}", last.exit_code),
+        signal => format!("signal {signal}"),
+    };
+    let hint = if state.panics > 1 {
+        ". It panicked: its data and the others' may contradict each other, as after a volume was put back"
+    } else {
+        ""
+    };
+    let crashes = state.crashes;
+    (crashes > 1).then(|| {
+        format!(
+            "etcd has ended soon after its start {crashes} times, the last time with {how}: see its log; \
+             started again after {backoff:?}{hint}"
+        )
+    })
 }
 
 /// Returns an empty text for anything that can't be a version or a hash. These values are published, and any
@@ -210,7 +206,43 @@ impl BootstrapService for LauncherService {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use api::{
+        conditions::member as condition,
+        v1alpha1::{MemberState, find_condition},
+    };
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
+    use crate::member::{MemberContext, monitor::Monitor};
+
+    /// Such as an etcd that runs out of memory a few seconds after each start.
+    #[tokio::test(start_paused = true)]
+    async fn crashes_are_reported_also_if_etcd_serves_in_between() {
+        let context = MemberContext::unreachable();
+        let status = context.status.clone();
+        status.update(|status| status.state = Some(MemberState::Started));
+        tokio::spawn(Monitor::new(context.clone()).run(CancellationToken::new()));
+        let backups = None;
+        let running_config = RunningConfig::new(Path::new("/run/etcd.conf.yaml"));
+        let service = LauncherService::new(Bootstrap { context, backups }, running_config);
+        let killed = Exited {
+            signal: 9,
+            ..Exited::default()
+        };
+        for _ in 0..4 {
+            service.etcd().set_running(Some(ConfigHash::from("abc")));
+            sleep(Duration::from_secs(3)).await;
+            service.handle_exit(&killed).await;
+        }
+        let ready = status.read(|status| find_condition(&status.conditions, condition::READY).cloned());
+        let message = ready.unwrap().message;
+        assert!(
+            message.contains("4 times, the last time with signal 9"),
+            "{message}"
+        );
+    }
 
     #[test]
     fn accepts_only_versions_and_hashes_from_the_launcher() {

@@ -8,6 +8,7 @@ use crate::etcd_config::ConfigHash;
 #[derive(Debug, Clone, Default)]
 pub struct EtcdProcess {
     running: watch::Sender<Option<ConfigHash>>,
+    crash_loop: watch::Sender<Option<String>>,
     version: watch::Sender<String>,
     restart_requests: watch::Sender<u64>,
 }
@@ -20,7 +21,19 @@ impl EtcdProcess {
     }
 
     pub(crate) fn set_running(&self, config: Option<ConfigHash>) {
+        self.crash_loop.send_replace(None);
         self.running.send_replace(config);
+    }
+
+    /// Describes the crashes, while etcd doesn't run because it keeps ending soon after its start.
+    pub(super) fn crash_loop(&self) -> Option<String> {
+        self.crash_loop.borrow().clone()
+    }
+
+    pub(crate) fn set_crashed(&self, crash_loop: Option<String>) {
+        // First, since it is read when `running` changes.
+        self.crash_loop.send_replace(crash_loop);
+        self.running.send_replace(None);
     }
 
     /// The version of the etcd binary; empty until the launcher has connected.

@@ -5,7 +5,7 @@ mod answer;
 mod db_size;
 mod transition;
 
-use std::{mem, time::Duration};
+use std::{future::pending, mem, time::Duration};
 
 use api::{
     conditions::member as condition,
@@ -120,24 +120,29 @@ impl Monitor {
             _ = timeout(SILENT_AFTER, self.running.changed()) => {}
             () = shutdown.cancelled() => return,
         }
-        let mut run = EtcdRun::start();
+        let mut running = self.running.clone();
         loop {
-            let Some(config) = self.running.borrow_and_update().clone() else {
-                self.last_db_size = None;
-                self.report_silent("etcd doesn't run");
-                tokio::select! {
-                    changed = self.running.changed() => if changed.is_err() { return },
-                    () = shutdown.cancelled() => return,
-                }
-                run = EtcdRun::start();
-                continue;
-            };
-            self.check(&mut run, &config).await;
+            let config = running.borrow_and_update().clone();
+            // What a check finds after etcd has ended is outdated, and says nothing about the next run.
             tokio::select! {
-                () = sleep(run.poll_interval()) => {}
-                _ = self.running.changed() => {}
+                () = self.follow_run(config) => {}
+                changed = running.changed() => if changed.is_err() { return },
                 () = shutdown.cancelled() => return,
             }
+        }
+    }
+
+    /// Never returns. `config` is `None` if etcd doesn't run.
+    async fn follow_run(&mut self, config: Option<ConfigHash>) {
+        self.last_db_size = None;
+        let Some(config) = config else {
+            self.report_ended();
+            return pending().await;
+        };
+        let mut run = EtcdRun::start();
+        loop {
+            self.check(&mut run, &config).await;
+            sleep(run.poll_interval()).await;
         }
     }
 
@@ -244,6 +249,16 @@ impl Monitor {
             None => self.set_not_ready(condition::NOT_SERVING, error),
         }
         run.missing_quorum = Some((at, missing));
+    }
+
+    fn report_ended(&mut self) {
+        match self.context.etcd.crash_loop() {
+            Some(crashes) => {
+                self.clear_role(&crashes);
+                self.set_not_ready(condition::NOT_SERVING, &crashes);
+            }
+            None => self.report_silent("etcd doesn't run"),
+        }
     }
 
     /// Reports an etcd that has answered before, or doesn't run. A member that is still being prepared keeps
