@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::labels::annotation::WANTED_CONFIG_HASH;
+use etcd_client::MemberAddOptions;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -204,4 +205,18 @@ async fn tls_04_an_outdated_configuration_switches_no_scheme() -> anyhow::Result
         Ok(())
     })
     .await
+}
+
+/// A member added itself just before its configuration was switched. etcd takes no second learner.
+#[tokio::test]
+async fn tls_04_a_learner_that_was_added_with_the_other_scheme_joins() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    rig.resize(2)?;
+    let earlier_url = rig.members[1].peer_url().replace("http://", "https://");
+    let as_learner = MemberAddOptions::new().with_is_learner();
+    let mut client = rig.members[0].client().await?;
+    client.member_add([earlier_url], Some(as_learner)).await?;
+    rig.members[0].kill_steward();
+    rig.start_all()?;
+    rig.wait_until_all_vote().await
 }

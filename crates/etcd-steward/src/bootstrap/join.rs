@@ -63,13 +63,11 @@ pub(super) async fn join(
     if decision == Decision::Rejoin
         && let Some(lost) = cluster.own_entry(context)
     {
-        info!(id = hex_id(lost.id()), "removing the lost member");
-        let start = Instant::now();
-        let removing = client.member_remove(lost.id());
-        let removed = call("remove the lost member", CALL_TIMEOUT, removing).await;
-        let metrics = &context.metrics;
-        metrics.membership_changed(MembershipChange::Remove, removed.is_ok(), start.elapsed());
-        removed.map_err(failed)?;
+        remove(context, cluster, lost).await.map_err(failed)?;
+    }
+    if let Some(outdated) = cluster.own_learner_with_other_scheme(context) {
+        // Not updated: some versions of etcd make a learner a voter when its URL changes.
+        remove(context, cluster, outdated).await.map_err(failed)?;
     }
     volume::move_aside(&context.data_dir)?;
     if decision != Decision::StartAsLearner {
@@ -116,6 +114,18 @@ pub(super) fn as_founder(context: &MemberContext, cluster: &RunningCluster) -> I
     } else {
         InitialCluster::Existing(initial_cluster(context, &cluster.members))
     }
+}
+
+/// Removes an earlier entry of this member.
+async fn remove(context: &MemberContext, cluster: &RunningCluster, entry: &Member) -> Result<(), EtcdError> {
+    info!(id = hex_id(entry.id()), "removing the lost member");
+    let mut client = cluster.client.clone();
+    let start = Instant::now();
+    let removing = client.member_remove(entry.id());
+    let removed = call("remove the lost member", CALL_TIMEOUT, removing).await;
+    let metrics = &context.metrics;
+    metrics.membership_changed(MembershipChange::Remove, removed.is_ok(), start.elapsed());
+    removed.map(drop)
 }
 
 async fn add_learner(context: &MemberContext, cluster: &RunningCluster) -> Result<(), JoinError> {

@@ -8,7 +8,7 @@ use service::error_chain;
 
 use super::decision::input::ListedAs;
 use crate::{
-    etcd::{CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, list_members},
+    etcd::{CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, list_members},
     member::{MemberContext, quorum::Voters},
 };
 
@@ -64,6 +64,19 @@ impl RunningCluster {
                 member.name().is_empty() && member.peer_urls().iter().any(|url| own.peer_urls.contains(url))
             };
             self.members.iter().find(has_own_url)
+        })
+    }
+
+    /// A learner that this member added before peer TLS was switched. It has never started, and can't any more.
+    pub(super) fn own_learner_with_other_scheme(&self, context: &MemberContext) -> Option<&Member> {
+        let own_urls = &context.member.peer_urls;
+        let addresses: Vec<_> = own_urls.iter().filter_map(|url| host_port(url)).collect();
+        let has_own_address =
+            |url: &String| host_port(url).is_some_and(|address| addresses.contains(&address));
+        self.members.iter().find(|member| {
+            let urls = member.peer_urls();
+            let is_unstarted = member.is_learner() && member.client_urls().is_empty();
+            is_unstarted && urls.iter().any(has_own_address) && !urls.iter().any(|url| own_urls.contains(url))
         })
     }
 
