@@ -9,7 +9,9 @@ use std::{future::pending, mem, time::Duration};
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{ConditionStatus, EtcdMemberStatus, Initialization, MemberRole, MemberState},
+    v1alpha1::{
+        Condition, ConditionStatus, EtcdMemberStatus, Initialization, MemberRole, MemberState, find_condition,
+    },
 };
 use etcd_client::StatusResponse;
 use tokio::{
@@ -266,7 +268,12 @@ impl Monitor {
     fn report_silent(&mut self, why: &str) {
         self.clear_role(why);
         let was_member = |status: &EtcdMemberStatus| {
-            status.state == Some(MemberState::Started) || status.role == Some(MemberRole::Learner)
+            // The next start may be under way already.
+            let was_ready =
+                find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true);
+            was_ready
+                || status.state == Some(MemberState::Started)
+                || status.role == Some(MemberRole::Learner)
         };
         if self.context.status.read(was_member) {
             self.set_not_ready(condition::NOT_SERVING, why);
@@ -298,8 +305,6 @@ fn signed(value: u64) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use api::v1alpha1::find_condition;
-
     use super::*;
 
     fn ready(context: &MemberContext) -> (ConditionStatus, String) {
@@ -336,6 +341,16 @@ mod tests {
             assert_eq!(ready, ConditionStatus::False);
             assert!(message.contains(expected), "{running:?}: {message}");
         }
+    }
+
+    #[test]
+    fn a_member_is_not_ready_while_its_next_start_is_prepared() {
+        let context = MemberContext::unreachable();
+        let status = &context.status;
+        status.set_condition(condition::READY, ConditionStatus::True, "Serving", "");
+        status.update(|status| status.state = Some(MemberState::Initializing));
+        Monitor::new(context.clone()).report_ended();
+        assert_eq!(ready(&context).0, ConditionStatus::False);
     }
 
     #[test]
