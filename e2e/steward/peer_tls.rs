@@ -27,6 +27,19 @@ impl Rig {
         })
     }
 
+    /// Leaves a member with peer TLS in the configuration of its steward, and without it in that of its etcd.
+    fn revert_peer_tls_only_for_etcd(&mut self, member: usize) -> anyhow::Result<()> {
+        let file = self.members[member]
+            .volume()
+            .with_file_name("config/steward.yaml");
+        self.members[member].peer_tls = true;
+        self.reconfigure()?;
+        let outdated = std::fs::read(&file)?;
+        self.members[member].peer_tls = false;
+        self.reconfigure()?;
+        Ok(std::fs::write(&file, outdated)?)
+    }
+
     async fn wait_until_refused(&self, member: usize, condition: &str) -> anyhow::Result<()> {
         self.wait_until(&format!("t1-{member} refuses the scheme"), async || {
             let (reason, message) = self.members[member].condition(condition).await?;
@@ -113,13 +126,7 @@ async fn tls_04_a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.members[2].kill();
     rig.members[2].wipe_volume()?;
-    let file = rig.members[2].volume().with_file_name("config/steward.yaml");
-    rig.members[2].peer_tls = true;
-    rig.reconfigure()?;
-    let outdated = std::fs::read(&file)?;
-    rig.members[2].peer_tls = false;
-    rig.reconfigure()?;
-    std::fs::write(&file, outdated)?;
+    rig.revert_peer_tls_only_for_etcd(2)?;
     rig.restart_stewards()?;
     rig.wait_until_refused(2, "Initialized").await?;
     let listed = rig.members[0].client().await?.member_list().await?;
@@ -128,6 +135,24 @@ async fn tls_04_a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<
     rig.reconfigure()?;
     rig.restart_stewards()?;
     rig.wait_until_ready().await?;
+    rig.wait_until_all_vote().await
+}
+
+/// The same while all members reach peers of both kinds. It may join then, but has to serve the URL that it has added.
+#[tokio::test]
+async fn tls_04_a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    rig.resize(2)?;
+    for member in &mut rig.members {
+        member.mixed_peer_schemes = true;
+    }
+    rig.revert_peer_tls_only_for_etcd(1)?;
+    rig.members[0].kill();
+    rig.start_all()?;
+    let started_with = rig.wait_until("its etcd is started", async || rig.members[1].running_config());
+    let started_with = started_with.await?;
+    let url = rig.members[1].listen_peer_url().replace("http://", "https://");
+    ensure!(started_with.contains(&url), "{started_with}");
     rig.wait_until_all_vote().await
 }
 

@@ -227,7 +227,7 @@ impl Bootstrap {
     }
 
     /// Fails before anything is changed if etcd couldn't be started with the configuration. Returns the scheme with
-    /// which it has to serve its peers for now, if that isn't the configured one: `rollout` switches it.
+    /// which it has to serve its peers for now, whatever the file says: `rollout` switches it.
     fn check_config(
         &self,
         decision: Decision,
@@ -238,15 +238,23 @@ impl Bootstrap {
         let config = etcd_config::read(&file)?;
         let recorded = observation.recorded_peer_urls(decision);
         let configured = etcd_config::peer_scheme(&config);
+        // That of the URLs with which it joins. They are older than the file if this process is about to start again.
+        let advertised = self
+            .context
+            .member
+            .peer_urls
+            .iter()
+            .find_map(|url| scheme_of(url));
         if !self.context.cluster.mixed_peer_schemes {
             check_peer_scheme(&recorded, configured)?;
-            // It would join with these. They are older than the file if this process is about to start again.
-            let own_urls = &self.context.member.peer_urls;
-            check_peer_scheme(&recorded, own_urls.iter().find_map(|url| scheme_of(url)))?;
-        } else if decision == Decision::StartOnData {
-            return Ok(other_recorded_scheme(&recorded, configured).map(str::to_owned));
+            check_peer_scheme(&recorded, advertised)?;
         }
-        Ok(None)
+        let scheme = match decision {
+            Decision::StartOnData => other_recorded_scheme(&recorded, configured),
+            Decision::StartAsLearner | Decision::Join | Decision::Rejoin => advertised,
+            _ => None,
+        };
+        Ok(scheme.map(str::to_owned))
     }
 
     async fn carry_out(

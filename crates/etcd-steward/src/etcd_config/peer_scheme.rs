@@ -43,7 +43,9 @@ pub fn other_recorded_scheme<'a>(recorded: &'a [String], configured: Option<&str
 /// Has the configuration serve peers with another scheme.
 pub fn set_peer_scheme(config: &mut Map<String, Value>, scheme: &str) {
     const OPTION: &str = "listen-peer-urls";
-    let urls = config.get(OPTION).and_then(Value::as_str).unwrap_or_default();
+    let Some(urls) = config.get(OPTION).and_then(Value::as_str) else {
+        return;
+    };
     let changed: Vec<_> = urls.split(',').map(|url| with_scheme(url, scheme)).collect();
     config.insert(OPTION.to_owned(), Value::from(changed.join(",")));
 }
