@@ -282,7 +282,7 @@ async fn only_the_backup_owner_reports_backups() -> anyhow::Result<()> {
         "etcdbr_snapshot_required{kind=\"Incr\"}",
         "etcdbr_uncovered_revisions",
     ];
-    let rig = Rig::start(Setup::default()).await?;
+    let rig = Rig::start(Setup::default().with_steady_leader()).await?;
     let revision = rig.put("/stored/", 5).await?;
     rig.wait_until_stored(revision).await?;
     let leader = rig

@@ -35,7 +35,7 @@ async fn churn(rig: &Rig, mebibytes: usize) -> anyhow::Result<()> {
 async fn all_members_are_defragmented_by_schedule() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
         steward: json!({"defragmentationSchedule": "* * * * *"}),
-        ..Setup::default()
+        ..Setup::default().with_steady_leader()
     })
     .await?;
     churn(&rig, 40).await?;

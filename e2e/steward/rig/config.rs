@@ -44,6 +44,12 @@ impl Setup {
         }
     }
 
+    /// The leader changes only by a handover, also if a busy machine holds it up for some seconds.
+    pub(crate) fn with_steady_leader(mut self) -> Self {
+        self.options["election-timeout"] = json!(5000);
+        self
+    }
+
     pub(crate) fn without_backups(size: usize, etcd: &'static str) -> Self {
         Self {
             size,
