@@ -14,6 +14,12 @@ use crate::{
     rig::{Rig, Setup},
 };
 
+/// Other options have the URL too, and may have it earlier.
+pub(crate) fn listens_for_peers(config: &str, url: &str) -> bool {
+    let mut lines = config.lines();
+    lines.any(|line| line.starts_with("listen-peer-urls") && line.contains(url))
+}
+
 impl Rig {
     /// Switches peer TLS on or off for all members, and restarts their stewards.
     pub(crate) fn switch_peer_tls(&mut self, on: bool) -> anyhow::Result<()> {
@@ -152,7 +158,7 @@ async fn tls_04_a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Resu
     let started_with = rig.wait_until("its etcd is started", async || rig.members[1].running_config());
     let started_with = started_with.await?;
     let url = rig.members[1].listen_peer_url().replace("http://", "https://");
-    ensure!(started_with.contains(&url), "{started_with}");
+    ensure!(listens_for_peers(&started_with, &url), "{started_with}");
     rig.wait_until_all_vote().await
 }
 
@@ -175,17 +181,16 @@ async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
         rig.reconfigure()?;
         rig.start_all()?;
         rig.wait_until("the new URL is recorded, and etcd serves it", async || {
+            let config = rig.members[0].running_config()?;
+            ensure!(
+                listens_for_peers(&config, &rig.members[0].listen_peer_url()),
+                "{config}"
+            );
             let listed = rig.members[0].client().await?.member_list().await?;
             let own = listed.members().first().context("a member")?;
             ensure!(*own.peer_urls() == [rig.members[0].peer_url()], "{listed:?}");
-            let (own, log) = (rig.members[0].get_member().await?, rig.members[0].launcher_log());
+            let own = rig.members[0].get_member().await?;
             ensure!(own.error.is_empty(), "{own:?}");
-            let scheme = if https { "https" } else { "http" };
-            let served = log.rsplit("listen-peer-urls").next().unwrap_or_default();
-            ensure!(
-                served.contains(&format!("{scheme}://")),
-                "etcd doesn't listen with {scheme}"
-            );
             Ok(())
         })
         .await?;

@@ -5,6 +5,7 @@ use anyhow::ensure;
 use super::{copy_volume, roll_back_volume};
 use crate::{
     kube_api::KubeApi,
+    peer_tls::listens_for_peers,
     rig::{Rig, Setup},
 };
 
@@ -28,7 +29,7 @@ async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
     rig.wait_until("all members have switched", async || {
         for member in &rig.members {
             let config = member.running_config()?;
-            ensure!(config.contains(&member.listen_peer_url()), "{config}");
+            ensure!(listens_for_peers(&config, &member.listen_peer_url()), "{config}");
         }
         Ok(())
     })
