@@ -160,7 +160,10 @@ async fn dfr_09_a_member_with_different_data_is_replaced() -> anyhow::Result<()>
     rig.members[altered].kill();
     alter_value(&rig.members[altered].data_dir().join("member/snap/db"))?;
     rig.members[altered].start()?;
-    raise_corrupt_alarms(&rig.members[leader], old).await?;
+    rig.wait_until("the alarms are raised", async || {
+        raise_corrupt_alarms(&rig.members[leader], old).await
+    })
+    .await?;
     let own = &rig.members[altered].name;
     rig.wait_until("the member is reported", async || {
         let differences = logged_differences(&rig);
@@ -210,10 +213,14 @@ async fn raise_corrupt_alarms(member: &Member, altered: u64) -> anyhow::Result<(
     Ok(())
 }
 
-/// Number of members with different data, as the leader reports it.
+/// Number of members with different data, as the leader reports it. No etcd is asked who that is: one that rejoins
+/// answers later than the number is reset.
 async fn differing(rig: &Rig) -> anyhow::Result<f64> {
-    let leader = rig.leader().await?;
-    rig.members[leader].metric("etcdbr_members_differing").await
+    let mut highest = 0.0;
+    for member in &rig.members {
+        highest = member.metric("etcdbr_members_differing").await?.max(highest);
+    }
+    Ok(highest)
 }
 
 async fn wait_until_replaced(rig: &Rig, altered: usize, old: u64) -> anyhow::Result<()> {

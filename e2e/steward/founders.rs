@@ -75,7 +75,9 @@ async fn backups_are_restored_instead_of_forming_an_empty_cluster() -> anyhow::R
     rig.change_backup(Setup::default().backup)?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    let kept = rig.client().await?.get("/kept/4", None).await?;
-    ensure!(kept.count() == 1, "the cluster is empty");
+    ensure!(
+        rig.members[0].count_keys("/kept/4").await? == 1,
+        "the cluster is empty"
+    );
     Ok(())
 }

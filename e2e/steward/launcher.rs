@@ -121,16 +121,17 @@ async fn launch_a_crash_loop_backs_off_and_is_reported() -> anyhow::Result<()> {
             reason == "NotServing" && message.contains("exit code 1"),
             "{reason}: {message}"
         );
+        // Each start replaces it.
+        let record = rig.members[0].exit_record()?;
+        ensure!(
+            record["state"] == "Unclean" && record["exitCode"] == 1,
+            "{record}"
+        );
         Ok(())
     })
     .await?;
     let log = rig.members[0].launcher_log();
     ensure!(log.contains("nonsense"), "etcd's output isn't logged: {log}");
-    let record = rig.members[0].exit_record()?;
-    ensure!(
-        record["state"] == "Unclean" && record["exitCode"] == 1,
-        "{record}"
-    );
     rig.change_options(json!({}))?;
     rig.wait_until_ready().await
 }

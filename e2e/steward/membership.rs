@@ -240,14 +240,17 @@ async fn scl_05_a_changed_peer_url_reaches_the_peers() -> anyhow::Result<()> {
     .await?;
     // The members use the new URL.
     rig.members[0].kill();
-    let mut client = rig.members[1].client().await?;
+    let client = rig.members[1].client().await?;
     rig.wait_until("the two of them have a quorum", async || {
         let mut client = client.clone();
         let written = client.put("/kept/after", "x", None);
         Ok(timeout(Duration::from_secs(2), written).await??)
     })
     .await?;
-    client.get("/kept/after", None).await?;
+    ensure!(
+        rig.members[1].count_keys("/kept/after").await? == 1,
+        "the key is missing"
+    );
     Ok(())
 }
 

@@ -263,9 +263,11 @@ async fn members_agree(etcd: &'static str) -> anyhow::Result<()> {
     let last = rig.put("/new/", 50).await?;
     ensure!(last > MIN_RAISE, "revision {last}");
     wait_until_hashes_agree(&rig, last).await?;
-    let mut client = rig.client().await?;
-    client.delete("/new/1", None).await?;
-    client.compact(last, None).await?;
+    rig.wait_until("a key is deleted", async || {
+        Ok(rig.client().await?.delete("/new/1", None).await?)
+    })
+    .await?;
+    rig.compact(last).await?;
     for member in &rig.members {
         member.client().await?.defragment().await?;
     }

@@ -253,7 +253,7 @@ async fn with_leases(size: usize) -> anyhow::Result<(Rig, KubeApi)> {
 
 /// Waits until a member's Lease has at least this raft index.
 async fn wait_until_recorded(rig: &Rig, api: &KubeApi, member: usize, index: u64) -> anyhow::Result<()> {
-    let mut client = rig.members[member].client().await?;
+    let client = rig.members[member].client().await?;
     rig.wait_until("the Lease has the index", async || {
         // The newest index is only recorded after a later write.
         client.clone().put("/tick", "", None).await?;
@@ -262,7 +262,7 @@ async fn wait_until_recorded(rig: &Rig, api: &KubeApi, member: usize, index: u64
         Ok(())
     })
     .await?;
-    client.get("/tick", None).await?;
+    rig.members[member].count_keys("/tick").await?;
     Ok(())
 }
 

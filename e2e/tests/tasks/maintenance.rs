@@ -1,5 +1,7 @@
 //! Maintenance of three members.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use api::{
     quantity,
@@ -11,6 +13,7 @@ use e2e::{
 };
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, DeleteOptions};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::lifecycle::config_of;
 
@@ -73,14 +76,23 @@ async fn corruption_is_refused(ns: &TestNamespace) -> anyhow::Result<()> {
     ns.wait_until_ready("t1").await?;
     let (mut client, mut options) = (ns.etcd_client().await?, AlarmOptions::new());
     options.with_member(client.status().await?.leader());
-    client
-        .alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options))
-        .await?;
-    ns.wait_for_reason("NoAlarms", "Corrupt").await?;
-    ns.start_task("corrupt", &defragmentation()).await?;
-    ns.wait_for_task("corrupt", Rejected, "AlarmCorrupt")
-        .await
-        .map(drop)
+    // The leader's steward finds that the members agree, and clears the alarm.
+    let keep_raising = async {
+        loop {
+            let raising = client.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options.clone()));
+            let _ = raising.await;
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let is_refused = async {
+        ns.wait_for_reason("NoAlarms", "Corrupt").await?;
+        ns.start_task("corrupt", &defragmentation()).await?;
+        ns.wait_for_task("corrupt", Rejected, "AlarmCorrupt").await
+    };
+    tokio::select! {
+        refused = is_refused => refused.map(drop),
+        never = keep_raising => never,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,7 +120,7 @@ async fn e2e_dfr_01_dfr_06_maintenance_reclaims_space_without_an_outage() -> any
             "{result:?}"
         );
         Box::pin(interruptions(&ns)).await?;
-        corruption_is_refused(&ns).await
+        Box::pin(corruption_is_refused(&ns)).await
     })
     .await
 }
