@@ -107,12 +107,14 @@ async fn e2e_cmp_01_each_threshold_starts_one_job() -> anyhow::Result<()> {
     run("thresholds", |ns| async move {
         ns.start_with_store(1, &ns.store(Store::Local, "backup").await?)
             .await?;
+        // The steward starts again for the change. A task that is under way then would never learn its snapshot's name.
+        let delta = write(&ns, "revisions", 500, 1).await?;
         set_backup(
             &ns,
             json!({"snapshotCompaction": {"eventsThreshold": 5, "deltaSizeThreshold": "1Mi"}}),
         )
         .await?;
-        check_compacted(&ns, &write(&ns, "revisions", 500, 1).await?, 1).await?;
+        check_compacted(&ns, &delta, 1).await?;
         check_compacted(&ns, &write(&ns, "size", 100, 11_000).await?, 2).await?;
         Box::pin(retention_goes_on_asleep(&ns)).await
     })
