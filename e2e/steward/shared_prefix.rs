@@ -12,6 +12,7 @@ use crate::{
     member::{Member, run_steward},
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions, snapshots_in},
     s3_stub::S3Stub,
+    signing::read_manifest,
 };
 
 /// Backups by etcd-backup-restore, which writes no manifests: revisions 1 to 57.
@@ -36,6 +37,33 @@ async fn a_recreated_etcd_that_was_restored_goes_on_with_its_backups() -> anyhow
     rig.lose_all_volumes().await?;
     let revision = rig.put("/third/", 3).await?;
     rig.wait_until_stored(revision).await
+}
+
+/// As in a recovery, the steward that has stored the backups of the lost cluster stores those of the new one.
+#[tokio::test]
+async fn a_cluster_that_the_same_steward_has_restored_is_the_later_one() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let mut claims = Vec::new();
+    for restores in 0..3 {
+        if restores > 0 {
+            rig.members[0].kill_launcher();
+            rig.members[0].delete_data_dir()?;
+            rig.start_all()?;
+            rig.wait_until_ready().await?;
+        }
+        let revision = rig.put(&format!("/{restores}/"), 3).await?;
+        rig.wait_until_stored(revision).await?;
+        let newest = rig.full_snapshots()?.pop().context("a full snapshot")?;
+        let manifest = rig
+            .wait_until("it has its manifest", async || read_manifest(&rig, &newest))
+            .await?;
+        claims.push(manifest["ownerSince"].as_str().context("a claim")?.to_owned());
+    }
+    ensure!(
+        claims.is_sorted_by(|earlier, later| earlier < later),
+        "{claims:?}"
+    );
+    Ok(())
 }
 
 /// Starts an Etcd with this UID and one member, without backups.

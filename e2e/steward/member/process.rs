@@ -136,6 +136,11 @@ impl Member {
     /// Kills all processes of the member.
     pub(crate) fn kill(&mut self) {
         self.kill_steward();
+        self.kill_launcher();
+    }
+
+    /// Kills the processes of etcd's container.
+    pub(crate) fn kill_launcher(&mut self) {
         let etcd = self.etcd_pid();
         if let Some(launcher) = self.launcher.take() {
             kill_and_wait(launcher);

@@ -129,7 +129,10 @@ impl BackupContext {
             config_hash: status.observed_config_hash.clone(),
             auth: Some(self.connector.authenticates()),
             etcd_uid: self.settings.etcd_uid.clone(),
-            owner_since: self.origins.since(),
+            owner_since: status
+                .cluster_id
+                .as_ref()
+                .and_then(|cluster| self.origins.since(cluster)),
             ..SnapshotMetadata::default()
         })
     }
@@ -141,10 +144,11 @@ impl BackupContext {
 
     /// The origin of this cluster's snapshots. `None` until etcd has answered.
     pub(super) fn origin(&self) -> Option<Origin> {
+        let cluster = self.cluster_id()?;
         Some(Origin {
-            cluster: self.cluster_id()?,
+            since: self.origins.since(&cluster).unwrap_or_else(Timestamp::now),
+            cluster,
             etcd_uid: self.settings.etcd_uid.clone(),
-            since: self.origins.since().unwrap_or_else(Timestamp::now),
         })
     }
 

@@ -21,8 +21,8 @@ const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 pub(super) struct Origins {
     /// `None` if the snapshot has no manifest, or one that doesn't name the cluster.
     by_name: Arc<Mutex<HashMap<SnapshotName, Option<Origin>>>>,
-    /// Since when this cluster stores its backups here.
-    since: Arc<Mutex<Option<Timestamp>>>,
+    /// Since when this member's cluster stores its backups here, by its ID: after a restore, the same process is in another one.
+    since: Arc<Mutex<HashMap<String, Timestamp>>>,
 }
 
 impl Origins {
@@ -30,23 +30,24 @@ impl Origins {
         self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Since when this cluster stores its backups here. `None` before [`Origins::claim`].
-    pub(super) fn since(&self) -> Option<Timestamp> {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Since when a cluster stores its backups here. `None` before its [`Origins::claim`].
+    pub(super) fn since(&self, cluster: &str) -> Option<Timestamp> {
+        let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        since.get(cluster).copied()
     }
 
     /// Sets since when this cluster stores its backups here: as its manifests say, or now.
     pub(super) fn claim(
         &self,
+        cluster: &str,
         own: Option<&ClusterBackups>,
         others: &[ClusterBackups],
         etcd_uid: Option<&str>,
     ) {
+        let known = own.map(|own| own.origin.since).or_else(|| self.since(cluster));
+        let claimed = known.unwrap_or_else(|| new_since(others, etcd_uid, Timestamp::now()));
         let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        *since = own
-            .map(|own| own.origin.since)
-            .or(*since)
-            .or_else(|| Some(new_since(others, etcd_uid, Timestamp::now())));
+        since.insert(cluster.to_owned(), claimed);
     }
 
     /// Adds a snapshot of this cluster, whose manifest needn't be read.
@@ -187,6 +188,18 @@ mod tests {
         precedence::Relation,
         testing::{cluster_backups, origin, second},
     };
+
+    #[test]
+    fn a_restored_cluster_does_not_inherit_the_claim_of_its_predecessor() {
+        let (origins, lost) = (
+            Origins::default(),
+            cluster_backups(&origin("b", "u1", 500), 500, 510),
+        );
+        origins.claim("b", Some(&lost), &[], Some("u1"));
+        assert_eq!(origins.since("a"), None);
+        origins.claim("a", None, &[lost], Some("u1"));
+        assert!(origins.since("a") > Some(second(500)));
+    }
 
     #[test]
     fn a_restored_cluster_begins_after_its_predecessors_even_if_its_clock_is_late() {

@@ -41,7 +41,7 @@ impl PrefixClusters {
         let (own, others): (Vec<_>, Vec<_>) = all.partition(|backups| backups.origin.cluster == cluster);
         let own = own.into_iter().next();
         let etcd_uid = context.settings.etcd_uid.as_deref();
-        context.origins.claim(own.as_ref(), &others, etcd_uid);
+        context.origins.claim(&cluster, own.as_ref(), &others, etcd_uid);
         let origin = context.origin().ok_or(BackupError::ClusterIdUnknown)?;
         Ok(Self { origin, own, others })
     }
