@@ -220,7 +220,10 @@ impl Run {
                 self.rig.members[*member].kill();
                 volume::corrupt(&self.rig.members[*member].data_dir(), *part)?;
             }
-            Fault::LoseAll { store } => self.lose_all(*store).await?,
+            Fault::LoseAll {
+                store,
+                keeps_stewards,
+            } => self.lose_all(*store, *keeps_stewards).await?,
             Fault::FullDisk(member, time) => self.fill_disk(*member, *time).await?,
             Fault::Network(member, mode, time) => {
                 self.links[*member].set(*mode);
@@ -274,15 +277,29 @@ impl Run {
         self.roll_back(0, &copy)
     }
 
-    async fn lose_all(&mut self, store: Option<(StoreFault, Duration)>) -> anyhow::Result<()> {
+    async fn lose_all(
+        &mut self,
+        store: Option<(StoreFault, Duration)>,
+        keeps_stewards: bool,
+    ) -> anyhow::Result<()> {
         let before = self.store.last_revision(&self.rig).await?;
-        self.rig.kill_all();
+        let kill = if keeps_stewards {
+            Member::kill_launcher
+        } else {
+            Member::kill
+        };
+        self.rig.members.iter_mut().for_each(kill);
         let covered = self.store.last_revision(&self.rig).await?.max(before);
         self.losses.push(Loss {
             since: self.history.now(),
             covered,
         });
-        self.rig.members.iter().try_for_each(Member::wipe_volume)?;
+        let lose = if keeps_stewards {
+            Member::delete_data_dir
+        } else {
+            Member::wipe_volume
+        };
+        self.rig.members.iter().try_for_each(lose)?;
         match store {
             Some((fault, time)) => self.fail_store(fault, time).await,
             None => Ok(()),

@@ -47,6 +47,8 @@ pub(crate) enum Fault {
     /// All volumes are lost, and the store may fail for a while when the backups are needed.
     LoseAll {
         store: Option<(StoreFault, Duration)>,
+        /// Only the data directories are lost, and the stewards keep running with what they remember.
+        keeps_stewards: bool,
     },
     /// The volume is full.
     FullDisk(usize, Duration),
@@ -183,6 +185,7 @@ impl FaultSchedule {
                 store: random
                     .random_bool(0.5)
                     .then(|| (self.choose_read_fault(random), duration)),
+                keeps_stewards: self.steps.len() % 2 == 1,
             },
             20..=22 if size > 1 => Fault::Network(member, random_link_mode(random), duration),
             23..=26 => Fault::Store(self.choose_store_fault(random), duration),
