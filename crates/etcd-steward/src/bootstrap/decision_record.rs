@@ -42,19 +42,18 @@ pub(super) async fn record_decision(
     let Some(kubernetes) = &context.kubernetes else {
         return Ok(());
     };
-    let record = async {
-        kubernetes.report_now(status).await?;
-        if *decision == BootstrapDecision::JoinAsLearner {
-            // It joins with a new ID, which the index doesn't apply to. Until then, only the index shows that the old
-            // data is stale.
-            return Ok(());
-        }
-        // The member gets other data, maybe with the same ID.
-        kubernetes.remove_stored_index().await
-    };
-    record
-        .await
-        .map_err(|error| BootstrapError::Record(Box::new(error)))
+    let failed = |error| BootstrapError::Record(Box::new(error));
+    let written = kubernetes.report_now(status).await.map_err(failed)?;
+    if written.bootstrap.is_none() {
+        return Err(BootstrapError::RecordDeleted);
+    }
+    if *decision == BootstrapDecision::JoinAsLearner {
+        // It joins with a new ID, which the index doesn't apply to. Until then, only the index shows that the old data is
+        // stale.
+        return Ok(());
+    }
+    // The member gets other data, maybe with the same ID.
+    kubernetes.remove_stored_index().await.map_err(failed)
 }
 
 fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &DecisionInput) {

@@ -24,6 +24,8 @@ pub(super) enum BootstrapError {
     Volume(#[from] VolumeError),
     #[error("record the decision in this member's EtcdMember: {0}")]
     Record(#[source] Box<kube::Error>),
+    #[error("this member's EtcdMember was deleted and created again: deciding again")]
+    RecordDeleted,
     #[error(transparent)]
     PeerScheme(#[from] PeerSchemeMismatch),
     #[error(transparent)]
@@ -38,7 +40,7 @@ impl BootstrapError {
             Self::Config(_) => condition::INVALID_CONFIGURATION,
             Self::Join(JoinError::Volume(error)) | Self::Volume(error) => error.reason(),
             Self::Join(_) => condition::WAITING_TO_JOIN,
-            Self::Record(_) => condition::RECORD_UNWRITABLE,
+            Self::Record(_) | Self::RecordDeleted => condition::RECORD_UNWRITABLE,
             Self::PeerScheme(_) => condition::PEER_TLS_MISMATCH,
             Self::Restore(error) => error.reason(),
         }

@@ -30,6 +30,8 @@ use tokio::{
 };
 use tracing::{debug, info};
 
+use crate::volume::contents::OwnVolumeContents;
+
 /// Field manager of server-side apply, and the reporting controller of Events.
 const MANAGER: &str = "etcd-steward";
 /// Limits how long the API server may send nothing during a call.
@@ -58,6 +60,8 @@ pub struct Kubernetes {
     report_lock: Arc<Mutex<ReportState>>,
     /// The annotation of a recovery, as the watch of this member's object has seen it last.
     recovery: watch::Sender<Option<String>>,
+    /// Decides what is reported again after somebody has deleted the record.
+    volume_contents: OwnVolumeContents,
 }
 
 /// Held while the status is written, so that an older status can't overtake a newer one.
@@ -65,6 +69,8 @@ pub struct Kubernetes {
 struct ReportState {
     /// Whether the status of the earlier process has been read. Until then, writing would erase it.
     has_read_previous: bool,
+    /// The UID of the object that the status was last read from or written to.
+    uid: Option<String>,
     /// The newest resource version of the EtcdMember that is known.
     version: Option<String>,
     /// Whether the Lease has a status, from this process or an earlier one.
@@ -81,7 +87,12 @@ impl fmt::Debug for Kubernetes {
 
 impl Kubernetes {
     /// Configures access for `member`, which runs in `pod`. Doesn't call the API server.
-    pub async fn connect(steward: &StewardConfig, member: &str, pod: &str) -> kube::Result<Self> {
+    pub async fn connect(
+        steward: &StewardConfig,
+        member: &str,
+        pod: &str,
+        volume_contents: OwnVolumeContents,
+    ) -> kube::Result<Self> {
         let cluster = &steward.cluster;
         let mut config = Config::infer().await.map_err(kube::Error::InferConfig)?;
         config.read_timeout = Some(WATCH_TIMEOUT);
@@ -102,6 +113,7 @@ impl Kubernetes {
             reports_in_lease: steward.reports_in_leases,
             report_lock: Arc::default(),
             recovery: watch::Sender::default(),
+            volume_contents,
         })
     }
 
@@ -263,8 +275,8 @@ pub(super) mod testing {
                 let request = Request::from_parts(parts, serde_json::from_slice(&body).unwrap_or_default());
                 let answer = answer(&request);
                 let mut response = Response::new(Body::from(answer.to_string().into_bytes()));
-                if answer["reason"] == "NotFound" {
-                    *response.status_mut() = StatusCode::NOT_FOUND;
+                if let Ok(code) = serde_json::from_value(answer["code"].clone()) {
+                    *response.status_mut() = StatusCode::from_u16(code).unwrap();
                 }
                 Ok::<_, Infallible>(response)
             }
@@ -282,6 +294,7 @@ pub(super) mod testing {
             reports_in_lease: false,
             recovery: watch::Sender::default(),
             report_lock: Arc::default(),
+            volume_contents: OwnVolumeContents::default(),
         }
     }
 }

@@ -32,10 +32,11 @@ pub(super) async fn connect(
     let Setup {
         args, config, member, ..
     } = setup;
+    let volume_contents = OwnVolumeContents::default();
     let (kubernetes, previous) = if args.no_kubernetes {
         (None, EtcdMemberStatus::default())
     } else {
-        let kubernetes = Kubernetes::connect(config, &member.name, &args.pod_name)
+        let kubernetes = Kubernetes::connect(config, &member.name, &args.pod_name, volume_contents.clone())
             .await
             .context("make a Kubernetes client")?;
         let previous = previous_status(&kubernetes, shutdown).await?;
@@ -55,7 +56,7 @@ pub(super) async fn connect(
         status,
         metrics,
         etcd: EtcdProcess::default(),
-        volume_contents: OwnVolumeContents::default(),
+        volume_contents,
         stored_voters: StoredVoters::default(),
     })
 }

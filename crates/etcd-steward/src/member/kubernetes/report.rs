@@ -3,12 +3,12 @@
 use std::{fmt::Debug, future::ready, time::Duration};
 
 use api::{
-    conditions::member as condition,
     labels::annotation,
     member_record,
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, MemberState, find_condition},
 };
 use futures::{Stream, StreamExt as _, stream::BoxStream};
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Resource, ResourceExt,
     api::{Patch, PatchParams},
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{Kubernetes, MANAGER, ReportState, record};
-use crate::member::status::Status;
+use crate::{member::status::Status, volume::contents::VolumeContents};
 
 /// Changes within this time are written together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(150);
@@ -40,13 +40,18 @@ impl Kubernetes {
 
     async fn read_previous(&self, report: &mut ReportState) -> kube::Result<EtcdMemberStatus> {
         let (member, lease) = self.objects(&self.name).await?;
-        let version = member.as_ref().and_then(ResourceExt::resource_version);
-        let record = record(member, lease.as_ref())?;
-        *report = ReportState {
+        let read = ReportState {
             has_read_previous: true,
-            version,
+            uid: if self.reports_in_lease {
+                lease.as_ref().and_then(ResourceExt::uid)
+            } else {
+                member.as_ref().and_then(ResourceExt::uid)
+            },
+            version: member.as_ref().and_then(ResourceExt::resource_version),
             is_in_lease: lease.as_ref().is_some_and(member_record::has_status),
         };
+        let record = record(member, lease.as_ref())?;
+        *report = read;
         Ok(record.and_then(|record| record.status).unwrap_or_default())
     }
 
@@ -57,35 +62,56 @@ impl Kubernetes {
         if !report.has_read_previous {
             status.merge_previous(self.read_previous(&mut report).await?);
         }
-        let status = status.read(Clone::clone);
-        if self.reports_in_lease {
-            let text = member_record::to_annotation(&status).map_err(kube::Error::SerdeError)?;
-            self.set_status_in_lease(Some(&text)).await?;
-            return Ok(status);
-        }
-        self.report_in_etcd_member(&status, &mut report).await?;
-        if report.is_in_lease {
-            // From now on, the EtcdMember counts.
-            self.set_status_in_lease(None).await?;
-            report.is_in_lease = false;
-        }
-        Ok(status)
-    }
-
-    /// Without a status, removes the one that the Lease has.
-    async fn set_status_in_lease(&self, status: Option<&str>) -> kube::Result<()> {
-        match self.change_status_in_lease(status).await {
-            // A heartbeat was written in the meantime.
+        match self.write_status(status, &mut report).await {
+            // A heartbeat or an annotation was written in the meantime, or the object was created again.
             Err(kube::Error::Api(conflict)) if conflict.code == 409 => {
-                self.change_status_in_lease(status).await
+                if !self.reports_in_lease {
+                    let member = self.members.get(&self.name).await?;
+                    self.notice_recreation(member.uid(), status, &mut report);
+                    report.version = member.resource_version();
+                }
+                self.write_status(status, &mut report).await
             }
             result => result,
         }
     }
 
-    /// Only changes the version of the Lease that it has read, for the same reason as `apply_status_to`.
-    async fn change_status_in_lease(&self, status: Option<&str>) -> kube::Result<()> {
-        let lease = self.leases.get_opt(&self.name).await?;
+    async fn write_status(
+        &self,
+        status: &Status,
+        report: &mut ReportState,
+    ) -> kube::Result<EtcdMemberStatus> {
+        if self.reports_in_lease {
+            let lease = self.leases.get_opt(&self.name).await?;
+            self.notice_recreation(lease.as_ref().and_then(ResourceExt::uid), status, report);
+            let status = status.read(Clone::clone);
+            let text = member_record::to_annotation(&status).map_err(kube::Error::SerdeError)?;
+            self.set_status_in_lease(lease, Some(&text)).await?;
+            return Ok(status);
+        }
+        let status = status.read(Clone::clone);
+        self.report_in_etcd_member(&status, report).await?;
+        if report.is_in_lease {
+            // From now on, the EtcdMember counts.
+            let lease = self.leases.get_opt(&self.name).await?;
+            self.set_status_in_lease(lease, None).await?;
+            report.is_in_lease = false;
+        }
+        Ok(status)
+    }
+
+    /// Comes before each write to another object than the last one. A watch could be too late: other members act on what
+    /// they read in the new object.
+    fn notice_recreation(&self, uid: Option<String>, status: &Status, report: &mut ReportState) {
+        let Some(uid) = uid else { return };
+        if report.uid.replace(uid.clone()).is_some_and(|last| last != uid) {
+            status.update(|status| forget_cluster(status, &self.volume_contents.get()));
+        }
+    }
+
+    /// Without a status, removes the one that the Lease has. Only changes this version of the Lease, for the same reason as
+    /// `apply_status`.
+    async fn set_status_in_lease(&self, lease: Option<Lease>, status: Option<&str>) -> kube::Result<()> {
         if lease.is_none() && status.is_none() {
             return Ok(());
         }
@@ -114,30 +140,12 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Returns the EtcdMember as it is stored.
+    /// Returns the EtcdMember as it is stored. Only changes the version that is known: a busy API server may carry out a write
+    /// long after it has timed out here, and must not replace a newer status by it.
     async fn apply_status(
         &self,
         status: &EtcdMemberStatus,
         report: &mut ReportState,
-    ) -> kube::Result<EtcdMember> {
-        let mut stored = self.apply_status_to(report.version.as_deref(), status).await;
-        if let Err(kube::Error::Api(conflict)) = &stored
-            && conflict.code == 409
-        {
-            self.read_previous(report).await?;
-            stored = self.apply_status_to(report.version.as_deref(), status).await;
-        }
-        let stored = stored?;
-        report.version = stored.resource_version();
-        Ok(stored)
-    }
-
-    /// Only changes this version of the EtcdMember: a busy API server may carry out a write long after it has timed out
-    /// here, and must not replace a newer status by it.
-    async fn apply_status_to(
-        &self,
-        version: Option<&str>,
-        status: &EtcdMemberStatus,
     ) -> kube::Result<EtcdMember> {
         let mut patch = json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1",
@@ -145,13 +153,13 @@ impl Kubernetes {
             "metadata": {"name": self.name},
             "status": status,
         });
-        if let Some(version) = version {
+        if let Some(version) = &report.version {
             patch["metadata"]["resourceVersion"] = json!(version);
         }
-        let params = PatchParams::apply(MANAGER).force();
-        self.members
-            .patch_status(&self.name, &params, &Patch::Apply(&patch))
-            .await
+        let (params, patch) = (PatchParams::apply(MANAGER).force(), Patch::Apply(&patch));
+        let stored = self.members.patch_status(&self.name, &params, &patch).await?;
+        (report.uid, report.version) = (stored.uid(), stored.resource_version());
+        Ok(stored)
     }
 
     /// Writes the status after each change that is worth it, until `shutdown`.
@@ -177,17 +185,14 @@ impl Kubernetes {
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                Some(()) = recreations.next() => {
-                    status.update(forget_cluster);
-                    reported = None;
-                }
+                Some(()) = recreations.next() => reported = None,
                 () = shutdown.cancelled() => return,
             }
             sleep(BATCH_INTERVAL).await;
         }
     }
 
-    /// Yields whenever the object in which this member reports was deleted and created again: the new one has no status.
+    /// Yields whenever the object in which this member reports was deleted and created again: the new one has no status yet.
     fn recreations(&self) -> BoxStream<'static, ()> {
         if self.reports_in_lease {
             recreations(self.watched_leases.clone(), self).boxed()
@@ -233,26 +238,15 @@ where
     })
 }
 
-/// Reasons of `Initialized` for members without usable data, or with data of another cluster than the recorded one.
-const WITHOUT_OWN_DATA: [&str; 10] = [
-    condition::DATA_LOST,
-    condition::DATA_CORRUPT,
-    condition::DATA_OF_OTHER_CLUSTER,
-    condition::RECORD_UNREADABLE,
-    condition::CONFIG_OUTDATED,
-    condition::STORE_UNREACHABLE,
-    condition::PEERS_UNREACHABLE,
-    condition::MEMBERS_UNKNOWN,
-    condition::FIRST_MEMBER_RESTORING,
-    condition::NO_CLUSTER_TO_JOIN,
-];
-
-/// Somebody has deleted the record of this member. If it has no data of its own, that allows it to start without. The
-/// others must go on to know of any other data.
-fn forget_cluster(status: &mut EtcdMemberStatus) {
-    let initialized = find_condition(&status.conditions, condition::INITIALIZED);
-    if initialized.is_some_and(|found| found.is_false() && WITHOUT_OWN_DATA.contains(&found.reason.as_str()))
-    {
+/// Somebody has deleted the record of this member. If it has no data of the recorded cluster, that allows it to start without.
+/// The others must go on to know of any other data.
+fn forget_cluster(status: &mut EtcdMemberStatus, contents: &VolumeContents) {
+    let forgets = match contents {
+        VolumeContents::Empty | VolumeContents::Damaged => true,
+        VolumeContents::Intact(cluster) => status.cluster_id.as_ref() != Some(cluster),
+        VolumeContents::Unknown | VolumeContents::Starting | VolumeContents::Running(_) => false,
+    };
+    if forgets {
         (status.id, status.cluster_id, status.bootstrap) = (None, None, None);
     }
 }
@@ -286,7 +280,6 @@ fn is_worth_reporting(reported: &EtcdMemberStatus, current: &EtcdMemberStatus) -
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use api::v1alpha1::ConditionStatus;
     use jiff::Timestamp;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::Value;
@@ -321,34 +314,64 @@ mod tests {
     #[tokio::test]
     async fn a_deleted_lease_has_no_status_to_remove() {
         let kubernetes = answering(|_| json!({"status": "Failure", "reason": "NotFound", "code": 404}));
-        kubernetes.set_status_in_lease(None).await.unwrap();
-        kubernetes.set_status_in_lease(Some("{}")).await.unwrap_err();
+        kubernetes.set_status_in_lease(None, None).await.unwrap();
+        kubernetes
+            .set_status_in_lease(None, Some("{}"))
+            .await
+            .unwrap_err();
+    }
+
+    fn status_in_cluster_c() -> EtcdMemberStatus {
+        let bootstrap = json!({"decision": "NewCluster", "decidedAt": "2026-01-01T00:00:00Z"});
+        serde_json::from_value(json!({"id": "a", "clusterID": "c", "bootstrap": bootstrap})).unwrap()
     }
 
     /// After all data is lost, a new cluster is formed when the EtcdMembers are deleted.
     #[test]
-    fn only_a_member_that_waits_for_data_forgets_its_cluster() {
-        for (initialized, reason, forgets) in [
-            (ConditionStatus::False, "DataLost", true),
-            (ConditionStatus::False, "DataCorrupt", true),
-            (ConditionStatus::False, condition::VALIDATING, false),
-            (ConditionStatus::False, condition::CERTIFICATE_MISSING, false),
-            (ConditionStatus::False, condition::DATA_STALE, false),
-            (ConditionStatus::True, condition::DONE, false),
+    fn only_a_member_without_data_of_its_cluster_forgets_it() {
+        for (contents, forgets) in [
+            (VolumeContents::Empty, true),
+            (VolumeContents::Damaged, true),
+            (VolumeContents::Intact("other".into()), true),
+            (VolumeContents::Intact("c".into()), false),
+            (VolumeContents::Running("c".into()), false),
+            (VolumeContents::Starting, false),
+            (VolumeContents::Unknown, false),
         ] {
-            let mut status: EtcdMemberStatus = serde_json::from_value(json!({
-                "id": "a", "clusterID": "c",
-                "bootstrap": {"decision": "NewCluster", "decidedAt": "2026-01-01T00:00:00Z"},
-            }))
-            .unwrap();
-            status.conditions = vec![Condition::new(condition::INITIALIZED, initialized, reason, "")];
-            forget_cluster(&mut status);
+            let mut status = status_in_cluster_c();
+            forget_cluster(&mut status, &contents);
             let forgotten = [
                 status.id.is_none(),
                 status.cluster_id.is_none(),
                 status.bootstrap.is_none(),
             ];
-            assert_eq!(forgotten, [forgets; 3], "{reason}");
+            assert_eq!(forgotten, [forgets; 3], "{contents:?}");
+        }
+    }
+
+    /// No watch has told of the new object.
+    #[tokio::test]
+    async fn a_forgotten_cluster_is_never_written_to_the_new_object() {
+        for reports_in_lease in [false, true] {
+            let generation = Arc::new(Mutex::new("old"));
+            let mut kubernetes = answering({
+                let generation = Arc::clone(&generation);
+                move |request| {
+                    let now = *generation.lock().unwrap();
+                    let expected = request.body()["metadata"]["resourceVersion"].as_str();
+                    if expected.is_some_and(|expected| expected != now) {
+                        return json!({"status": "Failure", "reason": "Conflict", "code": 409});
+                    }
+                    json!({"metadata": {"name": "t1-0", "uid": now, "resourceVersion": now}})
+                }
+            });
+            kubernetes.reports_in_lease = reports_in_lease;
+            kubernetes.volume_contents.set(VolumeContents::Empty);
+            let status = Status::new(status_in_cluster_c());
+            let written = async || kubernetes.report_now(&status).await.unwrap().cluster_id;
+            assert_eq!(written().await.as_deref(), Some("c"));
+            *generation.lock().unwrap() = "new";
+            assert_eq!(written().await, None, "in a Lease: {reports_in_lease}");
         }
     }
 
