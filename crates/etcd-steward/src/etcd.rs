@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 use api::steward::{auth, certificates_hash, tls};
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
-use etcd_client::{Client, GetOptions, MemberListResponse, TlsOptions};
+use etcd_client::{Client, GetOptions, Member, MemberListResponse, TlsOptions};
 use tokio::{fs, net::TcpStream, time::timeout};
 use tonic::transport::{Certificate, Identity};
 
@@ -224,6 +224,11 @@ pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
 pub fn host_port(url: &str) -> Option<String> {
     let uri: http::Uri = url.parse().ok()?;
     Some(format!("{}:{}", uri.host()?, uri.port_u16()?))
+}
+
+/// A member publishes its client URLs when it starts for the first time.
+pub fn is_unstarted_learner(member: &Member) -> bool {
+    member.is_learner() && member.client_urls().is_empty()
 }
 
 /// IDs as etcdctl prints them.

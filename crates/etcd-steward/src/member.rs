@@ -21,5 +21,5 @@ pub mod stored_voters;
 
 pub use self::{
     context::MemberContext,
-    status::{Status, whole_seconds},
+    status::{Status, is_ready, whole_seconds},
 };

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
+    v1alpha1::{ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
 use serde_json::{Map, Value};
 use tokio::{
@@ -36,7 +36,7 @@ use crate::{
         peer_scheme::{check_peer_scheme, set_peer_scheme},
         scheme_of,
     },
-    member::MemberContext,
+    member::{MemberContext, is_ready},
 };
 
 /// Pause before a waiting member checks the others again.
@@ -278,13 +278,11 @@ impl Rollout {
     /// Removes the `Restarting` condition when etcd serves with the current configuration. Returns false if
     /// it doesn't yet.
     fn finish(&self) -> bool {
-        let is_ready = self.context.status.read(|status| {
-            find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
-        });
-        if is_ready {
+        let serves = self.context.status.read(is_ready);
+        if serves {
             self.context.status.remove_condition(condition::RESTARTING);
         }
-        is_ready
+        serves
     }
 
     fn report_restarting(&self) {

@@ -9,7 +9,10 @@ use tracing::{info, warn};
 
 use super::{decision::Decision, founders::wanted_cluster, running_cluster::RunningCluster};
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, downgrade::cancel_downgrade, hex_id, list_members},
+    etcd::{
+        CALL_TIMEOUT, Consistency, EtcdError, call, downgrade::cancel_downgrade, hex_id,
+        is_unstarted_learner, list_members,
+    },
     etcd_config::InitialCluster,
     member::MemberContext,
     metrics::MembershipChange,
@@ -87,7 +90,7 @@ pub(super) async fn join(
     let own_urls = &context.member.peer_urls;
     let is_own = |member: &&Member| member.peer_urls().iter().any(|url| own_urls.contains(url));
     let own = listed.members().iter().find(is_own);
-    let own = own.filter(|own| own.is_learner() && own.client_urls().is_empty());
+    let own = own.filter(|own| is_unstarted_learner(own));
     let own = own.ok_or_else(|| JoinError::NotALearner {
         cluster: cluster.to_string(),
     })?;
@@ -118,7 +121,10 @@ pub(super) fn as_founder(context: &MemberContext, cluster: &RunningCluster) -> I
 
 /// Removes an earlier entry of this member.
 async fn remove(context: &MemberContext, cluster: &RunningCluster, entry: &Member) -> Result<(), EtcdError> {
-    info!(id = hex_id(entry.id()), "removing the lost member");
+    info!(
+        id = hex_id(entry.id()),
+        "removing an earlier entry of this member"
+    );
     let mut client = cluster.client.clone();
     let start = Instant::now();
     let removing = client.member_remove(entry.id());

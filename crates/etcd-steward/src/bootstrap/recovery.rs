@@ -4,9 +4,8 @@
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use api::{
-    conditions::member as condition,
     labels::annotation,
-    v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, Recovery, RecoveryPhase, find_condition},
+    v1alpha1::{EtcdMember, Recovery, RecoveryPhase},
 };
 use etcd_storage::validate::DatabaseSummary;
 use kube::ResourceExt as _;
@@ -21,7 +20,7 @@ use super::{
 };
 use crate::{
     etcd::CALL_TIMEOUT,
-    member::{MemberContext, kubernetes::Kubernetes},
+    member::{MemberContext, is_ready, kubernetes::Kubernetes},
     volume::recovery_mark,
 };
 
@@ -119,11 +118,8 @@ impl RecoveryWatch {
 /// Has etcd stopped, so that the bootstrap decides again, if it runs without serving and a recovery wants that, or has
 /// replaced its cluster while this member was cut off. An etcd that serves is never stopped.
 pub async fn stop_lost_cluster(context: MemberContext) {
-    let serves = |status: &EtcdMemberStatus| {
-        find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
-    };
     let (mut status, mut recovery) = (context.status.subscribe(), RecoveryWatch::new(&context));
-    while status.wait_for(|status| !serves(status)).await.is_ok() {
+    while status.wait_for(|status| !is_ready(status)).await.is_ok() {
         let check = async {
             let mut backoff = Backoff::new(FIRST_CHECK, MAX_CHECK_INTERVAL);
             loop {
@@ -139,7 +135,7 @@ pub async fn stop_lost_cluster(context: MemberContext) {
         };
         tokio::select! {
             () = check => {}
-            _ = status.wait_for(serves) => {}
+            _ = status.wait_for(is_ready) => {}
         }
     }
 }

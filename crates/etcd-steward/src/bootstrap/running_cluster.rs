@@ -8,7 +8,10 @@ use service::error_chain;
 
 use super::decision::input::ListedAs;
 use crate::{
-    etcd::{CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, list_members},
+    etcd::{
+        CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, is_unstarted_learner,
+        list_members,
+    },
     member::{MemberContext, quorum::Voters},
 };
 
@@ -75,8 +78,9 @@ impl RunningCluster {
             |url: &String| host_port(url).is_some_and(|address| addresses.contains(&address));
         self.members.iter().find(|member| {
             let urls = member.peer_urls();
-            let is_unstarted = member.is_learner() && member.client_urls().is_empty();
-            is_unstarted && urls.iter().any(has_own_address) && !urls.iter().any(|url| own_urls.contains(url))
+            is_unstarted_learner(member)
+                && urls.iter().any(has_own_address)
+                && !urls.iter().any(|url| own_urls.contains(url))
         })
     }
 

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::context::MemberContext;
-use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members};
+use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members};
 
 /// Bounds for how often the member list is read; etcd has no watch for it.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -63,7 +63,10 @@ impl LearnerRemoval {
     async fn remove_overdue(&self, unreachable: &mut UnreachableSince) -> Result<(), EtcdError> {
         let mut client = self.context.connector.local().await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
-        let unstarted = listed.members().iter().filter(|member| is_unstarted(member));
+        let unstarted = listed
+            .members()
+            .iter()
+            .filter(|member| is_unstarted_learner(member));
         let dials = unstarted.map(|member| self.if_unreachable(member));
         let found: Vec<&Member> = join_all(dials).await.into_iter().flatten().collect();
         let ids = found.iter().map(|member| member.id()).collect();
@@ -102,10 +105,6 @@ impl LearnerRemoval {
             .warning_event("RemoveLearner", "LearnerTimedOut", &note)
             .await;
     }
-}
-
-fn is_unstarted(member: &Member) -> bool {
-    member.is_learner() && member.client_urls().is_empty()
 }
 
 /// Starts or continues to measure for the learners that are unreachable now, stops for all others, and returns

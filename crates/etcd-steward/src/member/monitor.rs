@@ -9,9 +9,7 @@ use std::{future::pending, mem, time::Duration};
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{
-        Condition, ConditionStatus, EtcdMemberStatus, Initialization, MemberRole, MemberState, find_condition,
-    },
+    v1alpha1::{ConditionStatus, EtcdMemberStatus, Initialization, MemberRole, MemberState},
 };
 use etcd_client::StatusResponse;
 use tokio::{
@@ -28,6 +26,7 @@ use super::{
     learner_progress::LearnerProgress,
     quorum_probe::QuorumProbe,
     restored_keys,
+    status::is_ready,
     status_client::StatusClient,
 };
 use crate::{
@@ -269,9 +268,7 @@ impl Monitor {
         self.clear_role(why);
         let was_member = |status: &EtcdMemberStatus| {
             // The next start may be under way already.
-            let was_ready =
-                find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true);
-            was_ready
+            is_ready(status)
                 || status.state == Some(MemberState::Started)
                 || status.role == Some(MemberRole::Learner)
         };
@@ -305,6 +302,8 @@ fn signed(value: u64) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use api::v1alpha1::find_condition;
+
     use super::*;
 
     fn ready(context: &MemberContext) -> (ConditionStatus, String) {

@@ -2,9 +2,12 @@
 
 mod merge;
 
-use api::v1alpha1::{
-    Condition, ConditionStatus, EtcdMemberStatus, Initialization, MemberState, MemberSubState,
-    MemberTransition,
+use api::{
+    conditions::member as condition,
+    v1alpha1::{
+        Condition, ConditionStatus, EtcdMemberStatus, Initialization, MemberState, MemberSubState,
+        MemberTransition, find_condition,
+    },
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -118,6 +121,11 @@ fn add_transition(
         transition_time: Some(now()),
         message: message.to_owned(),
     });
+}
+
+/// Whether the member serves, by its condition `Ready`.
+pub fn is_ready(status: &EtcdMemberStatus) -> bool {
+    find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
 }
 
 /// The current time as statuses contain it.
