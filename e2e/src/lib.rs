@@ -16,6 +16,7 @@ pub mod store;
 pub mod tasks;
 pub mod tls;
 
+mod diagnosis;
 mod ports;
 
 pub use namespace::TestNamespace;

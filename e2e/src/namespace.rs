@@ -59,9 +59,10 @@ where
     let api = Api::<Namespace>::all(client.clone());
     let ns = TestNamespace::create(&client, &namespace).await?;
     // Without optimizations, each caller has copies of a future on its stack.
-    Box::pin(scenario(ns))
-        .await
-        .with_context(|| format!("in namespace {namespace}, which wasn't deleted"))?;
+    if let Err(error) = Box::pin(scenario(ns.clone())).await {
+        eprintln!("{}", Box::pin(ns.diagnosis()).await);
+        return Err(error.context(format!("in namespace {namespace}, which wasn't deleted")));
+    }
     api.delete(&namespace, &DeleteParams::default()).await?;
     Ok(())
 }
