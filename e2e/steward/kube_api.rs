@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::rig::Rig;
 
-/// Objects by their paths.
+/// Objects by their paths, from the kind on: a server has one rig, whatever its namespace is.
 type Objects = Arc<Mutex<BTreeMap<String, Value>>>;
 
 /// The server, which stops when it is dropped.
@@ -73,11 +73,8 @@ impl KubeApi {
 
     /// Annotates the EtcdMember of a member, once its steward has written one.
     pub(crate) fn annotate(&self, member: &str, annotations: &Value) -> anyhow::Result<()> {
-        let (mut objects, end) = (self.objects(), format!("/etcdmembers/{member}"));
-        let (_, object) = objects
-            .iter_mut()
-            .find(|(path, _)| path.ends_with(&end))
-            .context("an EtcdMember")?;
+        let (mut objects, path) = (self.objects(), format!("/etcdmembers/{member}"));
+        let object = objects.get_mut(&path).context("an EtcdMember")?;
         merge(&mut object["metadata"]["annotations"], annotations);
         Ok(())
     }
@@ -109,7 +106,7 @@ impl KubeApi {
 
     /// Creates an object with nothing but its name, or replaces one by that.
     pub(crate) fn create<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        let path = format!("{}/{name}", K::url_path(&(), Some("lab")));
+        let path = format!("/{}/{name}", K::plural(&()));
         let metadata = json!({"name": name, "namespace": "lab", "uid": name});
         self.objects().insert(path, json!({"metadata": metadata}));
     }
@@ -119,8 +116,7 @@ impl KubeApi {
     }
 
     pub(crate) fn delete<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        let end = format!("/{}/{name}", K::plural(&()));
-        self.objects().retain(|path, _| !path.ends_with(&end));
+        self.objects().remove(&format!("/{}/{name}", K::plural(&())));
     }
 
     /// Reasons of all Events about a member.
@@ -135,10 +131,7 @@ impl KubeApi {
     }
 
     fn object(&self, kind: &str, name: &str) -> Option<Value> {
-        let end = format!("/{kind}/{name}");
-        let objects = self.objects();
-        let found = objects.iter().find(|(path, _)| path.ends_with(&end));
-        found.map(|(_, object)| object.clone())
+        self.objects().get(&format!("/{kind}/{name}")).cloned()
     }
 
     fn objects(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Value>> {
@@ -203,7 +196,8 @@ fn handle(
             json!({"kind": "Status", "status": "Failure", "reason": reason, "message": reason, "code": code});
         (code, status)
     };
-    let path = path.trim_end_matches("/status");
+    let path = without_namespace(path.trim_end_matches("/status"));
+    let path = path.as_str();
     let name = path.rsplit('/').next().unwrap_or_default().to_owned();
     match method {
         "GET" if ["etcdmembers", "leases"].contains(&name.as_str()) => failed(500, "InternalError"),
@@ -225,6 +219,12 @@ fn handle(
         }
         _ => failed(405, "MethodNotAllowed"),
     }
+}
+
+/// `/leases/t1-0` for `/apis/…/namespaces/lab/leases/t1-0`.
+fn without_namespace(path: &str) -> String {
+    let segments = path.split('/').skip_while(|segment| *segment != "namespaces");
+    segments.skip(2).flat_map(|segment| ["/", segment]).collect()
 }
 
 /// A JSON merge patch.
