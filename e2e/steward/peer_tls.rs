@@ -181,11 +181,9 @@ async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
         rig.reconfigure()?;
         rig.start_all()?;
         rig.wait_until("the new URL is recorded, and etcd serves it", async || {
-            let config = rig.members[0].running_config()?;
-            ensure!(
-                listens_for_peers(&config, &rig.members[0].listen_peer_url()),
-                "{config}"
-            );
+            let (log, url) = (rig.members[0].launcher_log(), rig.members[0].listen_peer_url());
+            let served = log.rsplit(r#""listen-peer-urls":[""#).next().unwrap_or_default();
+            ensure!(served.starts_with(&url), "etcd doesn't listen on {url}");
             let listed = rig.members[0].client().await?.member_list().await?;
             let own = listed.members().first().context("a member")?;
             ensure!(*own.peer_urls() == [rig.members[0].peer_url()], "{listed:?}");
