@@ -150,11 +150,12 @@ fn restored_beyond(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64
     (chain.full.is_some() && unstored > 0).then(|| last.raised_to.unwrap_or(revision) - unstored)
 }
 
+/// The restore that has made this cluster. The status may still have that of an earlier one.
 fn completed_restoration(status: &EtcdMemberStatus) -> Option<&Restoration> {
     let last = status.last_restoration.as_ref()?;
     let is_complete =
         last.status == RestorationStatus::Success && last.type_ == RestorationType::FromSnapshot;
-    is_complete.then_some(last)
+    (is_complete && last.cluster_id == status.cluster_id).then_some(last)
 }
 
 /// Whether the manifest of the full snapshot names this cluster's Etcd.
@@ -237,7 +238,12 @@ mod tests {
             ..EtcdMemberStatus::default()
         };
         let (success, failed) = (RestorationStatus::Success, RestorationStatus::Failed);
+        let in_later_cluster = EtcdMemberStatus {
+            cluster_id: Some("later".to_owned()),
+            ..status(success.clone(), "", 14, None)
+        };
         for (status, expected) in [
+            (in_later_cluster, None),
             (status(success.clone(), "", 14, None), Some(11)),
             (
                 status(success.clone(), "", 14, Some(1_000_000_014)),
