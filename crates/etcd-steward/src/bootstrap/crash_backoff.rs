@@ -22,8 +22,9 @@ pub(super) struct CrashBackoff {
 }
 
 impl CrashBackoff {
-    /// What the next start begins with.
-    pub(super) fn setbacks(&self) -> Setbacks {
+    /// What the next start begins with. An etcd that was killed together with its launcher has no recorded exit.
+    pub(super) fn setbacks(&mut self) -> Setbacks {
+        self.end_run();
         Setbacks {
             crashes: self.crashes,
             panics: self.panics,
@@ -37,10 +38,7 @@ impl CrashBackoff {
 
     /// Counts the end of etcd, and returns how long to wait before the next start.
     pub(super) fn record_exit(&mut self, panicked: bool) -> Duration {
-        let ran_long = self.started.take().is_some_and(|at| at.elapsed() > RESET_AFTER);
-        if ran_long {
-            (self.crashes, self.panics) = (0, 0);
-        } else {
+        if !self.end_run() {
             self.crashes = self.crashes.saturating_add(1);
         }
         self.panics = if panicked {
@@ -52,6 +50,15 @@ impl CrashBackoff {
             0 | 1 => Duration::ZERO,
             n => FIRST_BACKOFF.saturating_mul(1 << (n - 2).min(6)).min(MAX_BACKOFF),
         }
+    }
+
+    /// Returns whether etcd has run for long, which ends the series.
+    fn end_run(&mut self) -> bool {
+        let ran_long = self.started.take().is_some_and(|at| at.elapsed() > RESET_AFTER);
+        if ran_long {
+            (self.crashes, self.panics) = (0, 0);
+        }
+        ran_long
     }
 }
 
@@ -75,5 +82,17 @@ mod tests {
         assert_eq!(backoff.panics, 1, "a new series begins");
         backoff.record_exit(false);
         assert_eq!(backoff.panics, 0, "it didn't panic");
+    }
+
+    /// Otherwise intact data that is a little behind would be taken for their cause.
+    #[tokio::test(start_paused = true)]
+    async fn old_panics_do_not_count_after_a_long_run_without_an_exit() {
+        let mut backoff = CrashBackoff::default();
+        backoff.record_exit(true);
+        backoff.record_exit(true);
+        assert_eq!(backoff.setbacks().panics, 2);
+        backoff.record_start();
+        tokio::time::advance(Duration::from_mins(2)).await;
+        assert_eq!(backoff.setbacks().panics, 0);
     }
 }
