@@ -95,9 +95,14 @@ impl Kubernetes {
     }
 }
 
-/// The revision that a Lease has as its holder.
-fn recorded_revision(lease: &Lease) -> Option<i64> {
-    lease.spec.as_ref()?.holder_identity.as_ref()?.parse().ok()
+/// The revision that a Lease has as its holder, unless it is of an earlier cluster: then `full` was taken later, and ends
+/// before it.
+fn recorded_revision(lease: &Lease, full: &SnapshotInfo) -> Option<i64> {
+    let spec = lease.spec.as_ref()?;
+    let revision = spec.holder_identity.as_ref()?.parse().ok()?;
+    let times = spec.renew_time.as_ref().zip(full.timestamp.as_ref());
+    let is_older = times.is_some_and(|(renewed, taken)| renewed.0 < taken.0);
+    (!is_older || revision <= full.end_revision).then_some(revision)
 }
 
 /// `None` if the Lease is up to date, or has a later revision.
@@ -105,7 +110,7 @@ fn renewal_by_full(lease: &Lease, full: &SnapshotInfo) -> Option<Value> {
     let taken = full.timestamp.as_ref()?.0;
     let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
     let is_known = renewed.is_some_and(|renewed| renewed.0 == taken);
-    match recorded_revision(lease) {
+    match recorded_revision(lease, full) {
         Some(recorded) if recorded > full.end_revision || (recorded == full.end_revision && is_known) => None,
         _ => Some(spec(full.end_revision, taken)),
     }
@@ -113,7 +118,7 @@ fn renewal_by_full(lease: &Lease, full: &SnapshotInfo) -> Option<Value> {
 
 /// Without a delta snapshot, the first revision is 0. Later, the revision only rises.
 fn renewal_by_delta(lease: &Lease, stored: &Stored, now: Timestamp) -> Option<Value> {
-    let recorded = recorded_revision(lease);
+    let recorded = recorded_revision(lease, &stored.full);
     let revision = match &stored.delta {
         Some(delta) => delta.end_revision,
         None if recorded.is_none() => 0,
@@ -161,7 +166,7 @@ mod tests {
             // Nothing was written between two full snapshots.
             (Some("7"), earlier, Some("7")),
             (Some("7"), Some(TAKEN), None),
-            (Some("9"), earlier, None),
+            (Some("9"), Some("2026-01-01T00:00:05.000000Z"), None),
         ] {
             let renewal = renewal_by_full(&lease(holder, renewed), &snapshot(7));
             assert_eq!(revision(renewal.as_ref()), expected, "{holder:?} {renewed:?}");
@@ -190,6 +195,23 @@ mod tests {
                 assert_eq!(annotations[annotation::ACCUMULATED_DELTA_SIZE], "1Ki");
             }
         }
+    }
+
+    /// Otherwise the compaction-controller would see the backlog of the lost cluster.
+    #[test]
+    fn revisions_in_leases_begin_again_with_a_new_cluster() {
+        let of_lost_cluster = lease(Some("1000"), Some("2025-12-31T00:00:00.000000Z"));
+        let stored = Stored {
+            full: snapshot(7),
+            delta: None,
+            delta_size: None,
+        };
+        let by_full = renewal_by_full(&of_lost_cluster, &stored.full);
+        let by_delta = renewal_by_delta(&of_lost_cluster, &stored, Timestamp::now());
+        assert_eq!(
+            [&by_full, &by_delta].map(|renewal| revision(renewal.as_ref())),
+            [Some("7"), Some("0")]
+        );
     }
 
     #[test]
