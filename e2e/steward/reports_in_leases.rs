@@ -87,6 +87,9 @@ async fn the_gate_etcd_member_is_switched_while_clients_write() -> anyhow::Resul
         steward: json!({"reportsInLeases": true}),
         ..Setup::default()
     })?;
+    rig.members
+        .iter()
+        .for_each(|member| api.create_lease(&member.name));
     api.connect(&mut rig)?;
     rig.start_all()?;
     rig.wait_until_ready().await?;

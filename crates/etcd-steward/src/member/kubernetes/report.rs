@@ -3,6 +3,7 @@
 use std::{fmt::Debug, future::ready, time::Duration};
 
 use api::{
+    conditions::member as condition,
     labels::annotation,
     member_record,
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, MemberState, find_condition},
@@ -82,19 +83,20 @@ impl Kubernetes {
         report: &mut ReportState,
     ) -> kube::Result<EtcdMemberStatus> {
         if self.reports_in_lease {
-            let lease = self.leases.get_opt(&self.name).await?;
-            self.notice_recreation(lease.as_ref().and_then(ResourceExt::uid), status, report);
+            let lease = self.leases.get(&self.name).await?;
+            self.notice_recreation(lease.uid(), status, report);
             let status = status.read(Clone::clone);
             let text = member_record::to_annotation(&status).map_err(kube::Error::SerdeError)?;
-            self.set_status_in_lease(lease, Some(&text)).await?;
+            self.set_status_in_lease(&lease, Some(&text)).await?;
             return Ok(status);
         }
         let status = status.read(Clone::clone);
         self.report_in_etcd_member(&status, report).await?;
         if report.is_in_lease {
             // From now on, the EtcdMember counts.
-            let lease = self.leases.get_opt(&self.name).await?;
-            self.set_status_in_lease(lease, None).await?;
+            if let Some(lease) = self.leases.get_opt(&self.name).await? {
+                self.set_status_in_lease(&lease, None).await?;
+            }
             report.is_in_lease = false;
         }
         Ok(status)
@@ -111,12 +113,9 @@ impl Kubernetes {
 
     /// Without a status, removes the one that the Lease has. Only changes this version of the Lease, for the same reason as
     /// `apply_status`.
-    async fn set_status_in_lease(&self, lease: Option<Lease>, status: Option<&str>) -> kube::Result<()> {
-        if lease.is_none() && status.is_none() {
-            return Ok(());
-        }
+    async fn set_status_in_lease(&self, lease: &Lease, status: Option<&str>) -> kube::Result<()> {
         let mut patch = json!({"metadata": {"annotations": {annotation::MEMBER_STATUS: status}}});
-        if let Some(version) = lease.and_then(|lease| lease.resource_version()) {
+        if let Some(version) = lease.resource_version() {
             patch["metadata"]["resourceVersion"] = json!(version);
         }
         self.patch(&self.leases, &patch).await
@@ -244,7 +243,11 @@ fn forget_cluster(status: &mut EtcdMemberStatus, contents: &VolumeContents) {
     let forgets = match contents {
         VolumeContents::Empty | VolumeContents::Damaged => true,
         VolumeContents::Intact(cluster) => status.cluster_id.as_ref() != Some(cluster),
-        VolumeContents::Unknown | VolumeContents::Starting | VolumeContents::Running(_) => false,
+        // The volume has no more than the founders of a cluster, unless etcd was started on it.
+        VolumeContents::Starting => {
+            find_condition(&status.conditions, condition::INITIALIZED).is_some_and(Condition::is_false)
+        }
+        VolumeContents::Unknown | VolumeContents::Running(_) => false,
     };
     if forgets {
         (status.id, status.cluster_id, status.bootstrap) = (None, None, None);
@@ -280,6 +283,7 @@ fn is_worth_reporting(reported: &EtcdMemberStatus, current: &EtcdMemberStatus) -
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use api::v1alpha1::ConditionStatus;
     use jiff::Timestamp;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::Value;
@@ -313,12 +317,21 @@ mod tests {
     /// Otherwise no status could be written any more.
     #[tokio::test]
     async fn a_deleted_lease_has_no_status_to_remove() {
-        let kubernetes = answering(|_| json!({"status": "Failure", "reason": "NotFound", "code": 404}));
-        kubernetes.set_status_in_lease(None, None).await.unwrap();
-        kubernetes
-            .set_status_in_lease(None, Some("{}"))
-            .await
-            .unwrap_err();
+        let mut kubernetes = answering(|request| {
+            if request.uri().path().contains("/leases/") {
+                return json!({"status": "Failure", "reason": "NotFound", "code": 404});
+            }
+            json!({"metadata": {"name": "t1-0"}})
+        });
+        *kubernetes.report_lock.lock().await = ReportState {
+            has_read_previous: true,
+            is_in_lease: true,
+            ..ReportState::default()
+        };
+        let status = Status::new(EtcdMemberStatus::default());
+        kubernetes.report_now(&status).await.unwrap();
+        kubernetes.reports_in_lease = true;
+        kubernetes.report_now(&status).await.unwrap_err();
     }
 
     fn status_in_cluster_c() -> EtcdMemberStatus {
@@ -347,6 +360,15 @@ mod tests {
             ];
             assert_eq!(forgotten, [forgets; 3], "{contents:?}");
         }
+        let mut founder = status_in_cluster_c();
+        founder.conditions = vec![Condition::new(
+            condition::INITIALIZED,
+            ConditionStatus::False,
+            "DataLost",
+            "",
+        )];
+        forget_cluster(&mut founder, &VolumeContents::Starting);
+        assert_eq!(founder.cluster_id, None);
     }
 
     /// No watch has told of the new object.
