@@ -191,7 +191,9 @@ impl Bootstrap {
         recovery_mark::remove(&context.volume)?;
         if decision != Decision::StartOnData {
             context.volume_contents.set(VolumeContents::Starting);
+            context.stored_voters.clear();
         }
+        context.status.update(restore::close_open_report);
         Ok(Attempt::Ready(config))
     }
 

@@ -18,6 +18,7 @@ use service::error_chain;
 use tokio::runtime::Handle;
 use tracing::{info, instrument, warn};
 
+pub(super) use self::report::close_open_report;
 use self::{
     damaged_data::NewerDatabase,
     engine::{FirstRevision, NewDataDir, Source, write_data_dir},
@@ -339,7 +340,12 @@ async fn record_cluster(
     });
     if let Some(kubernetes) = &context.kubernetes {
         let reported = kubernetes.report_now(&context.status).await;
-        reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
+        let reported = reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
+        if reported.cluster_id.as_deref() != Some(cluster_id) {
+            return Err(RestoreError::Aborted(
+                "this member's EtcdMember was deleted".to_owned(),
+            ));
+        }
     }
     Ok(())
 }

@@ -35,6 +35,11 @@ impl StoredVoters {
         });
     }
 
+    /// For a start with other data.
+    pub(crate) fn clear(&self) {
+        self.0.send_replace(VoterList::default());
+    }
+
     /// Whether the data listed the member with this ID as a learner.
     pub(super) fn lists_as_learner(&self, id: u64) -> bool {
         self.0.borrow().learners.contains(&id)

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{Restoration, RestorationStatus, RestorationType},
+    v1alpha1::{EtcdMemberStatus, Restoration, RestorationStatus, RestorationType},
 };
 use etcd_backup::catalog::{Catalog, RestorePlan, UnusableSnapshot};
 use etcd_storage::restore::Restored;
@@ -116,6 +116,26 @@ impl RestoredFrom {
     }
 }
 
+/// Ends the report of a restore that was broken off, when etcd is started without another one.
+pub(in crate::bootstrap) fn close_open_report(status: &mut EtcdMemberStatus) {
+    let last = status.last_restoration.as_mut();
+    let Some(open) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
+        return;
+    };
+    let (result, message) = if open.cluster_id.is_some() && open.cluster_id == status.cluster_id {
+        (
+            RestorationStatus::Success,
+            "it was complete, and broken off before its result was reported",
+        )
+    } else {
+        (
+            RestorationStatus::Failed,
+            "it was broken off, and isn't needed any more",
+        )
+    };
+    (open.status, open.message, open.end_time) = (result, Some(message.to_owned()), Some(now()));
+}
+
 /// Reports one restore.
 pub(super) struct RestoreReport<'a> {
     status: &'a Status,
@@ -195,5 +215,28 @@ impl<'a> RestoreReport<'a> {
             change(&mut restoration);
             status.last_restoration = Some(restoration);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_restore_is_in_progress_once_etcd_is_started() {
+        for (made, expected) in [
+            (None, RestorationStatus::Failed),
+            (Some("other"), RestorationStatus::Failed),
+            (Some("own"), RestorationStatus::Success),
+        ] {
+            let status = Status::new(EtcdMemberStatus {
+                cluster_id: Some("own".to_owned()),
+                ..EtcdMemberStatus::default()
+            });
+            RestoreReport::start(&status, None).update(|open| open.cluster_id = made.map(str::to_owned));
+            status.update(close_open_report);
+            let closed = status.read(|status| status.last_restoration.clone()).unwrap();
+            assert_eq!(closed.status, expected, "{made:?}");
+        }
     }
 }

@@ -21,12 +21,11 @@ pub(super) fn transition_to_role(status: &Status, role: Option<&MemberRole>) {
     status.transition(state, Some(sub_state), reason, message);
 }
 
-/// Whether the member has begun to join as a learner and hasn't voted since, however often it was restarted.
+/// Whether the member has begun to join as a learner and hasn't voted or restored since, however often it was restarted.
 pub(super) fn is_joining(status: &EtcdMemberStatus) -> bool {
-    let mut states = status
-        .transitions
-        .iter()
-        .rev()
+    let newest_first = status.transitions.iter().rev();
+    let mut states = newest_first
+        .take_while(|transition| transition.sub_state != Some(MemberSubState::Restoration))
         .map(|transition| &transition.state);
     states.find(|state| matches!(state, MemberState::Starting | MemberState::Started))
         == Some(&MemberState::Starting)
@@ -54,6 +53,20 @@ fn transition_reason(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_learner_that_restores_joins_no_cluster() {
+        let status = Status::new(EtcdMemberStatus::default());
+        status.transition(MemberState::Starting, Some(MemberSubState::Learner), "", "");
+        assert!(status.read(is_joining));
+        status.transition(
+            MemberState::Initializing,
+            Some(MemberSubState::Restoration),
+            "",
+            "",
+        );
+        assert!(!status.read(is_joining));
+    }
 
     #[test]
     fn dep_04_every_transition_has_its_reason() {
