@@ -1,6 +1,6 @@
 //! What a namespace looks like when a scenario fails. In CI the cluster is gone before anybody can look at it.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, time::Duration};
 
 use api::v1alpha1::{Condition, Etcd, EtcdMember, EtcdOpsTask, TaskState};
 use k8s_openapi::api::core::v1::Pod;
@@ -10,7 +10,8 @@ use kube::{
     core::NamespaceResourceScope,
 };
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
+use tokio::time::timeout;
 
 use crate::TestNamespace;
 
@@ -19,6 +20,8 @@ const LINE_WIDTH: usize = 280;
 /// Of one statement.
 const MAX_LINES: usize = 3;
 const LOG_LINES: i64 = 4;
+/// The scenario may have stopped the node of a pod.
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl TestNamespace {
     /// The tasks that haven't ended, the conditions that aren't true, and the end of the stewards' logs.
@@ -27,11 +30,8 @@ impl TestNamespace {
         for task in self.all::<EtcdOpsTask>().await {
             let (name, status) = (task.name_any(), task.status.unwrap_or_default());
             if !status.state.iter().any(TaskState::is_terminal) {
-                let status = json!(status);
-                let last = |list: &Value| json!(list.as_array().and_then(|list| list.last()));
-                let (progress, error) = (&status["progress"], last(&status["lastErrors"]));
-                let (message, step) = (&progress["message"], last(&progress["steps"]));
-                statements.push(format!("task {name}: {message}, step {step}, error {error}"));
+                let state = json!([status.progress, status.steps.last(), status.last_errors.last()]);
+                statements.push(format!("task {name}: {state}"));
             }
         }
         for etcd in self.all::<Etcd>().await {
@@ -72,7 +72,8 @@ impl TestNamespace {
             tail_lines: Some(LOG_LINES),
             ..LogParams::default()
         };
-        let log = self.api::<Pod>().logs(pod, &params).await.unwrap_or_default();
+        let log = timeout(LOG_TIMEOUT, self.api::<Pod>().logs(pod, &params)).await;
+        let log = log.ok().and_then(Result::ok).unwrap_or_default();
         log.lines().map(|line| format!("log of {pod}: {line}")).collect()
     }
 }
