@@ -193,7 +193,7 @@ impl Bootstrap {
             context.volume_contents.set(VolumeContents::Starting);
             context.stored_voters.clear();
         }
-        context.status.update(restore::close_open_report);
+        context.status.update(restore::finish_interrupted_report);
         Ok(Attempt::Ready(config))
     }
 

@@ -44,8 +44,8 @@ impl Origins {
         others: &[ClusterBackups],
         etcd_uid: Option<&str>,
     ) {
-        let known = own.map(|own| own.origin.since).or_else(|| self.since(cluster));
-        let claimed = known.unwrap_or_else(|| new_since(others, etcd_uid, Timestamp::now()));
+        let recorded = own.map(|own| own.origin.since).or_else(|| self.since(cluster));
+        let claimed = recorded.unwrap_or_else(|| new_since(others, etcd_uid, Timestamp::now()));
         let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
         since.insert(cluster.to_owned(), claimed);
     }

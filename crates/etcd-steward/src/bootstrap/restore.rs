@@ -18,7 +18,7 @@ use service::error_chain;
 use tokio::runtime::Handle;
 use tracing::{info, instrument, warn};
 
-pub(super) use self::report::close_open_report;
+pub(super) use self::report::finish_interrupted_report;
 use self::{
     damaged_data::NewerDatabase,
     engine::{FirstRevision, NewDataDir, Source, write_data_dir},

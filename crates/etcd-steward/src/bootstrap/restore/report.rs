@@ -117,12 +117,13 @@ impl RestoredFrom {
 }
 
 /// Ends the report of a restore that was broken off, when etcd is started without another one.
-pub(in crate::bootstrap) fn close_open_report(status: &mut EtcdMemberStatus) {
+pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberStatus) {
     let last = status.last_restoration.as_mut();
-    let Some(open) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
+    let Some(restoration) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
         return;
     };
-    let (result, message) = if open.cluster_id.is_some() && open.cluster_id == status.cluster_id {
+    let (result, message) = if restoration.cluster_id.is_some() && restoration.cluster_id == status.cluster_id
+    {
         (
             RestorationStatus::Success,
             "it was complete, and broken off before its result was reported",
@@ -133,7 +134,8 @@ pub(in crate::bootstrap) fn close_open_report(status: &mut EtcdMemberStatus) {
             "it was broken off, and isn't needed any more",
         )
     };
-    (open.status, open.message, open.end_time) = (result, Some(message.to_owned()), Some(now()));
+    (restoration.status, restoration.message, restoration.end_time) =
+        (result, Some(message.to_owned()), Some(now()));
 }
 
 /// Reports one restore.
@@ -233,8 +235,9 @@ mod tests {
                 cluster_id: Some("own".to_owned()),
                 ..EtcdMemberStatus::default()
             });
-            RestoreReport::start(&status, None).update(|open| open.cluster_id = made.map(str::to_owned));
-            status.update(close_open_report);
+            RestoreReport::start(&status, None)
+                .update(|restoration| restoration.cluster_id = made.map(str::to_owned));
+            status.update(finish_interrupted_report);
             let closed = status.read(|status| status.last_restoration.clone()).unwrap();
             assert_eq!(closed.status, expected, "{made:?}");
         }
