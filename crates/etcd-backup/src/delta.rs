@@ -4,8 +4,8 @@
 use std::{io, sync::Arc};
 
 use base64_simd::STANDARD as BASE64;
-use etcd_storage::checksum::Sha256Sum;
 use etcd_storage::{
+    checksum::Sha256Sum,
     compression::Decoder,
     delta::{self, Event, EventKind},
     object::Object,

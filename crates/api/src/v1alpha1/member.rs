@@ -201,11 +201,17 @@ impl EtcdMember {
 }
 
 impl EtcdMemberStatus {
+    /// The restore that has made the member's cluster. `last_restoration` may be that of an earlier cluster, or one that
+    /// didn't get so far.
+    pub fn restoration_of_cluster(&self) -> Option<&Restoration> {
+        let last = self.last_restoration.as_ref()?;
+        (last.cluster_id.is_some() && last.cluster_id == self.cluster_id).then_some(last)
+    }
+
     /// ID of the member's cluster, if it has made that for the recovery with this UID.
     pub fn cluster_of_recovery(&self, uid: &str) -> Option<&str> {
-        let restoration = self.last_restoration.as_ref()?;
-        let is_for_it =
-            restoration.recovery_uid.as_deref() == Some(uid) && restoration.cluster_id == self.cluster_id;
+        let restoration = self.restoration_of_cluster()?;
+        let is_for_it = restoration.recovery_uid.as_deref() == Some(uid);
         self.cluster_id.as_deref().filter(|_| is_for_it)
     }
 
@@ -213,10 +219,8 @@ impl EtcdMemberStatus {
     /// and the records of the others are outdated.
     pub fn restored_cluster<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Option<&'a str> {
         let restored = statuses.into_iter().filter_map(|status| {
-            let restoration = status.last_restoration.as_ref()?;
-            let cluster = restoration.cluster_id.as_deref()?;
-            let is_current = status.cluster_id.as_deref() == Some(cluster);
-            is_current.then_some((restoration.start_time.as_ref()?.0, cluster))
+            let start_time = status.restoration_of_cluster()?.start_time.as_ref()?;
+            Some((start_time.0, status.cluster_id.as_deref()?))
         });
         restored.max().map(|(_, cluster)| cluster)
     }

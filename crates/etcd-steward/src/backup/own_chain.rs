@@ -150,12 +150,10 @@ fn restored_beyond(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64
     (chain.full.is_some() && unstored > 0).then(|| last.raised_to.unwrap_or(revision) - unstored)
 }
 
-/// The restore that has made this cluster. The status may still have that of an earlier one.
+/// The restore that has made this cluster, once it has succeeded.
 fn completed_restoration(status: &EtcdMemberStatus) -> Option<&Restoration> {
-    let last = status.last_restoration.as_ref()?;
-    let is_complete =
-        last.status == RestorationStatus::Success && last.type_ == RestorationType::FromSnapshot;
-    (is_complete && last.cluster_id == status.cluster_id).then_some(last)
+    let last = status.restoration_of_cluster()?;
+    (last.status == RestorationStatus::Success && last.type_ == RestorationType::FromSnapshot).then_some(last)
 }
 
 /// Whether the manifest of the full snapshot names this cluster's Etcd.
@@ -218,6 +216,7 @@ mod tests {
         };
         // Without a name, a database was restored.
         let status = |status: RestorationStatus, snapshot: &str, revision, raised_to| EtcdMemberStatus {
+            cluster_id: Some("restored".to_owned()),
             last_restoration: Some(Restoration {
                 recovery_uid: None,
                 type_: RestorationType::FromSnapshot,
@@ -230,7 +229,7 @@ mod tests {
                 snapshot_sha256: None,
                 deltas: None,
                 covered_until: None,
-                cluster_id: None,
+                cluster_id: Some("restored".to_owned()),
                 revision: Some(revision),
                 raised_to,
                 keys: None,

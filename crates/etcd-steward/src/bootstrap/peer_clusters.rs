@@ -18,11 +18,13 @@ use crate::{
 
 /// Asks all other members at once. Members at whose address nothing listens don't take up the time limit.
 pub(super) async fn query_peers(context: &MemberContext, limit: Duration) -> Vec<RunningCluster> {
+    // A slow API server must leave most of the wait to the member itself.
+    let record_limit = limit / 3;
     let queries = context.other_members().map(|member| async move {
         if !context.connector.is_listening(member.client_urls.first()?).await {
             return None;
         }
-        let urls = context.serving_urls(member, limit / 3).await;
+        let urls = context.serving_urls(member, record_limit).await;
         let url = urls.first()?;
         match timeout(limit, RunningCluster::query(&context.connector, url)).await {
             Ok(Ok(cluster)) => Some(cluster),

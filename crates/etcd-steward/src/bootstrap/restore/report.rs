@@ -118,12 +118,12 @@ impl RestoredFrom {
 
 /// Ends the report of a restore that was broken off, when etcd is started without another one.
 pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberStatus) {
+    let has_made_cluster = status.restoration_of_cluster().is_some();
     let last = status.last_restoration.as_mut();
     let Some(restoration) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
         return;
     };
-    let (result, message) = if restoration.cluster_id.is_some() && restoration.cluster_id == status.cluster_id
-    {
+    let (result, message) = if has_made_cluster {
         (
             RestorationStatus::Success,
             "it was complete, and broken off before its result was reported",
