@@ -141,7 +141,11 @@ async fn check_new_chain(rig: &Rig, others: &[String], reason: &str) -> anyhow::
         .into_iter()
         .filter(|name| !others.contains(name))
         .collect();
-    let first = own.first().context("nothing was stored")?;
+    // Of two that end at the same revision, the delta was first.
+    let first = own
+        .iter()
+        .min_by_key(|name| (revisions(name).1, name.starts_with("Full-")));
+    let first = first.context("nothing was stored")?;
     ensure!(
         first.starts_with("Full-"),
         "{first} continues the chain of another cluster: {own:?}"
@@ -231,6 +235,8 @@ async fn a_store_that_was_replaced_gets_a_new_chain() -> anyhow::Result<()> {
         .await?;
         fs::rename(store.join("v2"), store.join("v2-aside"))?;
         let others = copy_snapshots(&store, Path::new(LEGACY_BACKUPS), |_| true)?;
+        // Their delta is due before a listing shows the change.
+        rig.put("/meanwhile/", 3).await?;
         rig.wait_until("the change is noticed", async || {
             ensure!(rig.members[0].steward_log().contains("SnapshotMissing"));
             Ok(())

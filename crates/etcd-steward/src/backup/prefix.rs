@@ -164,21 +164,13 @@ pub(super) async fn collectable(
 #[cfg(test)]
 mod tests {
     use api::v1alpha1::BackupSpec;
-    use snapstore::{
-        Body, Provider, SnapshotName, StoreConfig,
-        manifest::{Signing, SnapshotMetadata},
-    };
+    use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata};
 
     use super::*;
     use crate::{
         backup::{BackupDependencies, testing},
         member::MemberContext,
     };
-
-    fn store(folder: &tempfile::TempDir) -> Arc<SnapshotStore> {
-        let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");
-        Arc::new(config.open(&Signing::default()).unwrap())
-    }
 
     /// Stores a full snapshot of the only cluster of an Etcd, which has the same name.
     async fn put(store: &SnapshotStore, etcd: &str, revision: i64) {
@@ -200,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn leaves_the_snapshots_of_other_etcds_alone_in_both_stores() {
         let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let [first, second] = folders.each_ref().map(store);
+        let [first, second] = folders.each_ref().map(testing::local_store);
         let settings = BackupSettings::new(&BackupSpec::default(), "/tmp".into()).unwrap();
         let MemberContext {
             connector,

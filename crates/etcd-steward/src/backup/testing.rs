@@ -1,9 +1,16 @@
 //! Values for the tests of backups.
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
-use snapstore::{Layout, Object, StoredSnapshot};
+use snapstore::{Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, manifest::Signing};
 
 use super::precedence::{ClusterBackups, Origin};
+
+pub(super) fn local_store(folder: &tempfile::TempDir) -> Arc<SnapshotStore> {
+    let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");
+    Arc::new(config.open(&Signing::default()).unwrap())
+}
 
 /// A snapshot without a manifest, as a store lists it.
 pub(super) fn stored(name: &str) -> StoredSnapshot {

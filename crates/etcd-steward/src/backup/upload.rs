@@ -180,12 +180,15 @@ where
     let sent = object.content.digest().await;
     let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
+        if name.kind == SnapshotKind::Delta {
+            Box::pin(read_back::check_full_exists(context)).await?;
+        }
         let guarded = guarded(body().await?, fence, &object.metadata).with_token(&token);
         let put = match context.store.put(&name, guarded).await {
             Ok(stored) if object.read_back.skips(&stored) => Ok(stored),
             Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, &sent)).await,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Box::pin(read_back::find_existing(context, &name, &sent, error)).await
+                Box::pin(read_back::find_existing(&context.store, &name, &sent, error)).await
             }
             Err(error) => Err(error),
         };

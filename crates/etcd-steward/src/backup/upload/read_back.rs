@@ -1,11 +1,36 @@
 //! Checks whether the store has what was sent. Stores have kept half of an upload and reported success.
 
+use std::{sync::Arc, time::Duration};
+
 use etcd_backup::snapshot::{ManifestError, check_manifest};
-use snapstore::{Digest, Error, ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot};
-use tokio::time::Instant;
+use snapstore::{Digest, Error, ErrorKind, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot};
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::backup::{context::BackupContext, fence::Fence};
+use crate::{
+    backup::{context::BackupContext, fence::Fence},
+    backup_handle::BackupError,
+};
+
+/// How long a delta waits for the store to say whether it has the full snapshot.
+const EXISTENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Fails if the store says that it doesn't have the full snapshot that deltas continue: it was deleted, or the credentials
+/// or the mount lead to another place. A delta would be of no use there, and a restore could apply it to another cluster's
+/// snapshot that has no manifest. Any other failure is left to the upload.
+pub(super) async fn check_full_exists(context: &BackupContext) -> Result<(), BackupError> {
+    let newest_full = || context.state().chain.full;
+    let Some(full) = newest_full() else {
+        return Ok(());
+    };
+    let first_byte = timeout(EXISTENCE_TIMEOUT, context.store.get(&full.object, Some(0..1))).await;
+    let is_missing = matches!(first_byte, Ok(Err(error)) if error.kind() == ErrorKind::NotFound);
+    // Retention may have deleted it meanwhile, after a newer one was stored.
+    if is_missing && newest_full().is_some_and(|newest| newest.name == full.name) {
+        return Err(BackupError::SnapshotMissing(full.name.to_string()));
+    }
+    Ok(())
+}
 
 /// Reads a new object back, and compares size and SHA-256 with `sent`. An object that differs is deleted.
 pub(super) async fn confirm(
@@ -69,17 +94,17 @@ async fn delete(context: &BackupContext, fence: &Fence, stored: &StoredSnapshot)
 /// Finds the object that is in the way of an upload. It counts as stored if it is what was sent, by an
 /// earlier try whose response got lost. Else `refusal` is returned.
 pub(super) async fn find_existing(
-    context: &BackupContext,
+    store: &Arc<SnapshotStore>,
     name: &SnapshotName,
     sent: &Digest,
     refusal: Error,
 ) -> Result<StoredSnapshot, Error> {
-    let listing = context.store.list().await?;
+    let listing = store.list().await?;
     let found = listing.snapshots.into_iter().find(|stored| stored.name == *name);
     let Some(found) = found.filter(|found| found.object.size == sent.size) else {
         return Err(refusal);
     };
-    let manifest = match check_manifest(&context.store, &found).await {
+    let manifest = match check_manifest(store, &found).await {
         Ok(manifest) => manifest,
         Err(ManifestError::Rejected(why)) => {
             return Err(Error::new(ErrorKind::AlreadyExists, format!("store {name}"), why));
@@ -89,8 +114,35 @@ pub(super) async fn find_existing(
     if manifest.is_some_and(|manifest| manifest.check(sent).is_err()) {
         return Err(refusal);
     }
-    if context.store.digest(&found.object).await? != *sent {
+    if store.digest(&found.object).await? != *sent {
         return Err(refusal);
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use snapstore::Body;
+
+    use super::*;
+    use crate::backup::testing;
+
+    #[tokio::test]
+    async fn an_existing_object_counts_only_with_the_same_bytes() {
+        let name = "Incr-00000009-00000014-1700000000".parse().unwrap();
+        let sent = Body::from_bytes("all of it").digest().await.unwrap();
+        for has_manifest in [true, false] {
+            for (content, counts) in [("all of it", true), ("all of us", false), ("all", false)] {
+                let folder = tempfile::tempdir().unwrap();
+                let store = testing::local_store(&folder);
+                let stored = store.put(&name, Body::from_bytes(content)).await.unwrap();
+                if !has_manifest {
+                    store.delete(&stored.manifest.unwrap()).await.unwrap();
+                }
+                let refusal = Error::new(ErrorKind::AlreadyExists, "store", "");
+                let found = find_existing(&store, &name, &sent, refusal).await;
+                assert_eq!(found.is_ok(), counts, "{content}, manifest: {has_manifest}");
+            }
+        }
+    }
 }
