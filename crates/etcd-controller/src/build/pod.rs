@@ -97,6 +97,8 @@ fn steward(cluster: &ValidatedCluster) -> Container {
             ..EnvVar::default()
         },
         malloc_arena_env(),
+        // The check of a large snapshot keeps in memory what it can't write to a temporary file.
+        env_var("TMPDIR", path::TEMP),
     ];
     env.extend(cluster.store.env.clone());
     let store = cluster.steward.backup.store.as_ref();

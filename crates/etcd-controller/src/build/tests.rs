@@ -330,6 +330,18 @@ fn the_steward_gets_the_name_of_the_secret_of_its_store() {
 
 /// ENV-01: each Service of the namespace would add variables. Some are options of etcd, and thousands keep a container
 /// from starting.
+/// Its root file system is read-only.
+#[test]
+fn the_steward_can_write_temporary_files() {
+    let containers = built_pod(1, &json!({})).init_containers.unwrap();
+    let steward = containers.iter().find(|one| one.name == "etcd-steward").unwrap();
+    let variable = steward.env.iter().flatten().find(|one| one.name == "TMPDIR");
+    let folder = variable.and_then(|variable| variable.value.as_ref()).unwrap();
+    let mut mounts = steward.volume_mounts.iter().flatten();
+    let mount = mounts.find(|mount| mount.mount_path == *folder).unwrap();
+    assert_ne!(mount.read_only, Some(true));
+}
+
 #[test]
 fn env_01_pods_have_no_variables_of_services() {
     let pod = built_pod(3, &json!({}));
