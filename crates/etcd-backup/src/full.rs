@@ -4,6 +4,7 @@
 use std::{
     fs::File,
     io::{self, BufWriter, Write as _},
+    iter,
     path::Path,
 };
 
@@ -68,9 +69,11 @@ pub async fn fetch(
     std::fs::create_dir_all(temp)?;
     let file = tempfile::Builder::new().prefix("full-").tempfile_in(temp)?;
     let mut stream = call("start a snapshot", CALL_TIMEOUT, client.snapshot()).await?;
-    let (chunks, received) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
+    let (chunks, mut received) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
     let sink = file.reopen()?;
-    let spool = tokio::task::spawn_blocking(move || spool(received, sink, compression));
+    let spool = tokio::task::spawn_blocking(move || {
+        spool(iter::from_fn(|| received.blocking_recv()), sink, compression)
+    });
     let forwarded = async {
         loop {
             let message = stream.message().await.map_err(|source| EtcdError::Call {
@@ -96,16 +99,16 @@ pub async fn fetch(
     })
 }
 
-/// Checks, compresses and writes the chunks, until the channel closes.
-fn spool(
-    mut chunks: mpsc::Receiver<Vec<u8>>,
+/// Checks, compresses and writes a snapshot as etcd sends it.
+pub fn spool(
+    chunks: impl IntoIterator<Item = Vec<u8>>,
     sink: File,
     compression: Compression,
 ) -> Result<FullSummary, FullError> {
     let mut scanner = Scanner::new();
     let sink = BufWriter::with_capacity(WRITE_BUFFER_BYTES, sink);
     let mut encoder = Encoder::new(compression, sink, COMPRESSION_THREADS)?;
-    while let Some(chunk) = chunks.blocking_recv() {
+    for chunk in chunks {
         scanner.update(&chunk);
         encoder.write_all(&chunk)?;
     }

@@ -100,3 +100,26 @@ pub(crate) fn store_error_kind(error: &(dyn StdError + 'static)) -> Option<Error
     }
     None
 }
+
+#[cfg(test)]
+mod tests {
+    use snapstore::{Body, Provider, StoreConfig, manifest::Signing};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_object_with_another_size_than_in_its_manifest_is_rejected() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");
+        let store = Arc::new(config.open(&Signing::default()).unwrap());
+        let name = "Full-00000000-00000008-1700000000".parse().unwrap();
+        let stored = store.put(&name, Body::from_bytes("small")).await.unwrap();
+        std::fs::write(&stored.object.key, "much larger").unwrap();
+        let listed = store.list().await.unwrap().snapshots;
+        let error = check_manifest(&store, &listed[0]).await.unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "has 11 bytes in the store, but its manifest says 5"
+        );
+    }
+}

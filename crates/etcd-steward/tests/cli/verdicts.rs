@@ -3,6 +3,7 @@
 
 use std::{env, fmt::Write as _, fs, io::Write as _, path::Path};
 
+use etcd_backup::full::{FullError, spool};
 use etcd_storage::{
     compression::{Compression, Decoder, Encoder},
     full::Scanner,
@@ -310,7 +311,19 @@ fn by_exit(ran: &CommandOutput) -> Verdict {
     }
 }
 
-/// The check before an upload, and after it.
+/// The check of what etcd sends, before it is uploaded.
+fn before_upload(full: &[u8]) -> Verdict {
+    let chunks = full.chunks(32 << 10).map(<[u8]>::to_vec);
+    match spool(chunks, tempfile::tempfile().unwrap(), Compression::None) {
+        Ok(found) if found.revision < REVISION => Verdict::Damaged,
+        Ok(found) if found.warnings.text().is_some() => Verdict::Warning,
+        Ok(_) => Verdict::Intact,
+        Err(FullError::Damaged(_)) => Verdict::Damaged,
+        Err(error) => panic!("neither intact nor damaged: {error}"),
+    }
+}
+
+/// The check after an upload.
 fn by_read_back(full: &[u8], delta: &[u8]) -> Verdict {
     let full = Decoder::new(Compression::Gzip, full).unwrap();
     let warnings = verify::full(full, Scanner::new(), REVISION).map(|found| found.warnings.text());
@@ -333,7 +346,15 @@ fn verdicts(row: &Row) -> [Verdict; 5] {
         delta(REVISION + 1..=REVISION + 5),
     );
     match &row.damage {
-        Damage::Full(bytes) => object = gzip(bytes),
+        Damage::Full(bytes) => {
+            assert_eq!(
+                before_upload(bytes),
+                row.verdict,
+                "before the upload: {}",
+                row.what
+            );
+            object = gzip(bytes);
+        }
         Damage::Stored(bytes) => object.clone_from(bytes),
         Damage::Delta(bytes) => events.clone_from(bytes),
     }
@@ -393,6 +414,21 @@ fn check_flags(row: &Row, store: &Path, dir: &Path) {
         .json();
     assert_eq!(done["revision"], revision, "{}", row.what);
     assert!(done["warning"].is_string(), "{}: {done}", row.what);
+}
+
+/// etcd-backup-restore names a full snapshot by a revision that it has read before.
+#[test]
+fn verify_tells_the_revision_of_the_content() {
+    let store = tempfile::tempdir().unwrap();
+    let folder = store.path().join("v2");
+    fs::create_dir(&folder).unwrap();
+    fs::write(
+        folder.join("Full-00000000-00000001-1700000000"),
+        Image::new().with_hash(),
+    )
+    .unwrap();
+    let verified = on(store.path(), "verify", &["-o", "json"]).ok().json();
+    assert_eq!(verified["newest"]["revision"], REVISION);
 }
 
 const PAGE_BEFORE_TABLE: &str = "\
