@@ -128,7 +128,10 @@ async fn cluster_quo_07_quo_21_sta_15_a_cluster_without_data_is_restored() -> an
                 "{restoration:?}"
             );
             let message = restoration.message.unwrap_or_default();
-            ensure!(message.contains("revisions were uncovered"), "{message}");
+            ensure!(
+                message.contains("uncovered when the backups were last reported"),
+                "{message}"
+            );
             ensure!(restoration.cluster_id == status(&ns, 0).await?.cluster_id);
             let events = ns.api::<Event>().list(&ListParams::default()).await?;
             // `kubectl describe etcd` shows it too.

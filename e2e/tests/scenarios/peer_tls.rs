@@ -1,22 +1,34 @@
 //! TLS between the peers of a running cluster is switched on and off.
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::Etcd;
+use api::{labels::annotation::PEER_TLS_ENABLED, v1alpha1::Etcd};
 use e2e::{
     TestNamespace, WriteProbe,
     namespace::{etcd, has, is_processing, observed, run},
     tls::tls,
 };
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
 /// Waits until all members have followed the spec, and checks how they serve their peers.
 async fn wait_until_switched(ns: &TestNamespace, size: usize, on: bool) -> anyhow::Result<()> {
     ns.wait_until("t1", "be switched", |etcd: &Etcd| {
-        observed(etcd) && has(etcd, "AllMembersUpdated") && has(etcd, "AllMembersReady")
+        let reported = etcd
+            .status
+            .as_ref()
+            .and_then(|status| status.peer_url_tls_enabled);
+        observed(etcd)
+            && has(etcd, "AllMembersUpdated")
+            && has(etcd, "AllMembersReady")
+            && reported == Some(on)
     })
     .await?;
     for member in ns.members("t1").await? {
+        ns.wait_until(&member.name_any(), "say the same", |lease: &Lease| {
+            lease.annotations().get(PEER_TLS_ENABLED) == Some(&on.to_string())
+        })
+        .await?;
         let status = member.status.clone().context("a status")?;
         ensure!(
             status.peer_tls_enabled == Some(on),

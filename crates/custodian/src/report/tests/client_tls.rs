@@ -80,3 +80,18 @@ fn messages_name_members_without_objects() {
         );
     }
 }
+
+#[test]
+fn peer_tls_is_enabled_when_all_members_report_it() {
+    for (reported, expected) in [
+        ([Some(true), Some(true), Some(true)], Some(true)),
+        ([Some(true), Some(false), Some(true)], Some(false)),
+        ([Some(true), None, Some(true)], None),
+    ] {
+        let mut cluster = TestCluster::new(3);
+        for (ordinal, enabled) in (0..).zip(reported) {
+            cluster = cluster.set(ordinal, "/etcdMember/status/peerTLSEnabled", json!(enabled));
+        }
+        assert_eq!(cluster.status().peer_url_tls_enabled, expected, "{reported:?}");
+    }
+}
