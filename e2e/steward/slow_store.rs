@@ -249,14 +249,18 @@ async fn store_s3_one_full_snapshot_is_enough_when_history_is_compacted_meanwhil
     slow.check(writer).await
 }
 
-/// Both with a full snapshot of a minute: no write is without a backup for more than two delta periods.
+/// Both with a full snapshot of a minute, and one in more parts than are uploaded at once: no write is without a backup for more than two delta periods.
 #[tokio::test]
 #[ignore = "takes minutes on a quiet machine: just drill"]
 async fn drill_slow_store() -> anyhow::Result<()> {
-    let run = async |what: &str, setup: Setup, after: Duration| {
+    let run = async |what: &str, setup: Setup, times_larger: u64, after: Duration| {
         let mut slow = SlowStore::start(setup).await?;
+        for part in 1..times_larger {
+            let revision = slow.rig.fill(&format!("/larger/{part}/"), SIZE).await?;
+            slow.wait_until_stored(revision).await?;
+        }
         let writer = Writer::start(&slow.rig, Duration::from_millis(20)).await?;
-        slow.proxy.limit_total_upload(RATE / 3);
+        slow.proxy.limit_total_upload(times_larger * RATE / 3);
         let observed = slow.observe_during(&writer, slow.take_full(after)).await?;
         println!("{what}: {observed:?}");
         ensure!(
@@ -266,8 +270,9 @@ async fn drill_slow_store() -> anyhow::Result<()> {
         slow.check(writer).await
     };
     tokio::try_join!(
-        Box::pin(run("long history", Setup::single(), Duration::from_secs(1))),
-        Box::pin(run("short history", short_history(), Duration::from_secs(100))),
+        Box::pin(run("long history", Setup::single(), 1, Duration::from_secs(1))),
+        Box::pin(run("short history", short_history(), 1, Duration::from_secs(100))),
+        Box::pin(run("many parts", Setup::single(), 16, Duration::from_secs(1))),
     )
     .map(drop)
 }
