@@ -15,7 +15,10 @@ use serde_json::{Value, json};
 pub(crate) use e2e::machine::{free_port, tool};
 
 use self::ports::Ports;
-pub(crate) use self::programs::{run_steward, steward_binary};
+pub(crate) use self::{
+    process::Paused,
+    programs::{run_steward, steward_binary},
+};
 use crate::pki::Leaf;
 
 /// A member with its processes, which end when it is dropped.

@@ -16,9 +16,9 @@ use axum::{
     body::{Body, Bytes, to_bytes},
     extract::{Request, State},
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, response::Builder},
-    response::{IntoResponse as _, Response},
+    response::{IntoResponse as _, Redirect, Response},
 };
-use futures::{StreamExt as _, stream};
+use futures::stream;
 use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
@@ -47,6 +47,10 @@ pub(crate) enum S3Fault {
     PartialUploadUndeletable,
     /// All responses are 503.
     Unavailable,
+    /// All requests are redirected to another port.
+    Redirect,
+    /// All requests are refused for the time at which they were signed.
+    ClockSkew,
     /// Connections are closed in the middle of a body.
     TruncatedBody,
     /// Objects are listed, and downloads are denied.
@@ -55,6 +59,8 @@ pub(crate) enum S3Fault {
     SlowBody,
     /// Listings have half of the objects, and are marked as truncated, but have no continuation token.
     TruncatedListing,
+    /// The same, with a continuation token that leads to the same page.
+    EndlessListing,
     /// Listings don't have the objects that were stored since the fault began.
     StaleListing,
     /// Uploads of full snapshots don't end before the fault does.
@@ -181,10 +187,11 @@ impl S3Stub {
     }
 
     /// Whether only a part was stored of the last upload of a snapshot.
-    pub(crate) fn is_partial(&self, snapshot: &str) -> anyhow::Result<bool> {
-        let state = self.shared.state()?;
-        let metadata = state.metadata.get(&format!("v2/{snapshot}"));
-        Ok(metadata.is_some_and(|metadata| metadata.is_partial))
+    pub(crate) fn is_partial(&self, snapshot: &str) -> bool {
+        self.shared.state().is_ok_and(|state| {
+            let metadata = state.metadata.get(&format!("v2/{snapshot}"));
+            metadata.is_some_and(|metadata| metadata.is_partial)
+        })
     }
 }
 
@@ -223,7 +230,7 @@ impl Shared {
     }
 
     fn respond(
-        &self,
+        self: &Arc<Self>,
         method: &Method,
         uri: &Uri,
         headers: &HeaderMap,
@@ -235,9 +242,11 @@ impl Shared {
             .context("another bucket")?
             .trim_start_matches('/');
         let query = uri.query().unwrap_or_default();
-        if self.state()?.fault == S3Fault::Unavailable {
-            let document = "<Error><Code>SlowDown</Code></Error>";
-            return Ok((StatusCode::SERVICE_UNAVAILABLE, document).into_response());
+        match self.state()?.fault {
+            S3Fault::Unavailable => return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown")),
+            S3Fault::ClockSkew => return Ok(refusal(StatusCode::FORBIDDEN, "RequestTimeTooSkewed")),
+            S3Fault::Redirect => return Ok(Redirect::temporary("http://127.0.0.1:1/").into_response()),
+            _ => {}
         }
         if key.is_empty() {
             return self.respond_for_bucket(query);
@@ -285,11 +294,14 @@ impl Shared {
         if state.fault == S3Fault::StaleListing {
             objects.retain(|(_, _, modified)| *modified < state.since);
         }
-        let endless = state.fault == S3Fault::TruncatedListing;
-        if endless {
+        let is_truncated = matches!(state.fault, S3Fault::TruncatedListing | S3Fault::EndlessListing);
+        if is_truncated {
             objects.truncate(objects.len() / 2);
         }
-        let mut text = format!("<ListBucketResult><IsTruncated>{endless}</IsTruncated>");
+        let mut text = format!("<ListBucketResult><IsTruncated>{is_truncated}</IsTruncated>");
+        if state.fault == S3Fault::EndlessListing {
+            text += "<NextContinuationToken>again</NextContinuationToken>";
+        }
         for (name, size, modified) in objects {
             let modified = Timestamp::try_from(modified)?;
             write!(
@@ -347,10 +359,10 @@ impl Shared {
         Ok(StatusCode::NO_CONTENT.into_response())
     }
 
-    fn read(&self, key: &str, headers: &HeaderMap, is_head: bool) -> anyhow::Result<Response> {
+    fn read(self: &Arc<Self>, key: &str, headers: &HeaderMap, is_head: bool) -> anyhow::Result<Response> {
         let path = self.folder.join(key);
         if !path.exists() {
-            return Ok((StatusCode::NOT_FOUND, "<Error><Code>NoSuchKey</Code></Error>").into_response());
+            return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchKey"));
         }
         let content = fs::read(&path)?;
         let modified = Timestamp::try_from(fs::metadata(&path)?.modified()?)?;
@@ -386,7 +398,7 @@ impl Shared {
     }
 
     /// A response with an object, as the fault lets it arrive.
-    fn body(&self, response: Builder, content: Vec<u8>) -> anyhow::Result<Response> {
+    fn body(self: &Arc<Self>, response: Builder, content: Vec<u8>) -> anyhow::Result<Response> {
         let response = response.header("content-length", content.len());
         let body = match self.state()?.fault {
             S3Fault::DeniedDownload => return Ok(access_denied()),
@@ -397,18 +409,32 @@ impl Shared {
                     Err(io::Error::from(io::ErrorKind::ConnectionReset)),
                 ]))
             }
-            S3Fault::SlowBody => Body::from_stream(stream::iter(content).then(|byte| async move {
-                sleep(Duration::from_secs(5)).await;
-                io::Result::Ok(vec![byte])
-            })),
+            S3Fault::SlowBody => Arc::clone(self).slow_body(content.into()),
             _ => Body::from(content),
         };
         Ok(response.body(body)?)
     }
+
+    /// The rest arrives at once when the fault has ended.
+    fn slow_body(self: Arc<Self>, content: Bytes) -> Body {
+        Body::from_stream(stream::unfold((self, content), async |(shared, mut rest)| {
+            if rest.is_empty() {
+                return None;
+            }
+            sleep(Duration::from_secs(5)).await;
+            let is_slow = shared.state().is_ok_and(|state| state.fault == S3Fault::SlowBody);
+            let next = rest.split_to(if is_slow { 1 } else { rest.len() });
+            Some((io::Result::Ok(next), (shared, rest)))
+        }))
+    }
 }
 
 fn access_denied() -> Response {
-    (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response()
+    refusal(StatusCode::FORBIDDEN, "AccessDenied")
+}
+
+fn refusal(status: StatusCode, code: &str) -> Response {
+    (status, format!("<Error><Code>{code}</Code></Error>")).into_response()
 }
 
 fn etag(content: &[u8]) -> String {

@@ -105,7 +105,7 @@ async fn run_schedule(schedule: &FaultSchedule, api: &Arc<ApiServer>) -> anyhow:
     sleep(Duration::from_secs(2)).await;
     let watched = load.stop().await;
     let checked = match recovered {
-        Ok(after) => checkers::check(&run).await.and(watched).map(|()| after),
+        Ok(after) => checkers::check(&run, schedule).await.and(watched).map(|()| after),
         Err(error) => Err(error),
     };
     let operations = run.history.records().responses.len();

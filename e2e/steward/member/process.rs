@@ -133,6 +133,11 @@ impl Member {
         Paused::new(Pid::from_raw(pid))
     }
 
+    pub(crate) fn pause_launcher(&self) -> Option<Paused> {
+        let pid = self.launcher.as_ref()?.id().try_into().ok()?;
+        Paused::new(Pid::from_raw(pid))
+    }
+
     /// Kills all processes of the member.
     pub(crate) fn kill(&mut self) {
         self.kill_steward();

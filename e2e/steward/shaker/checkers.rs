@@ -16,6 +16,7 @@ use etcd_client::GetOptions;
 use super::{
     history::{LOG, Loss, Records, RegisterOperation, Response},
     run::Run,
+    schedule::FaultSchedule,
 };
 use crate::{
     member::tool,
@@ -25,7 +26,7 @@ use crate::{
 /// Keys of the log with the revisions at which they were written.
 type Log = BTreeMap<String, i64>;
 
-pub(crate) async fn check(run: &Run) -> anyhow::Result<()> {
+pub(crate) async fn check(run: &Run, schedule: &FaultSchedule) -> anyhow::Result<()> {
     check_single_cluster(&run.history.records().responses)?;
     let registers = run.history.records().registers.clone();
     check_registers(registers, &run.losses)?;
@@ -35,7 +36,7 @@ pub(crate) async fn check(run: &Run) -> anyhow::Result<()> {
     check_watch(&run.history.records(), &log)?;
     check_backups(run, &log).await?;
     check_earlier_states(run, &log)?;
-    check_no_panic(run)
+    check_no_panic(run, schedule)
 }
 
 /// Checks that no cluster responds any more after another one has begun to.
@@ -171,22 +172,17 @@ async fn check_backups(run: &Run, log: &Log) -> anyhow::Result<()> {
         .await
 }
 
-/// Maximum number of earlier states that are restored, of full snapshots and of delta snapshots.
-const MAX_EARLIER_STATES: usize = 5;
+/// At the end of so many delta snapshots, the state is restored.
+const MAX_DELTAS: usize = 5;
 
-/// Restores earlier states, at the end of full snapshots and of some delta snapshots, and compares them with
+/// Restores earlier states, at the end of each full snapshot and of some delta snapshots, and compares them with
 /// the log.
 fn check_earlier_states(run: &Run, log: &Log) -> anyhow::Result<()> {
-    // Names may belong to partial objects.
-    if run.store.had_partial_uploads() {
-        return Ok(());
-    }
     let mut stored = run.rig.snapshots()?;
-    stored.retain(|name| !run.other_snapshots.contains(name));
+    stored.retain(|name| !run.other_snapshots.contains(name) && !run.store.is_partial(name));
     let (fulls, deltas): (Vec<_>, Vec<_>) = stored.iter().partition(|name| name.starts_with("Full-"));
-    let step = deltas.len().div_ceil(MAX_EARLIER_STATES).max(1);
-    let fulls = fulls.into_iter().rev().take(MAX_EARLIER_STATES);
-    for name in fulls.chain(deltas.into_iter().step_by(step)) {
+    let step = deltas.len().div_ceil(MAX_DELTAS).max(1);
+    for name in fulls.into_iter().chain(deltas.into_iter().step_by(step)) {
         let revision = revisions(name).1;
         let then = log.iter().filter(|(_, written)| **written <= revision);
         let then = then.map(|(key, written)| (key.clone(), *written)).collect();
@@ -223,10 +219,14 @@ fn compare(restored: &Log, log: &Log) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_no_panic(run: &Run) -> anyhow::Result<()> {
-    for member in &run.rig.members {
+/// The launcher's log has etcd's output too.
+fn check_no_panic(run: &Run, schedule: &FaultSchedule) -> anyhow::Result<()> {
+    for (ordinal, member) in run.rig.members.iter().enumerate() {
+        let etcd_may_panic = schedule.damages_volume_of(ordinal);
+        let is_panic =
+            |line: &&str| line.contains("panicked at") || !etcd_may_panic && line.starts_with("panic: ");
         for log in [member.steward_log(), member.launcher_log()] {
-            let panicked = log.lines().find(|line| line.contains("panicked at"));
+            let panicked = log.lines().find(is_panic);
             ensure!(panicked.is_none(), "{}: {panicked:?}", member.name);
         }
     }

@@ -26,7 +26,7 @@ use super::{
     volume,
 };
 use crate::{
-    member::Member,
+    member::{Member, Paused},
     rig::{Rig, Setup},
 };
 
@@ -195,17 +195,11 @@ impl Run {
             Fault::KillMember(member) => self.rig.members[*member].kill(),
             Fault::KillEtcd(member) => drop(self.rig.members[*member].kill_etcd()),
             Fault::KillSteward(member) => self.rig.members[*member].kill_steward(),
+            Fault::KillLauncher(member) => self.rig.members[*member].kill_launcher(),
             Fault::KillAll => self.rig.kill_all(),
-            Fault::PauseEtcd(member, time) => {
-                let paused = self.rig.members[*member].pause_etcd();
-                self.keep_running(*time).await?;
-                drop(paused);
-            }
-            Fault::PauseSteward(member, time) => {
-                let paused = self.rig.members[*member].pause_steward();
-                self.keep_running(*time).await?;
-                drop(paused);
-            }
+            Fault::PauseEtcd(member, time) => self.pause(*member, Member::pause_etcd, *time).await?,
+            Fault::PauseSteward(member, time) => self.pause(*member, Member::pause_steward, *time).await?,
+            Fault::PauseLauncher(member, time) => self.pause(*member, Member::pause_launcher, *time).await?,
             Fault::Wipe(member) => self.wipe(*member)?,
             Fault::WipeTwo(one, other) => {
                 self.wipe(*one)?;
@@ -249,6 +243,16 @@ impl Run {
             Fault::Recreate { lost } => self.recreate_etcd(*lost).await?,
         }
         Ok(())
+    }
+
+    async fn pause(
+        &mut self,
+        member: usize,
+        process: fn(&Member) -> Option<Paused>,
+        time: Duration,
+    ) -> anyhow::Result<()> {
+        let _paused = process(&self.rig.members[member]);
+        self.keep_running(time).await
     }
 
     fn wipe(&mut self, member: usize) -> anyhow::Result<()> {

@@ -32,9 +32,12 @@ pub(crate) enum Fault {
     KillMember(usize),
     KillEtcd(usize),
     KillSteward(usize),
+    /// The processes of etcd's container are killed.
+    KillLauncher(usize),
     /// The process is stopped for a while, and continues.
     PauseEtcd(usize, Duration),
     PauseSteward(usize, Duration),
+    PauseLauncher(usize, Duration),
     /// All processes are killed, as by a power failure.
     KillAll,
     /// The volume is lost.
@@ -161,6 +164,17 @@ impl FaultSchedule {
         self.steps.iter().filter_map(full).collect()
     }
 
+    /// Whether etcd may find the volume of a member in a state that it panics on.
+    pub(crate) fn damages_volume_of(&self, ordinal: usize) -> bool {
+        self.steps.iter().any(|step| match step.fault {
+            Fault::RollBack(member, _) | Fault::Corrupt(member, _) | Fault::FullDisk(member, _) => {
+                member == ordinal
+            }
+            Fault::ScaleOutAndRollBack => ordinal == 0,
+            _ => false,
+        })
+    }
+
     fn choose(&self, random: &mut StdRng) -> Fault {
         let size = self.size;
         let member = random.random_range(0..size);
@@ -169,8 +183,10 @@ impl FaultSchedule {
         match random.random_range(0..42) {
             1 if self.store == StoreKind::Server => Fault::StalledFullUpload,
             0 | 1 => Fault::KillMember(member),
+            2 => Fault::KillLauncher(member),
             3 => Fault::ReplaceBackups,
-            4 | 5 => Fault::KillSteward(member),
+            4 => Fault::KillSteward(member),
+            5 => Fault::PauseLauncher(member, duration),
             6 => Fault::PauseEtcd(member, duration),
             7 => Fault::PauseSteward(member, duration),
             8 => Fault::KillAll,
@@ -215,6 +231,10 @@ impl FaultSchedule {
             S3Fault::Unavailable,
             S3Fault::TruncatedBody,
             S3Fault::TruncatedListing,
+            S3Fault::EndlessListing,
+            S3Fault::SlowBody,
+            S3Fault::Redirect,
+            S3Fault::ClockSkew,
         ]
         .map(StoreFault::Response);
         let network = [

@@ -83,7 +83,12 @@ impl BackupStore {
         Ok(())
     }
 
-    pub(crate) fn had_partial_uploads(&self) -> bool {
+    /// Whether the store has only a part of this snapshot.
+    pub(crate) fn is_partial(&self, name: &str) -> bool {
+        matches!(self, Self::Server { stub, .. } if stub.is_partial(name))
+    }
+
+    fn had_partial_uploads(&self) -> bool {
         matches!(
             self,
             Self::Server {
@@ -114,12 +119,9 @@ impl BackupStore {
 
     /// Checks that no steward takes a partial upload for a backup.
     pub(crate) async fn check_reported(&self, rig: &Rig) -> anyhow::Result<()> {
-        let Self::Server { stub, .. } = self else {
-            return Ok(());
-        };
         for name in reported_snapshots(rig).await {
             ensure!(
-                !stub.is_partial(&name)?,
+                !self.is_partial(&name),
                 "{name} is reported as stored, and the store has half of it"
             );
         }
