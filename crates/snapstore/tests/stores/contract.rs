@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use jiff::Timestamp;
 use snapstore::{
-    Body, Compression, ErrorKind, Object, SnapshotName, SnapshotStore, StoreConfig, StoredSnapshot,
+    Body, Compression, ErrorKind, Object, Provider, SnapshotName, SnapshotStore, StoreConfig, StoredSnapshot,
 };
 
 /// A full snapshot's name, `age` seconds before a fixed moment.
@@ -199,24 +199,28 @@ pub(crate) async fn reports_a_missing_container(config: &StoreConfig) {
     }
 }
 
-/// Of two parallel uploads of the same name one succeeds and the other fails.
-pub(crate) async fn one_of_two_uploads_wins(store: &SnapshotStore) {
+/// Of two parallel uploads of the same name one succeeds and the other fails. Swift checks for an existing object only when
+/// an upload begins, so there both may succeed. What stays is then all of one of them.
+pub(crate) async fn one_of_two_uploads_wins(config: &StoreConfig) {
+    let store = &config.open_without_manifests().unwrap();
     for (revision, size) in [(1, 1000), (2, (9 << 20) + 1)] {
         let name = full(revision, 0);
         let put = |content| store.put(&name, Body::from_bytes(content));
         let other: Bytes = content(size).iter().map(|byte| !byte).collect();
         let (first, second) = tokio::join!(put(content(size)), put(other.clone()));
+        let listing = store.list().await.unwrap();
+        let stored = read(store, &listing.snapshots.last().unwrap().object).await;
         let (expected, error) = match (first, second) {
             (Ok(_), Err(error)) => (content(size), error),
             (Err(error), Ok(_)) => (other, error),
+            (Ok(_), Ok(_)) if config.provider == Provider::Swift => {
+                assert!(stored == content(size) || stored == other, "content is mixed");
+                continue;
+            }
             (first, second) => panic!("{first:?} and {second:?}"),
         };
         assert_eq!(error.kind(), ErrorKind::AlreadyExists, "{error}");
-        let listing = store.list().await.unwrap();
-        assert!(
-            read(store, &listing.snapshots.last().unwrap().object).await == expected,
-            "content differs"
-        );
+        assert!(stored == expected, "content differs");
         assert_eq!(listing.chunks, []);
     }
 }

@@ -15,8 +15,9 @@ macro_rules! contract {
     (@all $attributes:tt $open:expr) => {
         contract!(@tests $attributes $open; store =>
             lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
-            failed_uploads_leave_nothing, one_of_two_uploads_wins);
-        contract!(@tests $attributes $open; config => lists_its_own_prefix_only, reports_a_missing_container);
+            failed_uploads_leave_nothing);
+        contract!(@tests $attributes $open; config =>
+            lists_its_own_prefix_only, reports_a_missing_container, one_of_two_uploads_wins);
     };
     (@tests $attributes:tt $open:expr; $what:ident => $($name:ident),*) => {
         $(contract!(@test $attributes $open; $what $name);)*

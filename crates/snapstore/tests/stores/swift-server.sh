@@ -35,7 +35,7 @@ start_cache() {
 servers=(account container object)
 
 ring() { # ring NAME PORT: all partitions on the one device
-  (cd "$dir/etc" && "$bin/swift-ring-builder" "$1.builder" create 2 1 1 &&
+  (cd "$dir/etc" && export PYTHONWARNINGS=ignore && "$bin/swift-ring-builder" "$1.builder" create 2 1 1 &&
     "$bin/swift-ring-builder" "$1.builder" add "r1z1-127.0.0.1:$2/d1" 1 &&
     "$bin/swift-ring-builder" "$1.builder" rebalance) >/dev/null
 }
