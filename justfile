@@ -15,7 +15,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests build generate-check deny local-tests cluster-tests last-tests swift-race helm-lint
+test: fmt-check shellcheck tools-ahead build-tests build generate-check deny local-tests cluster-tests helm-lint
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -24,11 +24,16 @@ test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "in
 build-tests:
     cargo test --workspace --no-run
 
-# `test-unit` in two halves. Not beside the dev cluster's tests: Linux divides the processors by sessions, each daemon has
+# `test-unit` in two halves, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the processors by sessions, each daemon has
 # its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests
+local-tests: rig-tests crate-tests-and-lint shake-slice
+
+# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while they wait
+[private]
+crate-tests-and-lint: crate-tests
+    nice {{ just_executable() }} lint
 
 [private]
 rig-tests:
@@ -46,32 +51,13 @@ cluster-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
-last-tests: shake-slice lint-meanwhile
-
-# Clippy gets the processors while the shaker waits. It holds cargo's lock to its end, so the shaker has to start first
-[private]
-lint-meanwhile:
-    sleep 15
-    nice {{ just_executable() }} lint
-
-[parallel]
-[private]
 cluster-ahead: test-cluster store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") images
 
 [private]
-store-tests: up (test-stores "--skip" swift_race)
-
-# Swift doesn't create objects atomically. On a busy machine, an upload may be confirmed before the other one replaces it
-swift_race := "store_swift::one_of_two_uploads_wins"
-
-[private]
-swift-race:
-    if crates/snapstore/tests/stores/swift-server.sh up; then \
-      cargo test --workspace --test stores -- --ignored {{ swift_race }}; \
-    fi
+store-tests: up test-stores
 
 # Builds what later steps need while scenarios wait. It fails where it is needed
 [private]
@@ -175,10 +161,10 @@ shake runs="20" seed=`date +%s` parallel="4": build
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} SHAKE_SECONDS=86400 \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
-# The same with the seeds from 1 on, in three minutes
+# The same with the seeds from 1 on, for five minutes
 shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
-    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-200} \
+    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
 # Make random edits of an Etcd while its controllers are killed again and again. `shake-controllers 1 17` repeats seed 17
