@@ -328,8 +328,6 @@ fn the_steward_gets_the_name_of_the_secret_of_its_store() {
     assert_eq!(secret_of(&store).as_deref(), Some("folder"));
 }
 
-/// ENV-01: each Service of the namespace would add variables. Some are options of etcd, and thousands keep a container
-/// from starting.
 /// Its root file system is read-only.
 #[test]
 fn the_steward_can_write_temporary_files() {
@@ -342,6 +340,8 @@ fn the_steward_can_write_temporary_files() {
     assert_ne!(mount.read_only, Some(true));
 }
 
+/// ENV-01: each Service of the namespace would add variables. Some are options of etcd, and thousands keep a container
+/// from starting.
 #[test]
 fn env_01_pods_have_no_variables_of_services() {
     let pod = built_pod(3, &json!({}));
