@@ -163,6 +163,17 @@ mod tests {
         assert!(pages(false, &empty[1..]) && !pages(false, &empty));
     }
 
+    /// Each page is in order, and another one always follows.
+    #[test]
+    fn a_listing_that_never_ends_is_given_up() {
+        let mut pages = Pages::new("list", "p/");
+        let failed = (1..=2 * MAX_OBJECTS).find_map(|number| {
+            let checked = pages.check([format!("p/{number:08}").as_str()]);
+            checked.err().map(|error| (number, error.kind()))
+        });
+        assert_eq!(failed, Some((MAX_OBJECTS + 1, ErrorKind::BadResponse)));
+    }
+
     #[test]
     fn tokens_must_not_repeat() {
         let next = |truncated, tokens: &[Option<&str>]| {

@@ -335,3 +335,55 @@ impl PageRunReader {
 fn up_to(count: u64, bytes: &[u8]) -> usize {
     usize::try_from(count).unwrap_or(usize::MAX).min(bytes.len())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bolt::format::BUCKET_ELEMENT;
+
+    const PAGE_SIZE: usize = 4096;
+
+    /// Passes the beginning of a leaf of so many pages, whose only element claims a key and a value of these lengths.
+    /// Returns the fault that this is enough to find.
+    fn early_fault(pages: u64, flags: u32, key_len: usize, value_len: usize) -> Option<Fault> {
+        let header = PageHeader {
+            id: 2,
+            flags: LEAF_PAGE,
+            count: 1,
+            overflow: u32::try_from(pages - 1).unwrap(),
+        };
+        let mut bytes = vec![0; HEADER];
+        header.write(&mut bytes);
+        bytes.extend(flags.to_le_bytes());
+        for field in [ELEMENT, key_len, value_len] {
+            bytes.extend(u32::try_from(field).unwrap().to_le_bytes());
+        }
+        bytes.push(b'k');
+        let mut run = PageRunReader::new(header, PAGE_SIZE, u64::MAX).unwrap();
+        run.update(&bytes);
+        run.finish().err()
+    }
+
+    #[test]
+    fn lengths_are_bounded_before_their_bytes_arrive() {
+        let most = MAX_RUN_LEN / PAGE_SIZE as u64;
+        for (pages, flags, key_len, value_len, is_refused) in [
+            (most, 0, 1, 1, false),
+            (most + 1, 0, 1, 1, true),
+            (most, 0, MAX_KEY, 1, false),
+            (most, 0, MAX_KEY + 1, 1, true),
+            (most, BUCKET_ELEMENT, 1, MAX_HELD_VALUE, false),
+            (most, BUCKET_ELEMENT, 1, MAX_HELD_VALUE + 1, true),
+            // A record isn't held in memory.
+            (most, 0, 1, MAX_HELD_VALUE + 1, false),
+            (1, 0, 1, PAGE_SIZE, true),
+        ] {
+            let fault = early_fault(pages, flags, key_len, value_len);
+            assert_eq!(
+                fault.is_some(),
+                is_refused,
+                "{pages} pages, {key_len} + {value_len} bytes: {fault:?}"
+            );
+        }
+    }
+}
