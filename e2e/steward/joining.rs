@@ -3,10 +3,12 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
+use etcd_client::MemberAddOptions;
 use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{
+    kube_api::KubeApi,
     launcher::install_fake_etcd,
     member::free_port,
     proxy::Proxy,
@@ -93,6 +95,74 @@ async fn a_member_joins_an_etcd_that_answers_new_connections_late() -> anyhow::R
         Ok(())
     })
     .await
+}
+
+/// Has etcd list the last member of the rig as a learner or as a voter, without starting it. Returns its ID.
+async fn list_last_member(rig: &Rig, as_learner: bool) -> anyhow::Result<u64> {
+    let url = rig.members.last().context("a member")?.peer_url();
+    // etcd refuses changes until its members have been connected for some seconds.
+    rig.wait_until("the member is listed", async || {
+        let mut client = rig.members[0].client().await?;
+        let listed = client.member_list().await?;
+        match listed
+            .members()
+            .iter()
+            .find(|member| member.peer_urls().contains(&url))
+        {
+            Some(member) if member.is_learner() == as_learner => return Ok(member.id()),
+            Some(member) => drop(client.member_remove(member.id()).await?),
+            None => {}
+        }
+        let options = as_learner.then(|| MemberAddOptions::new().with_is_learner());
+        let added = client.member_add([url.clone()], options).await?;
+        Ok(added.member().context("the member")?.id())
+    })
+    .await
+}
+
+/// Only a quorum knows that the learner hasn't been promoted since.
+#[tokio::test]
+async fn a_learner_does_not_trust_a_member_list_without_a_quorum() -> anyhow::Result<()> {
+    let mut rig = Rig::start(without_store(2)).await?;
+    rig.resize(3)?;
+    let id = list_last_member(&rig, true).await?;
+    rig.members[1].kill();
+    rig.members[2].start()?;
+    let decided = rig
+        .wait_until("it has decided", async || {
+            let log = rig.members[2].steward_log();
+            let decided = log.lines().find(|line| line.contains("decided"));
+            Ok(decided.context("no decision")?.to_owned())
+        })
+        .await?;
+    ensure!(decided.contains("listed_as: NoQuorum"), "{decided}");
+    ensure!(!rig.members[2].data_dir().exists(), "it started all the same");
+    rig.members[1].start()?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[2].id().await? == id, "it is another member");
+    Ok(())
+}
+
+/// The cluster lists a voter by the time the member acts on its decision. A voter may have voted, so it needs a new ID.
+#[tokio::test]
+async fn a_learner_that_became_a_voter_does_not_start_without_data() -> anyhow::Result<()> {
+    let (api, mut rig) = (KubeApi::start().await?, Rig::start(without_store(2)).await?);
+    rig.put("/kept/", 10).await?;
+    rig.resize(3)?;
+    api.connect(&mut rig)?;
+    list_last_member(&rig, true).await?;
+    let held = api.hold_decisions().await;
+    rig.members[2].start()?;
+    rig.wait_until("it has decided", async || {
+        ensure!(rig.members[2].steward_log().contains("decision=StartAsLearner"));
+        Ok(())
+    })
+    .await?;
+    // etcd promotes no learner that is down, so a voter with the same URL takes its place.
+    let voter = list_last_member(&rig, false).await?;
+    drop(held);
+    rig.wait_until_rejoined(2, voter, 10).await?;
+    rig.wait_until_all_vote().await
 }
 
 /// A first start fails. Its data directory must not replace the old data that was set aside.

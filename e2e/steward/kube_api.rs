@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
+    sync::{RwLock, RwLockWriteGuard},
     task::JoinHandle,
 };
 
@@ -31,6 +32,8 @@ type Objects = Arc<Mutex<BTreeMap<String, Value>>>;
 pub(crate) struct KubeApi {
     url: String,
     objects: Objects,
+    /// Held for writing while bootstrap decisions have to wait.
+    decisions: Arc<RwLock<()>>,
     task: JoinHandle<()>,
 }
 
@@ -44,16 +47,28 @@ impl KubeApi {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
         let objects = Objects::default();
+        let decisions = Arc::new(RwLock::new(()));
         let task = tokio::spawn({
-            let objects = Arc::clone(&objects);
+            let (objects, decisions) = (Arc::clone(&objects), Arc::clone(&decisions));
             async move {
                 while let Ok((client, _)) = listener.accept().await {
-                    let objects = Arc::clone(&objects);
-                    tokio::spawn(async move { serve(client, &objects, interfere).await });
+                    let (objects, decisions) = (Arc::clone(&objects), Arc::clone(&decisions));
+                    tokio::spawn(async move { serve(client, &objects, &decisions, interfere).await });
                 }
             }
         });
-        Ok(Self { url, objects, task })
+        Ok(Self {
+            url,
+            objects,
+            decisions,
+            task,
+        })
+    }
+
+    /// Delays the writes that record a bootstrap decision, until the guard is dropped. A steward records its decision
+    /// before it acts on it.
+    pub(crate) async fn hold_decisions(&self) -> RwLockWriteGuard<'_, ()> {
+        self.decisions.write().await
     }
 
     /// Has the stewards of a rig use it, from their next start on.
@@ -145,7 +160,12 @@ impl Drop for KubeApi {
     }
 }
 
-async fn serve(client: TcpStream, objects: &Objects, interfere: fn(&mut Value)) -> Option<()> {
+async fn serve(
+    client: TcpStream,
+    objects: &Objects,
+    decisions: &RwLock<()>,
+    interfere: fn(&mut Value),
+) -> Option<()> {
     let mut client = BufReader::new(client);
     let mut line = String::new();
     client.read_line(&mut line).await.ok()?;
@@ -165,16 +185,14 @@ async fn serve(client: TcpStream, objects: &Objects, interfere: fn(&mut Value)) 
     }
     let mut body = vec![0; length];
     client.read_exact(&mut body).await.ok()?;
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if body["status"]["bootstrap"].is_object() {
+        drop(decisions.read().await);
+    }
     let path = target.split('?').next()?.to_owned();
     let (status, answer) = {
         let mut objects = objects.lock().unwrap_or_else(PoisonError::into_inner);
-        handle(
-            &mut objects,
-            &method,
-            &path,
-            &serde_json::from_slice(&body).unwrap_or_default(),
-            interfere,
-        )
+        handle(&mut objects, &method, &path, &body, interfere)
     };
     let answer = answer.to_string();
     let head = format!(
