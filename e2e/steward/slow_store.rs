@@ -249,7 +249,8 @@ async fn store_s3_one_full_snapshot_is_enough_when_history_is_compacted_meanwhil
     slow.check(writer).await
 }
 
-/// Both with a full snapshot of a minute, and one in more parts than are uploaded at once: no write is without a backup for more than two delta periods.
+/// Both with a full snapshot of a minute, and one in more parts than are uploaded at once: no write is without a backup
+/// for more than two delta periods.
 #[tokio::test]
 #[ignore = "takes minutes on a quiet machine: just drill"]
 async fn drill_slow_store() -> anyhow::Result<()> {

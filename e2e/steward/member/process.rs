@@ -24,6 +24,10 @@ impl Paused {
     fn new(pid: Pid) -> Option<Self> {
         kill(pid, Signal::SIGSTOP).is_ok().then_some(Self(pid))
     }
+
+    fn from_child(child: &Child) -> Option<Self> {
+        Self::new(Pid::from_raw(child.id().try_into().ok()?))
+    }
 }
 
 impl Drop for Paused {
@@ -129,13 +133,11 @@ impl Member {
     }
 
     pub(crate) fn pause_steward(&self) -> Option<Paused> {
-        let pid = self.steward_pid()?.try_into().ok()?;
-        Paused::new(Pid::from_raw(pid))
+        self.steward.as_ref().and_then(Paused::from_child)
     }
 
     pub(crate) fn pause_launcher(&self) -> Option<Paused> {
-        let pid = self.launcher.as_ref()?.id().try_into().ok()?;
-        Paused::new(Pid::from_raw(pid))
+        self.launcher.as_ref().and_then(Paused::from_child)
     }
 
     /// Kills all processes of the member.
