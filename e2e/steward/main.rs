@@ -33,6 +33,7 @@ mod learners;
 mod maintenance;
 mod member;
 mod membership;
+mod missing_full;
 mod partial_uploads;
 mod peer_tls;
 mod proxy;

@@ -13,7 +13,8 @@ use crate::{
 
 const CHAIN_VERIFIED: &str = "etcdbr_backup_chain_verified";
 
-async fn with_stub() -> anyhow::Result<(Rig, S3Stub)> {
+/// Starts one member with its backups in a stub of S3, and waits until some keys are stored and verified.
+pub(crate) async fn with_stub() -> anyhow::Result<(Rig, S3Stub)> {
     let mut rig = Rig::new(Setup::single())?;
     let stub = S3Stub::start_for(&mut rig, Setup::default().backup).await?;
     rig.start_all()?;

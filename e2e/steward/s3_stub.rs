@@ -47,6 +47,8 @@ pub(crate) enum S3Fault {
     PartialUploadUndeletable,
     /// All responses are 503.
     Unavailable,
+    /// All responses are 404, without a document, as from a proxy that has no route to the store.
+    NotFound,
     /// All requests are redirected to another port.
     Redirect,
     /// All requests are refused for the time at which they were signed.
@@ -65,6 +67,12 @@ pub(crate) enum S3Fault {
     StaleListing,
     /// Uploads of full snapshots don't end before the fault does.
     StalledFullUpload,
+    /// The same for deltas.
+    StalledDeltaUpload,
+    /// Downloads of full snapshots get no response before the fault ends.
+    StalledFullDownload,
+    /// The full snapshots from before the fault are listed, but not found.
+    ListedFullMissing,
 }
 
 impl S3Fault {
@@ -207,20 +215,20 @@ async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response
     let Ok(body) = to_bytes(body, usize::MAX).await else {
         return StatusCode::BAD_REQUEST.into_response();
     };
-    if parts.method == Method::PUT && parts.uri.path().contains("/Full-") {
-        shared.stall_full_upload().await;
+    let path = parts.uri.path();
+    match parts.method {
+        Method::PUT if path.contains("/Full-") => shared.stall_during(S3Fault::StalledFullUpload).await,
+        Method::PUT if path.contains("/Incr-") => shared.stall_during(S3Fault::StalledDeltaUpload).await,
+        Method::GET if path.contains("/Full-") => shared.stall_during(S3Fault::StalledFullDownload).await,
+        _ => {}
     }
     let response = shared.respond(&parts.method, &parts.uri, &parts.headers, &body);
     response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
 impl Shared {
-    async fn stall_full_upload(&self) {
-        let stalled = || {
-            self.state()
-                .ok()
-                .filter(|state| state.fault == S3Fault::StalledFullUpload)
-        };
+    async fn stall_during(&self, fault: S3Fault) {
+        let stalled = || self.state().ok().filter(|state| state.fault == fault);
         if let Some(mut state) = stalled() {
             state.affected_uploads += 1;
         }
@@ -244,6 +252,7 @@ impl Shared {
         let query = uri.query().unwrap_or_default();
         match self.state()?.fault {
             S3Fault::Unavailable => return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown")),
+            S3Fault::NotFound => return Ok(StatusCode::NOT_FOUND.into_response()),
             S3Fault::ClockSkew => return Ok(refusal(StatusCode::FORBIDDEN, "RequestTimeTooSkewed")),
             S3Fault::Redirect => return Ok(Redirect::temporary("http://127.0.0.1:1/").into_response()),
             _ => {}
@@ -361,7 +370,7 @@ impl Shared {
 
     fn read(self: &Arc<Self>, key: &str, headers: &HeaderMap, is_head: bool) -> anyhow::Result<Response> {
         let path = self.folder.join(key);
-        if !path.exists() {
+        if !path.exists() || self.is_only_listed(key)? {
             return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchKey"));
         }
         let content = fs::read(&path)?;
@@ -395,6 +404,13 @@ impl Shared {
             format!("bytes {from}-{}/{}", end - 1, content.len()),
         );
         self.body(response, content[from..end].to_vec())
+    }
+
+    fn is_only_listed(&self, key: &str) -> anyhow::Result<bool> {
+        let state = self.state()?;
+        Ok(state.fault == S3Fault::ListedFullMissing
+            && key.contains("/Full-")
+            && fs::metadata(self.folder.join(key))?.modified()? < state.since)
     }
 
     /// A response with an object, as the fault lets it arrive.

@@ -242,6 +242,7 @@ async fn a_store_that_was_replaced_gets_a_new_chain() -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
+        rig.wait_until_backups_work().await?;
         check_new_chain(&rig, &others, "HistoryUnproven").await?;
     }
     Ok(())

@@ -17,6 +17,7 @@ mod deduplicator;
 mod delta;
 mod fence;
 mod fenced_store;
+mod full_presence;
 mod health;
 mod key_counts;
 mod lineage;

@@ -83,6 +83,16 @@ impl Rig {
         .await
     }
 
+    /// Waits until the first member's condition says that backups work.
+    pub(crate) async fn wait_until_backups_work(&self) -> anyhow::Result<()> {
+        self.wait_until("backups work", async || {
+            let (reason, message) = self.members[0].condition("BackupReady").await?;
+            ensure!(reason == "BackupSucceeded", "{reason}: {message}");
+            Ok(())
+        })
+        .await
+    }
+
     fn has_manifest(&self, name: &str) -> bool {
         self.store().join("v2").join(format!("Manifest-{name}")).exists()
     }

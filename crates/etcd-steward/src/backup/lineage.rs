@@ -18,7 +18,7 @@ use snapstore::{
     manifest::{LastEvent, SnapshotMetadata},
 };
 
-use super::context::BackupContext;
+use super::{context::BackupContext, full_presence};
 use crate::{
     backup_handle::BackupError,
     etcd::{CALL_TIMEOUT, EtcdError, call},
@@ -88,6 +88,13 @@ async fn compare(
     let Some(own) = context.cluster_id() else {
         return Ok(Lineage::Unproven("this cluster's ID isn't known".to_owned()));
     };
+    let is_missing = full_presence::is_missing(context, full).await;
+    if is_missing.map_err(ReadError::Failed)? {
+        return Ok(Lineage::Unproven(format!(
+            "the store lists {}, but doesn't have it",
+            full.name
+        )));
+    }
     let mut newest_metadata = SnapshotMetadata::default();
     let count = if full.name == newest.name { 1 } else { 2 };
     for stored in [full, newest].into_iter().take(count) {

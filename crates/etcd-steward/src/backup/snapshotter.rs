@@ -102,7 +102,8 @@ impl Snapshotter {
             gap,
             watch_behind_since: None,
         };
-        context.update_state(|state| state.failures.retain(is_full_due, is_delta_due));
+        // The full snapshot that closes a gap may leave nothing for a delta, whose failure would then stay.
+        context.update_state(|state| state.failures.retain(is_full_due, is_delta_due && gap.is_none()));
         if !is_full_due && !is_delta_due {
             // No snapshot will be stored soon that could show that backups work.
             context.report_success(SnapshotKind::Full).await;

@@ -10,14 +10,16 @@ use etcd_backup::full;
 use etcd_storage::full::FullSummary;
 use jiff::{SignedDuration, Timestamp};
 use service::Backoff;
-use snapstore::{Body, ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot, manifest::SnapshotMetadata};
+use snapstore::{
+    Body, Digest, ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot, manifest::SnapshotMetadata,
+};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
-use tracing::{debug, instrument};
+use tracing::{debug, instrument, warn};
 
-use super::{context::BackupContext, delta::Delta, fence::Fence};
+use super::{context::BackupContext, delta::Delta, fence::Fence, full_presence};
 use crate::{
     backup_handle::{BackupError, SnapshotMarks},
     member::whole_seconds,
@@ -147,14 +149,21 @@ async fn count_keys(context: &BackupContext, summary: &FullSummary) -> Option<i6
 pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Delta) -> UploadResult {
     let (start, last) = (delta.start, delta.summary.last_revision);
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
-    let body = || async { Ok(delta.content.body()) };
+    let body = || async {
+        full_presence::check_newest(&context).await?;
+        Ok(delta.content.body())
+    };
     let object = Upload {
         name,
         metadata: context.metadata(),
         content: delta.content.body(),
         read_back: ReadBack::Always,
     };
+    let begin = Instant::now();
     let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
+    if begin.elapsed() >= full_presence::answer_timeout(&context) {
+        Box::pin(remove_if_orphaned(&context, &fence, &snapshot)).await?;
+    }
     Ok(Uploaded {
         snapshot,
         size: delta.summary.len,
@@ -162,7 +171,32 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
     })
 }
 
-/// Uploads until the store has what was sent, or until this member doesn't lead any more.
+/// Fails if the store has lost the full snapshot during the upload of a delta. The delta is deleted if no restore of this
+/// cluster can use it.
+async fn remove_if_orphaned(
+    context: &BackupContext,
+    fence: &Fence,
+    delta: &StoredSnapshot,
+) -> Result<(), BackupError> {
+    let Err(missing @ BackupError::SnapshotMissing(_)) = full_presence::check_newest(context).await else {
+        return Ok(());
+    };
+    let removed = match full_presence::lists_own_full(context).await {
+        Ok(true) => Ok(()),
+        Ok(false) => read_back::delete(context, fence, delta).await,
+        Err(error) => Err(error.to_string()),
+    };
+    if let Err(error) = removed {
+        warn!(
+            key = delta.object.key,
+            error, "a delta stays in a store without its full snapshot"
+        );
+    }
+    Err(missing)
+}
+
+/// Uploads until the store has what was sent, or until this member doesn't lead any more. `body` is called before each
+/// try. Its errors end the upload, except those of the store.
 #[instrument(skip_all, fields(name = %object.name))]
 async fn upload<F, Fut>(
     context: &BackupContext,
@@ -180,17 +214,13 @@ where
     let sent = object.content.digest().await;
     let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
-        if name.kind == SnapshotKind::Delta {
-            Box::pin(read_back::check_full_exists(context)).await?;
-        }
-        let guarded = guarded(body().await?, fence, &object.metadata).with_token(&token);
-        let put = match context.store.put(&name, guarded).await {
-            Ok(stored) if object.read_back.skips(&stored) => Ok(stored),
-            Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, &sent)).await,
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Box::pin(read_back::find_existing(&context.store, &name, &sent, error)).await
+        let put = match body().await {
+            Ok(body) => {
+                let body = guarded(body, fence, &object.metadata).with_token(&token);
+                Box::pin(put(context, fence, &name, body, &sent, object.read_back)).await
             }
-            Err(error) => Err(error),
+            Err(BackupError::Store { source, .. }) => Err(source),
+            Err(error) => return Err(error),
         };
         let error = match put {
             Ok(stored) => return Ok(stored),
@@ -213,6 +243,25 @@ where
         }
         context.report_snapshot_failure(name.kind, &error).await;
         sleep(backoff.next_wait()).await;
+    }
+}
+
+/// One try. `sent`: the digest of `body`.
+async fn put(
+    context: &BackupContext,
+    fence: &Fence,
+    name: &SnapshotName,
+    body: Body,
+    sent: &Digest,
+    read_back: ReadBack,
+) -> Result<StoredSnapshot, snapstore::Error> {
+    match context.store.put(name, body).await {
+        Ok(stored) if read_back.skips(&stored) => Ok(stored),
+        Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, sent)).await,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            Box::pin(read_back::find_existing(&context.store, name, sent, error)).await
+        }
+        Err(error) => Err(error),
     }
 }
 

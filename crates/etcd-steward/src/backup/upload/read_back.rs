@@ -1,36 +1,13 @@
 //! Checks whether the store has what was sent. Stores have kept half of an upload and reported success.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use etcd_backup::snapshot::{ManifestError, check_manifest};
 use snapstore::{Digest, Error, ErrorKind, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::warn;
 
-use crate::{
-    backup::{context::BackupContext, fence::Fence},
-    backup_handle::BackupError,
-};
-
-/// How long a delta waits for the store to say whether it has the full snapshot.
-const EXISTENCE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Fails if the store says that it doesn't have the full snapshot that deltas continue: it was deleted, or the credentials
-/// or the mount lead to another place. A delta would be of no use there, and a restore could apply it to another cluster's
-/// snapshot that has no manifest. Any other failure is left to the upload.
-pub(super) async fn check_full_exists(context: &BackupContext) -> Result<(), BackupError> {
-    let newest_full = || context.state().chain.full;
-    let Some(full) = newest_full() else {
-        return Ok(());
-    };
-    let first_byte = timeout(EXISTENCE_TIMEOUT, context.store.get(&full.object, Some(0..1))).await;
-    let is_missing = matches!(first_byte, Ok(Err(error)) if error.kind() == ErrorKind::NotFound);
-    // Retention may have deleted it meanwhile, after a newer one was stored.
-    if is_missing && newest_full().is_some_and(|newest| newest.name == full.name) {
-        return Err(BackupError::SnapshotMissing(full.name.to_string()));
-    }
-    Ok(())
-}
+use crate::backup::{context::BackupContext, fence::Fence};
 
 /// Reads a new object back, and compares size and SHA-256 with `sent`. An object that differs is deleted.
 pub(super) async fn confirm(
@@ -78,7 +55,11 @@ pub(super) async fn confirm(
 }
 
 /// Deletes an object and its manifest, if this member still leads.
-async fn delete(context: &BackupContext, fence: &Fence, stored: &StoredSnapshot) -> Result<(), String> {
+pub(super) async fn delete(
+    context: &BackupContext,
+    fence: &Fence,
+    stored: &StoredSnapshot,
+) -> Result<(), String> {
     fence.check().await.map_err(|error| error.to_string())?;
     let deleted = context.store.delete(&stored.object).await;
     deleted.map_err(|error| error.to_string())?;

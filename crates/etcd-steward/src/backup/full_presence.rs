@@ -1,0 +1,72 @@
+//! Asks the store whether it still has the full snapshot that deltas continue. It may have been deleted, or the
+//! credentials or the mount may lead to another place. A delta would be of no use there, and a restore could apply it to
+//! another cluster's snapshot that has no manifest. See docs/design/0015-one-prefix-one-cluster.md.
+
+use std::time::Duration;
+
+use snapstore::{ErrorKind, SnapshotKind, StoredSnapshot};
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::context::BackupContext;
+use crate::backup_handle::BackupError;
+
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the store has to answer, and how long its answer counts. A delta may wait for two answers.
+pub(super) fn answer_timeout(context: &BackupContext) -> Duration {
+    let period = context.settings.delta_period;
+    period.map_or(MAX_TIMEOUT, |period| (period / 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
+}
+
+/// Fails if the newest full snapshot [`is_missing`], or if that fails.
+pub(super) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
+    let newest_full = || context.state().chain.full;
+    let Some(full) = newest_full() else {
+        return Ok(());
+    };
+    // Retention may delete it meanwhile, after a newer one was stored.
+    if is_missing(context, &full).await? && newest_full().is_some_and(|newest| newest.name == full.name) {
+        return Err(BackupError::SnapshotMissing(full.name.to_string()));
+    }
+    Ok(())
+}
+
+/// Whether the store says twice that it has no such object: a replica may be behind. Fails if it can't be listed in
+/// between: a proxy says 404 to everything while the store is away.
+pub(super) async fn is_missing(context: &BackupContext, full: &StoredSnapshot) -> Result<bool, BackupError> {
+    if !is_not_found(context, full).await {
+        return Ok(false);
+    }
+    let listed = Box::pin(context.store.list()).await;
+    listed.map_err(|source| context.store_error(source))?;
+    Ok(is_not_found(context, full).await)
+}
+
+/// Whether the store lists any full snapshot of this cluster. A restore may need a delta to go on from an earlier one.
+pub(super) async fn lists_own_full(context: &BackupContext) -> Result<bool, snapstore::Error> {
+    let listing = context.store.list().await?;
+    let fulls = || {
+        listing
+            .snapshots
+            .iter()
+            .filter(|stored| stored.name.kind == SnapshotKind::Full)
+    };
+    context.origins.read(&context.store, fulls()).await?;
+    let own = context.cluster_id();
+    let mut origins = fulls().filter_map(|full| context.origins.get(&full.name));
+    Ok(origins.any(|origin| Some(&origin.cluster) == own.as_ref()))
+}
+
+async fn is_not_found(context: &BackupContext, full: &StoredSnapshot) -> bool {
+    let first_byte = Box::pin(context.store.get(&full.object, Some(0..1)));
+    let why = match timeout(answer_timeout(context), first_byte).await {
+        Ok(Ok(_)) => return false,
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => return true,
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    debug!(name = %full.name, why, "the store doesn't say whether it has the full snapshot");
+    false
+}
