@@ -24,8 +24,8 @@ test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "in
 build-tests:
     cargo test --workspace --no-run
 
-# `test-unit` in two halves, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the processors by sessions, each daemon has
-# its own, and all etcds of these tests together would get no more than one kubelet
+# `test-unit` in two halves, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the
+# processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
 local-tests: rig-tests crate-tests-and-lint shake-slice
@@ -166,6 +166,11 @@ shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
     SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
+
+# Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
+shake-mutants *names:
+    {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
+    e2e/mutants/run.sh {{ names }}
 
 # Make random edits of an Etcd while its controllers are killed again and again. `shake-controllers 1 17` repeats seed 17
 shake-controllers runs="20" seed=`date +%s`: install
