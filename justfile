@@ -17,7 +17,7 @@ default:
 # Style, lints, and all tests but those of `test-long`
 test: fmt-check shellcheck tools-ahead build-tests build generate-check deny local-tests cluster-tests helm-lint
 
-# The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them too
+# The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
 
 [private]
