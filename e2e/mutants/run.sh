@@ -35,8 +35,7 @@ finds() { # finds NAME: whether a seed tells the mutant from the steward
     say "$1 is found by $violation"
     return
   done
-  say "$1 isn't found by the seeds ${seeds[*]}"
-  return 1
+  die "$1 isn't found by the seeds ${seeds[*]}"
 }
 
 for name in "${names[@]}"; do
