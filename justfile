@@ -28,12 +28,7 @@ build-tests:
 # processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests-and-lint shake-slice
-
-# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while they wait
-[private]
-crate-tests-and-lint: crate-tests
-    nice {{ just_executable() }} lint
+local-tests: rig-tests crate-tests shake-slice
 
 [private]
 rig-tests:
@@ -51,7 +46,12 @@ cluster-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
-cluster-ahead: test-cluster store-tests images-ahead
+cluster-ahead: cluster-members-and-lint cluster-objects store-tests images-ahead
+
+# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while they wait
+[private]
+cluster-members-and-lint: cluster-members
+    nice {{ just_executable() }} lint
 
 [private]
 images-ahead: build (up "3") images
