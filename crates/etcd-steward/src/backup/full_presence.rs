@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use snapstore::{ErrorKind, SnapshotKind, StoredSnapshot};
+use snapstore::{ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -44,19 +44,20 @@ pub(super) async fn is_missing(context: &BackupContext, full: &StoredSnapshot) -
     Ok(is_not_found(context, full).await)
 }
 
-/// Whether the store lists any full snapshot of this cluster. A restore may need a delta to go on from an earlier one.
-pub(super) async fn lists_own_full(context: &BackupContext) -> Result<bool, snapstore::Error> {
-    let listing = context.store.list().await?;
-    let fulls = || {
-        listing
-            .snapshots
-            .iter()
-            .filter(|stored| stored.name.kind == SnapshotKind::Full)
-    };
-    context.origins.read(&context.store, fulls()).await?;
+/// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that names this
+/// cluster, or one of `unnamed`. Those were in the store before, and so it is still the same store.
+pub(super) async fn lists_usable_full(
+    context: &BackupContext,
+    unnamed: &[SnapshotName],
+) -> Result<bool, snapstore::Error> {
+    let mut fulls = context.store.list().await?.snapshots;
+    fulls.retain(|stored| stored.name.kind == SnapshotKind::Full);
+    context.origins.read(&context.store, fulls.iter()).await?;
     let own = context.cluster_id();
-    let mut origins = fulls().filter_map(|full| context.origins.get(&full.name));
-    Ok(origins.any(|origin| Some(&origin.cluster) == own.as_ref()))
+    Ok(fulls.iter().any(|full| match context.origins.get(&full.name) {
+        Some(origin) => Some(origin.cluster) == own,
+        None => unnamed.contains(&full.name),
+    }))
 }
 
 async fn is_not_found(context: &BackupContext, full: &StoredSnapshot) -> bool {

@@ -159,10 +159,10 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
         content: delta.content.body(),
         read_back: ReadBack::Always,
     };
-    let begin = Instant::now();
+    let (begin, unnamed_fulls) = (Instant::now(), context.origins.unnamed_fulls());
     let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
-        Box::pin(remove_if_orphaned(&context, &fence, &snapshot)).await?;
+        Box::pin(remove_if_orphaned(&context, &fence, &snapshot, &unnamed_fulls)).await?;
     }
     Ok(Uploaded {
         snapshot,
@@ -172,16 +172,17 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
 }
 
 /// Fails if the store has lost the full snapshot during the upload of a delta. The delta is deleted if no restore of this
-/// cluster can use it.
+/// cluster can use it. `unnamed_fulls`: the full snapshots without a manifest that the store had before.
 async fn remove_if_orphaned(
     context: &BackupContext,
     fence: &Fence,
     delta: &StoredSnapshot,
+    unnamed_fulls: &[SnapshotName],
 ) -> Result<(), BackupError> {
     let Err(missing @ BackupError::SnapshotMissing(_)) = full_presence::check_newest(context).await else {
         return Ok(());
     };
-    let removed = match full_presence::lists_own_full(context).await {
+    let removed = match full_presence::lists_usable_full(context, unnamed_fulls).await {
         Ok(true) => Ok(()),
         Ok(false) => read_back::delete(context, fence, delta).await,
         Err(error) => Err(error.to_string()),
