@@ -28,7 +28,12 @@ build-tests:
 # processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests shake-slice
+local-tests: rig-tests crate-tests shake-slice-and-lint
+
+# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while the last ones wait
+[private]
+shake-slice-and-lint: shake-slice
+    nice {{ just_executable() }} lint
 
 [private]
 rig-tests:
@@ -41,17 +46,16 @@ crate-tests:
     cargo test --workspace --no-fail-fast --lib --bins $tests
     cargo test --workspace --doc
 
+[parallel]
 [private]
-cluster-tests: cluster-ahead basic-scenarios
+cluster-tests: kubernetes-tests store-tests
+
+[private]
+kubernetes-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
-cluster-ahead: cluster-members-and-lint cluster-objects store-tests images-ahead
-
-# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while they wait
-[private]
-cluster-members-and-lint: cluster-members
-    nice {{ just_executable() }} lint
+cluster-ahead: test-cluster images-ahead
 
 [private]
 images-ahead: build (up "3") images
@@ -92,7 +96,7 @@ test-unit *args:
 
 # Tests of single crates against a real API server
 [parallel]
-test-cluster *args: (cluster-members args) (cluster-objects args)
+test-cluster *args: (cluster-members args) (cluster-objects args) (cluster-authority args)
 
 [private]
 cluster-members *args: up
@@ -103,7 +107,13 @@ cluster-members *args: up
 [private]
 cluster-objects *args: build up
     {{ cluster }}/build.sh etcd-3.6
-    cargo test --workspace --tests --no-fail-fast -- --ignored cluster_ --skip etcd_members:: {{ args }}
+    cargo test --workspace --tests --no-fail-fast -- --ignored cluster_ --skip etcd_members:: --skip cluster_the_ca_ {{ args }}
+
+# It waits for more than a minute, and cargo runs one test program at a time
+[private]
+cluster-authority *args: build up
+    {{ cluster }}/build.sh etcd-3.6
+    cargo test --workspace --test authority -- --ignored cluster_the_ca_ {{ args }}
 
 # Scenarios of `test-unit` with faults of volumes, peers and stores, again with EtcdMembers in a real API server
 test-with-members *args=fault_scenarios: build up stores
