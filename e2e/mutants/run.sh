@@ -19,8 +19,7 @@ build_mutant() ( # build_mutant NAME
 )
 
 shake() { # shake PROGRAMS SEED LOG
-  DRUID_PROGRAMS=$1 SHAKE_RUNS=1 SHAKE_SEED=$2 RUST_BACKTRACE=0 \
-    cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker >"$3" 2>&1
+  DRUID_PROGRAMS=$1 RUST_BACKTRACE=0 just --no-deps shake 1 "$2" >"$3" 2>&1
 }
 
 finds() { # finds NAME: whether a seed tells the mutant from the steward

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use e2e::api_server::ApiServer;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -150,7 +150,7 @@ impl Run {
                 Ok(()) => return Ok(begin.elapsed()),
                 Err(error) if begin.elapsed() > RECOVERY_TIMEOUT => {
                     let logs: String = self.rig.members.iter().map(Member::log_tail).collect();
-                    return Err(error.context(format!("not recovered {RECOVERY_TIMEOUT:?} {when}\n{logs}")));
+                    bail!("not recovered {RECOVERY_TIMEOUT:?} {when}: {error:#}\n{logs}");
                 }
                 Err(_) => {}
             }
@@ -240,7 +240,7 @@ impl Run {
             Fault::ChangeOption(count) => self.rig.change_options(json!({"snapshot-count": count}))?,
             Fault::ScaleOut => self.scale_out(load).await?,
             Fault::ScaleOutAndRollBack => self.scale_out_and_roll_back(load).await?,
-            Fault::Recreate { lost } => self.recreate_etcd(*lost).await?,
+            Fault::Recreate { lost, head_start } => self.recreate_etcd(*lost, *head_start).await?,
         }
         Ok(())
     }
@@ -362,7 +362,7 @@ impl Run {
         Ok(())
     }
 
-    async fn recreate_etcd(&mut self, lost: Option<usize>) -> anyhow::Result<()> {
+    async fn recreate_etcd(&mut self, lost: Option<usize>, head_start: Duration) -> anyhow::Result<()> {
         self.rig.kill_all();
         if let Some(member) = lost {
             self.rig.members[member].wipe_volume()?;
@@ -371,6 +371,10 @@ impl Run {
         self.rig.recreate_etcd(&format!("u-{}", self.generation))?;
         if let Some(objects) = &self.objects {
             objects.recreate_all(&self.rig).await?;
+        }
+        if let Some(member) = lost {
+            self.rig.members[member].start()?;
+            sleep(head_start).await;
         }
         Ok(())
     }

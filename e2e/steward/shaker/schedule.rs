@@ -79,6 +79,8 @@ pub(crate) enum Fault {
     /// The Etcd is created again over its old volumes, of which one may be lost.
     Recreate {
         lost: Option<usize>,
+        /// For so long, the member without data runs alone.
+        head_start: Duration,
     },
 }
 
@@ -119,7 +121,7 @@ impl Fault {
                 | Self::RollBack(..)
                 | Self::ScaleOutAndRollBack
                 | Self::Corrupt(..)
-                | Self::Recreate { lost: Some(_) }
+                | Self::Recreate { lost: Some(_), .. }
                 | Self::LoseAll { .. }
         )
     }
@@ -214,6 +216,7 @@ impl FaultSchedule {
             32 => Fault::ScaleOut,
             33 | 34 => Fault::Recreate {
                 lost: (size > 1 && random.random_bool(0.5)).then_some(member),
+                head_start: duration.saturating_sub(Duration::from_secs(2)),
             },
             35..=37 => Fault::FullDisk(member, Duration::from_secs(3) + duration),
             38 | 39 if self.recorded => Fault::Api(random_link_mode(random), duration),
