@@ -1,10 +1,6 @@
 //! What the backup owner does when the store lacks the full snapshot that its deltas continue, or seems to.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, SystemTime},
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::ensure;
 use serde_json::json;
@@ -113,12 +109,6 @@ async fn change_during_upload(
     Ok(stored)
 }
 
-/// Makes a file so old that nobody waits for its manifest any more.
-fn age(snapshot: &Path) -> anyhow::Result<()> {
-    let earlier = SystemTime::now() - Duration::from_mins(5);
-    Ok(fs::File::open(snapshot)?.set_modified(earlier)?)
-}
-
 /// Removes all full snapshots but the oldest.
 fn keep_oldest_full(rig: &Rig, folder: &Path) -> anyhow::Result<()> {
     let later = rig.full_snapshots()?.into_iter().skip(1);
@@ -135,8 +125,7 @@ async fn a_delta_that_arrives_in_another_store_is_removed() -> anyhow::Result<()
         fs::rename(folder, folder.with_file_name("v2-aside"))?;
         fs::create_dir(folder)?;
         let foreign = folder.join("Full-00000000-00000001-1700000000.gz");
-        fs::write(&foreign, "of another cluster")?;
-        age(&foreign)
+        Ok(fs::write(foreign, "of another cluster")?)
     })
     .await?;
     ensure!(deltas.is_empty(), "{deltas:?}");
@@ -158,7 +147,6 @@ async fn a_delta_that_continues_a_full_snapshot_without_manifest_stays() -> anyh
     let (folder, full) = (rig.store().join("v2"), rig.full_snapshots()?.remove(0));
     rig.members[0].kill_steward();
     fs::remove_file(folder.join(format!("Manifest-{full}")))?;
-    age(&folder.join(full))?;
     rig.start_all()?;
     rig.wait_until_full_snapshot_is_reported().await?;
     let deltas = change_during_upload(&rig, &stub, |folder| keep_oldest_full(&rig, folder)).await?;

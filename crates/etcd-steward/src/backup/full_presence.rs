@@ -45,7 +45,7 @@ pub(super) async fn is_missing(context: &BackupContext, full: &StoredSnapshot) -
 }
 
 /// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that names this
-/// cluster, or one of `unnamed`. Those were in the store before, and so it is still the same store.
+/// cluster, or one of `unnamed`. Those were beside its chain when the owner started.
 pub(super) async fn lists_usable_full(
     context: &BackupContext,
     unnamed: &[SnapshotName],

@@ -67,15 +67,6 @@ impl Origins {
         matches!(self.lock().get(name), Some(None))
     }
 
-    /// The full snapshots that are [unnamed](Self::is_unnamed).
-    pub(super) fn unnamed_fulls(&self) -> Vec<SnapshotName> {
-        let by_name = self.lock();
-        let unnamed = by_name
-            .iter()
-            .filter(|(name, origin)| name.kind == SnapshotKind::Full && origin.is_none());
-        unnamed.map(|(name, _)| name.clone()).collect()
-    }
-
     /// Reads the manifests of those snapshots that weren't looked up yet.
     pub(super) async fn read<'a>(
         &self,

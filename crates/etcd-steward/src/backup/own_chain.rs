@@ -1,9 +1,11 @@
 //! Finds the chain in the store that this cluster continues.
 
+use std::sync::Arc;
+
 use api::v1alpha1::{EtcdMemberStatus, Restoration, RestorationStatus, RestorationType};
 use etcd_backup::full::StoreAhead;
 use etcd_storage::chain::{self, SnapshotKind, SnapshotRef};
-use snapstore::StoredSnapshot;
+use snapstore::{SnapshotName, StoredSnapshot};
 use tracing::warn;
 
 use super::{
@@ -28,6 +30,8 @@ pub(super) struct OwnChain {
     /// Whether the cluster was restored from the chain. It has the same history, but begins a chain of its
     /// own.
     pub(super) is_restored: bool,
+    /// The full snapshots in the store whose cluster no manifest names. They may be this cluster's.
+    pub(super) unnamed_fulls: Arc<[SnapshotName]>,
 }
 
 impl OwnChain {
@@ -45,11 +49,16 @@ impl OwnChain {
         });
         clusters.check_precedence(context)?;
         clusters.check_recent_unnamed(context, &listing).await?;
+        let names = listing.snapshots.iter().map(|stored| &stored.name);
+        let unnamed =
+            names.filter(|name| name.kind == SnapshotKind::Full && context.origins.get(name).is_none());
+        let unnamed_fulls = unnamed.cloned().collect();
         if let Some(last_revision) = restored_at {
             return Ok(Self {
                 chain: newest,
                 last_revision,
                 is_restored: true,
+                unnamed_fulls,
             });
         }
         let newest = NewestChain::new(&clusters.own_snapshots(context, listing));
@@ -58,6 +67,7 @@ impl OwnChain {
             last_revision: chain.last_revision(),
             chain,
             is_restored: false,
+            unnamed_fulls,
         })
     }
 }

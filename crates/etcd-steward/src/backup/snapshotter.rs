@@ -8,11 +8,11 @@ mod next_delta;
 mod schedule;
 mod status;
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use etcd_client::WatchResponse;
 use jiff::Timestamp;
-use snapstore::{SnapshotKind, StoredSnapshot};
+use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot};
 use tokio::{sync::mpsc, time::Instant};
 use tracing::{debug, info, warn};
 
@@ -54,6 +54,8 @@ pub(super) struct Snapshotter {
     gap: Option<i64>,
     /// Since when the watch is behind the cluster's revision and has brought nothing.
     watch_behind_since: Option<Instant>,
+    /// [`OwnChain::unnamed_fulls`] at the start.
+    unnamed_fulls: Arc<[SnapshotName]>,
 }
 
 impl Snapshotter {
@@ -101,6 +103,7 @@ impl Snapshotter {
             status: SnapshotStatus::new(context),
             gap,
             watch_behind_since: None,
+            unnamed_fulls: stored.unnamed_fulls,
         };
         // The full snapshot that closes a gap may leave nothing for a delta, whose failure would then stay.
         context.update_state(|state| state.failures.retain(is_full_due, is_delta_due && gap.is_none()));
@@ -223,7 +226,8 @@ impl Snapshotter {
             && let Some(delta) = self.backlog.pop()
         {
             let (context, fence) = (self.context.clone(), self.fence.clone());
-            self.jobs.deltas.start(store_delta(context, fence, delta));
+            let upload = store_delta(context, fence, delta, Arc::clone(&self.unnamed_fulls));
+            self.jobs.deltas.start(upload);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ mod last_event;
 mod read_back;
 mod throttle;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use etcd_backup::full;
 use etcd_storage::full::FullSummary;
@@ -146,7 +146,12 @@ async fn count_keys(context: &BackupContext, summary: &FullSummary) -> Option<i6
 }
 
 #[instrument(name = "delta snapshot", skip_all, fields(start = delta.start, last = delta.summary.last_revision))]
-pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Delta) -> UploadResult {
+pub(super) async fn store_delta(
+    context: BackupContext,
+    fence: Fence,
+    delta: Delta,
+    unnamed_fulls: Arc<[SnapshotName]>,
+) -> UploadResult {
     let (start, last) = (delta.start, delta.summary.last_revision);
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
     let body = || async {
@@ -159,7 +164,7 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
         content: delta.content.body(),
         read_back: ReadBack::Always,
     };
-    let (begin, unnamed_fulls) = (Instant::now(), context.origins.unnamed_fulls());
+    let begin = Instant::now();
     let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
         Box::pin(remove_if_orphaned(&context, &fence, &snapshot, &unnamed_fulls)).await?;
@@ -172,7 +177,7 @@ pub(super) async fn store_delta(context: BackupContext, fence: Fence, delta: Del
 }
 
 /// Fails if the store has lost the full snapshot during the upload of a delta. The delta is deleted if no restore of this
-/// cluster can use it. `unnamed_fulls`: the full snapshots without a manifest that the store had before.
+/// cluster can use it. `unnamed_fulls`: the full snapshots without a manifest that the owner found at its start.
 async fn remove_if_orphaned(
     context: &BackupContext,
     fence: &Fence,
