@@ -30,7 +30,7 @@ build-tests:
 [private]
 local-tests: rig-tests crate-tests shake-slice-and-lint
 
-# Clippy holds cargo's lock to its end, so it comes when all tests have begun. It gets the processors while the last ones wait
+# Clippy holds cargo's lock to its end, so it comes when the others have begun. It gets the processors while they wait
 [private]
 shake-slice-and-lint: shake-slice
     nice {{ just_executable() }} lint
@@ -46,16 +46,12 @@ crate-tests:
     cargo test --workspace --no-fail-fast --lib --bins $tests
     cargo test --workspace --doc
 
-[parallel]
 [private]
-cluster-tests: kubernetes-tests store-tests
-
-[private]
-kubernetes-tests: cluster-ahead basic-scenarios
+cluster-tests: cluster-ahead basic-scenarios
 
 [parallel]
 [private]
-cluster-ahead: test-cluster images-ahead
+cluster-ahead: test-cluster store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") images
@@ -141,7 +137,8 @@ test-stores *args:
     else
       echo "no Swift, which needs Python with venv, and apt: its tests are left out" >&2
     fi
-    cargo test --workspace --tests --no-fail-fast -- --ignored "${tests[@]}" {{ args }}
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
+      cargo test --workspace --tests --no-fail-fast -- --ignored "${tests[@]}" {{ args }}
 
 # Restore, compaction and full snapshot beside etcd's own tools, with so much data; `0.1 release`: a tenth, all optimized
 bench-storage size="1" profile="dev":
