@@ -8,6 +8,9 @@ export KUBECONFIG := env("DRUID_KUBECONFIG", env("DRUID_DEV_STATE", "/var/lib/dr
 
 cluster := "e2e/cluster"
 
+# For tests that run many etcds at once, whose idle threads and garbage collection would take a sixth of the processor time
+shared_processors := "GOMAXPROCS=1 GOGC=400"
+
 [private]
 default:
     @just --list --unsorted
@@ -15,7 +18,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests build generate-check deny local-tests cluster-tests helm-lint
+test: fmt-check shellcheck tools-ahead build-tests build local-tests cluster-ahead basic-scenarios last-checks
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -30,34 +33,44 @@ build-tests:
 [private]
 local-tests: rig-tests crate-tests shake-slice-and-lint
 
-# Clippy holds cargo's lock to its end, so it comes when the others have begun. It gets the processors while they wait
+# Clippy gets the processors while the last tests wait, here for the programs and later for the tests. It can't begin
+# earlier: it holds cargo's lock to its end
 [private]
 shake-slice-and-lint: shake-slice
-    nice {{ just_executable() }} lint
+    nice cargo clippy --workspace -- -D warnings
 
 [private]
 rig-tests:
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
+    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
 
 [private]
 crate-tests:
     tests=$(cargo metadata --no-deps --format-version 1 | \
       jq -r '.packages[].targets[] | select(.kind == ["test"] and .name != "steward") | "--test=" + .name'); \
-    cargo test --workspace --no-fail-fast --lib --bins $tests
-    cargo test --workspace --doc
-
-[private]
-cluster-tests: cluster-ahead basic-scenarios
+    {{ shared_processors }} cargo test --workspace --no-fail-fast --lib --bins $tests
 
 [parallel]
 [private]
-cluster-ahead: test-cluster store-tests images-ahead
+cluster-ahead: cluster-members-and-lint cluster-objects cluster-authority store-tests images-ahead
+
+[private]
+cluster-members-and-lint: cluster-members
+    nice {{ just_executable() }} lint
 
 [private]
 images-ahead: build (up "3") images
 
 [private]
 store-tests: up test-stores
+
+# `uninstall` mostly waits
+[parallel]
+[private]
+last-checks: uninstall doc-tests generate-check deny helm-lint
+
+[private]
+doc-tests:
+    cargo test --workspace --doc
 
 # Builds what later steps need while scenarios wait. It fails where it is needed
 [private]
@@ -87,7 +100,7 @@ programs:
 # Tests that need nothing but this machine and etcd's binaries; arguments go to the tests. Scenarios mostly wait
 test-unit *args:
     {{ cluster }}/build.sh etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
+    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
       cargo test --workspace --no-fail-fast -- {{ args }}
 
 # Tests of single crates against a real API server
@@ -97,7 +110,7 @@ test-cluster *args: (cluster-members args) (cluster-objects args) (cluster-autho
 [private]
 cluster-members *args: up
     {{ cluster }}/build.sh etcd-3.6
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
+    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
       cargo test --workspace --test steward -- --ignored cluster_ {{ args }}
 
 [private]
@@ -171,7 +184,7 @@ shake runs="20" seed=`date +%s` parallel="4": build
 # The same with the seeds from 1 on, for five minutes
 shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
-    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
+    {{ shared_processors }} SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
 # Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
@@ -185,7 +198,7 @@ shake-controllers runs="20" seed=`date +%s`: install
       cargo test --workspace --test interruptions -- --ignored --nocapture --exact shaker::shake_controllers
 
 # Scenarios with Druid in the cluster
-e2e *args: (basic-scenarios args) (test-long args)
+e2e *args: (basic-scenarios args) uninstall (test-long args)
 
 [private]
 install: build (up "3") images (stores "s3 other-s3")
@@ -203,6 +216,9 @@ not_basic := "e2e_ " + prepend("--skip=", basic)
 
 [private]
 basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args)
+
+[private]
+uninstall: install
     e2e/uninstall.sh
 
 [parallel]
