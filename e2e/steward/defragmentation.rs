@@ -123,9 +123,43 @@ async fn dfr_06_members_below_the_thresholds_are_skipped() -> anyhow::Result<()>
     let physical = Some(CompactionOptions::new().with_physical());
     rig.client().await?.compact(revision, physical).await?;
     rig.wait_until("the compaction is done", async || {
+        // etcd counts the free pages anew only when it writes.
+        rig.put("/last/", 1).await?;
         let above = defragment().await?;
         ensure!(above["skipped"] == false, "{above}");
         Ok(())
+    })
+    .await
+}
+
+/// Pages that are freed while a snapshot is read count as used until the next write, which the alarm prevents.
+#[tokio::test]
+async fn a_full_database_that_was_compacted_during_a_snapshot_accepts_writes_again() -> anyhow::Result<()> {
+    let rig = Rig::start(Setup {
+        size: 1,
+        backup: Value::Null,
+        options: json!({"quota-backend-bytes": 12 << 20}),
+        ..Setup::default()
+    })
+    .await?;
+    let paused = rig.members[0].pause_steward();
+    let mut client = rig.client().await?;
+    let mut revision = 0;
+    for _ in 0..1000 {
+        let Ok(put) = client.put("/large", vec![7; 16 << 10], None).await else {
+            break;
+        };
+        revision = put.header().context("a header")?.revision();
+    }
+    let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
+    ensure!(!alarms.alarms().is_empty(), "the database isn't full");
+    let mut snapshot = rig.client().await?.snapshot().await?;
+    snapshot.message().await?;
+    let physical = Some(CompactionOptions::new().with_physical());
+    client.compact(revision, physical).await?;
+    drop((snapshot, paused));
+    rig.wait_until("writes are accepted", async || {
+        rig.put("/after/", 1).await.map(drop)
     })
     .await
 }
