@@ -18,7 +18,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests build local-tests cluster-ahead basic-scenarios last-checks
+test: fmt-check shellcheck tools-ahead build-tests build tests-and-lint
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -27,17 +27,23 @@ test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "in
 build-tests:
     cargo test --workspace --no-run
 
+[parallel]
+[private]
+tests-and-lint: all-tests idle-lint
+
+# Clippy gets the processors only while the tests wait
+[private]
+idle-lint:
+    nice -n 19 {{ just_executable() }} lint
+
+[private]
+all-tests: local-tests cluster-ahead basic-scenarios last-checks
+
 # `test-unit` in two halves, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the
 # processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests shake-slice-and-lint
-
-# Clippy gets the processors while the last tests wait, here for the programs and later for the tests. It can't begin
-# earlier: it holds cargo's lock to its end
-[private]
-shake-slice-and-lint: shake-slice
-    nice cargo clippy --workspace -- -D warnings
+local-tests: rig-tests crate-tests shake-slice
 
 [private]
 rig-tests:
@@ -51,11 +57,7 @@ crate-tests:
 
 [parallel]
 [private]
-cluster-ahead: cluster-members-and-lint cluster-objects cluster-authority store-tests images-ahead
-
-[private]
-cluster-members-and-lint: cluster-members
-    nice {{ just_executable() }} lint
+cluster-ahead: test-cluster store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") images
@@ -230,9 +232,9 @@ scenarios-of program threads_per_core *args:
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * {{ threads_per_core }}))} \
       cargo test --workspace --test {{ program }} -- --ignored {{ args }}
 
-# Lints of all code, tests too
+# Lints of all code, tests too. In a folder of its own, since cargo locks it, and no test could start meanwhile
 lint:
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace --all-targets -- -D warnings
 
 # Format all code
 fmt:
