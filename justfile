@@ -8,17 +8,14 @@ export KUBECONFIG := env("DRUID_KUBECONFIG", env("DRUID_DEV_STATE", "/var/lib/dr
 
 cluster := "e2e/cluster"
 
-# For tests that run many etcds at once, whose idle threads and garbage collection would take a sixth of the processor time
-shared_processors := "GOMAXPROCS=1 GOGC=400"
-
 [private]
 default:
     @just --list --unsorted
 
 # --- everything -----------------------------------------------------------------
 
-# Style, lints, and all tests but those of `test-long`
-test: fmt-check shellcheck tools-ahead build-tests build tests-and-lint
+# Style, and all tests but those of `test-long`. CI also runs `lint`
+test: fmt-check shellcheck tools-ahead build-tests build local-tests cluster-ahead basic-scenarios last-checks
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -27,33 +24,29 @@ test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "in
 build-tests:
     cargo test --workspace --no-run
 
-[parallel]
-[private]
-tests-and-lint: all-tests idle-lint
-
-# Clippy gets the processors only while the tests wait
-[private]
-idle-lint:
-    nice -n 19 {{ just_executable() }} lint
-
-[private]
-all-tests: local-tests cluster-ahead basic-scenarios last-checks
-
-# `test-unit` in two halves, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the
+# `test-unit` in parts, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the
 # processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests shake-slice
+local-tests: rig-tests crate-tests shake-slice-and-etcd-tests
+
+# Cargo runs one test program at a time, so `etcd` and `stores`, which mostly wait, aren't among `crate-tests`
+[private]
+shake-slice-and-etcd-tests: shake-slice (test-program "etcd")
+
+[private]
+test-program name:
+    cargo test --workspace --test {{ name }}
 
 [private]
 rig-tests:
-    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
+    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
 
 [private]
 crate-tests:
     tests=$(cargo metadata --no-deps --format-version 1 | \
-      jq -r '.packages[].targets[] | select(.kind == ["test"] and .name != "steward") | "--test=" + .name'); \
-    {{ shared_processors }} cargo test --workspace --no-fail-fast --lib --bins $tests
+      jq -r '.packages[].targets[] | select(.kind == ["test"] and (.name | IN("steward", "etcd", "stores") | not)) | "--test=" + .name'); \
+    GOGC=400 cargo test --workspace --no-fail-fast --lib --bins $tests
 
 [parallel]
 [private]
@@ -68,7 +61,7 @@ store-tests: up test-stores
 # `uninstall` mostly waits
 [parallel]
 [private]
-last-checks: uninstall doc-tests generate-check deny helm-lint
+last-checks: uninstall (test-program "stores") doc-tests generate-check deny helm-lint
 
 [private]
 doc-tests:
@@ -102,7 +95,7 @@ programs:
 # Tests that need nothing but this machine and etcd's binaries; arguments go to the tests. Scenarios mostly wait
 test-unit *args:
     {{ cluster }}/build.sh etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
-    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
+    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
       cargo test --workspace --no-fail-fast -- {{ args }}
 
 # Tests of single crates against a real API server
@@ -112,7 +105,7 @@ test-cluster *args: (cluster-members args) (cluster-objects args) (cluster-autho
 [private]
 cluster-members *args: up
     {{ cluster }}/build.sh etcd-3.6
-    {{ shared_processors }} RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
+    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
       cargo test --workspace --test steward -- --ignored cluster_ {{ args }}
 
 [private]
@@ -186,7 +179,7 @@ shake runs="20" seed=`date +%s` parallel="4": build
 # The same with the seeds from 1 on, for five minutes
 shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
-    {{ shared_processors }} SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
+    GOGC=400 SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
 # Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
@@ -232,9 +225,9 @@ scenarios-of program threads_per_core *args:
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * {{ threads_per_core }}))} \
       cargo test --workspace --test {{ program }} -- --ignored {{ args }}
 
-# Lints of all code, tests too. In a folder of its own, since cargo locks it, and no test could start meanwhile
+# Lints of all code, tests too
 lint:
-    cargo clippy --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets -- -D warnings
 
 # Format all code
 fmt:
