@@ -40,13 +40,13 @@ test-program name:
 
 [private]
 rig-tests:
-    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
 
 [private]
 crate-tests:
     tests=$(cargo metadata --no-deps --format-version 1 | \
       jq -r '.packages[].targets[] | select(.kind == ["test"] and (.name | IN("steward", "etcd", "stores") | not)) | "--test=" + .name'); \
-    GOGC=400 cargo test --workspace --no-fail-fast --lib --bins $tests
+    cargo test --workspace --no-fail-fast --lib --bins $tests
 
 [parallel]
 [private]
@@ -95,7 +95,7 @@ programs:
 # Tests that need nothing but this machine and etcd's binaries; arguments go to the tests. Scenarios mostly wait
 test-unit *args:
     {{ cluster }}/build.sh etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
-    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} \
       cargo test --workspace --no-fail-fast -- {{ args }}
 
 # Tests of single crates against a real API server
@@ -105,7 +105,7 @@ test-cluster *args: (cluster-members args) (cluster-objects args) (cluster-autho
 [private]
 cluster-members *args: up
     {{ cluster }}/build.sh etcd-3.6
-    GOGC=400 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
       cargo test --workspace --test steward -- --ignored cluster_ {{ args }}
 
 [private]
@@ -179,7 +179,7 @@ shake runs="20" seed=`date +%s` parallel="4": build
 # The same with the seeds from 1 on, for five minutes
 shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
-    GOGC=400 SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
+    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
 # Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
