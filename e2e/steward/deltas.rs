@@ -84,8 +84,15 @@ async fn del_06_a_large_transaction_is_one_revision() -> anyhow::Result<()> {
     rig.wait_until_stored(1).await?;
     let value = "x".repeat(1 << 20);
     let puts = (0..40).map(|key| TxnOp::put(format!("/large/{key}"), value.as_str(), None));
-    let mut client = rig.client().await?;
-    client.txn(Txn::new().and_then(puts.collect::<Vec<_>>())).await?;
+    let txn = Txn::new().and_then(puts.collect::<Vec<_>>());
+    // On a busy machine etcd's own time limit ends the request, which it may carry out all the same.
+    rig.wait_until("the transaction is committed", async || {
+        if rig.members[0].count_keys("/large/").await? == 0 {
+            rig.client().await?.txn(txn.clone()).await?;
+        }
+        Ok(())
+    })
+    .await?;
     take_delta_snapshot(&rig).await?;
     check_restore(&mut rig).await
 }
