@@ -164,6 +164,41 @@ async fn a_full_database_that_was_compacted_during_a_snapshot_accepts_writes_aga
     .await
 }
 
+/// Each defragmentation moves the leadership, and the next leader finds the alarm too.
+#[tokio::test]
+async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> anyhow::Result<()> {
+    let rig = Rig::start(Setup {
+        backup: Value::Null,
+        options: json!({"quota-backend-bytes": 2 << 20}),
+        ..Setup::default()
+    })
+    .await?;
+    let mut client = rig.client().await?;
+    rig.wait_until("the database is full", async || {
+        let mut client = rig.client().await?;
+        for _ in 0..20 {
+            let key = format!("/{}", rand::random::<u64>());
+            let _refused = client.put(key, vec![7; 512 << 10], None).await;
+        }
+        let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
+        ensure!(!alarms.alarms().is_empty());
+        Ok(())
+    })
+    .await?;
+    tokio::time::sleep(Duration::from_secs(55)).await;
+    let logs: String = rig
+        .members
+        .iter()
+        .map(crate::member::Member::steward_log)
+        .collect();
+    let count = logs.matches(" defragmented member=").count();
+    let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
+    ensure!(!alarms.alarms().is_empty(), "the alarm was cleared");
+    // At most one round of each steward.
+    ensure!((3..=9).contains(&count), "{count} defragmentations");
+    Ok(())
+}
+
 /// DFR-09: a member whose database was altered on disk is detected by comparison, and replaced. No other
 /// member is reported, and the alarm is cleared.
 #[tokio::test]

@@ -29,6 +29,8 @@ pub struct Maintenance {
     running_config: RunningConfig,
     metrics: Metrics,
     lock: Arc<Mutex<()>>,
+    /// The revision of the compaction after which space was last freed. It outlasts a term, which a defragmentation ends.
+    freed_space_at: Arc<Mutex<Option<i64>>>,
 }
 
 impl Maintenance {
@@ -45,6 +47,7 @@ impl Maintenance {
             running_config,
             metrics,
             lock: Arc::default(),
+            freed_space_at: Arc::default(),
         }
     }
 }

@@ -55,15 +55,13 @@ impl Maintenance {
 
     /// Compacts the history, defragments all members, and disarms NOSPACE for `members` if there is enough
     /// space then. `compact_to` is the revision up to which history isn't needed (0: none is), `None` if that
-    /// isn't known. Also returns the revision up to which the history is compacted (0: unknown), which is
-    /// `compacted_before` of the next try.
+    /// isn't known.
     pub(super) async fn free_space(
         &self,
         members: &[u64],
         compact_to: Option<i64>,
-        compacted_before: Option<i64>,
         progress: &ProgressReporter,
-    ) -> Result<(SpaceRecovery, i64), MaintenanceError> {
+    ) -> Result<SpaceRecovery, MaintenanceError> {
         let mut compacted = 0;
         if let Some(revision) = compact_to {
             match self.compact(revision).await {
@@ -72,9 +70,10 @@ impl Maintenance {
                 Err(error) => info!(%error, revision, "the history can't be compacted any further"),
             }
         }
-        self.defragment(threshold(compacted, compacted_before), progress)
-            .await?;
-        Ok((self.disarm_if_there_is_space(members).await?, compacted))
+        let mut before = self.freed_space_at.lock().await;
+        self.defragment(threshold(compacted, *before), progress).await?;
+        *before = Some(compacted);
+        self.disarm_if_there_is_space(members).await
     }
 
     /// Disarms NOSPACE, if it is raised and there is enough space now.

@@ -25,7 +25,7 @@ impl MaintenanceScheduler {
         let compact_to = self.compactable_revision();
         if !alarms.no_space.is_empty() && term.may_recover_space(compact_to.is_some()) {
             term.last_space_recovery = Some((Instant::now(), compact_to.is_some()));
-            term.still_full_at = self.recover_space(&alarms, compact_to, term.still_full_at).await;
+            self.recover_space(&alarms, compact_to).await;
         }
         term.alarms = alarms;
     }
@@ -38,20 +38,12 @@ impl MaintenanceScheduler {
         }
     }
 
-    /// Returns the next [`TermState::still_full_at`].
-    async fn recover_space(
-        &self,
-        alarms: &Alarms,
-        compact_to: Option<i64>,
-        still_full_at: Option<i64>,
-    ) -> Option<i64> {
+    async fn recover_space(&self, alarms: &Alarms, compact_to: Option<i64>) {
         warn!(members = alarms.no_space.len(), "alarm NOSPACE: making room");
         let (maintenance, members) = (self.maintenance.clone(), alarms.no_space.clone());
         let (sender, recovery) = oneshot::channel();
         let operation = self.operations.start_internal("MakeRoom", |progress| async move {
-            let recovery = maintenance
-                .free_space(&members, compact_to, still_full_at, &progress)
-                .await;
+            let recovery = maintenance.free_space(&members, compact_to, &progress).await;
             let recovery = recovery.map_err(|error| OperationFailure::from(&error))?;
             let _ = sender.send(recovery);
             Ok(operation::Result::Compact(CompactResult {
@@ -60,11 +52,10 @@ impl MaintenanceScheduler {
         });
         let operation = wait(operation, None).await;
         if !self.has_succeeded(&operation, "NoSpaceNotCleared").await {
-            return None;
+            return;
         }
-        let (recovery, compacted) = recovery.await.ok()?;
+        let Ok(recovery) = recovery.await else { return };
         self.report_recovery(&recovery, compact_to.is_some()).await;
-        (recovery != SpaceRecovery::Recovered).then_some(compacted)
     }
 
     async fn report_recovery(&self, recovery: &SpaceRecovery, compacted: bool) {

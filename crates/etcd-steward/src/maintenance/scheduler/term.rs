@@ -31,8 +31,6 @@ pub(super) struct TermState {
     pub(super) last_unscheduled_defragmentation: Option<Instant>,
     /// When space was last freed, and whether the history could be compacted for that.
     pub(super) last_space_recovery: Option<(Instant, bool)>,
-    /// The revision of the compaction after which even a defragmentation made no room.
-    pub(super) still_full_at: Option<i64>,
     pub(super) alarms: Alarms,
     pub(super) next_comparison: Option<Timestamp>,
     comparison_backoff: Backoff,
@@ -59,7 +57,6 @@ impl TermState {
             defragmentation_backoff: backoff.clone(),
             last_unscheduled_defragmentation: None,
             last_space_recovery: None,
-            still_full_at: None,
             alarms: Alarms::default(),
             next_comparison: comparison_period
                 .and_then(|period| now.checked_add(period.min(FIRST_COMPARISON_AFTER)).ok()),
