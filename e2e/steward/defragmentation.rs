@@ -167,30 +167,24 @@ async fn a_full_database_that_was_compacted_during_a_snapshot_accepts_writes_aga
 /// Each defragmentation moves the leadership, and the next leader finds the alarm too.
 #[tokio::test]
 async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> anyhow::Result<()> {
-    let rig = Rig::start(Setup {
-        backup: Value::Null,
-        options: json!({"quota-backend-bytes": 2 << 20}),
-        ..Setup::default()
-    })
-    .await?;
+    // Under its quota etcd may refuse a write early enough for a defragmentation to make room. So the quota comes later.
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
+    rig.fill("/large/", 3).await?;
+    rig.kill_all();
+    rig.change_options(json!({"quota-backend-bytes": 2 << 20}))?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
     let mut client = rig.client().await?;
     rig.wait_until("the database is full", async || {
         let mut client = rig.client().await?;
-        for _ in 0..20 {
-            let key = format!("/{}", rand::random::<u64>());
-            let _refused = client.put(key, vec![7; 512 << 10], None).await;
-        }
+        let _refused = client.put("/more", "value", None).await;
         let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         ensure!(!alarms.alarms().is_empty());
         Ok(())
     })
     .await?;
     tokio::time::sleep(Duration::from_secs(55)).await;
-    let logs: String = rig
-        .members
-        .iter()
-        .map(crate::member::Member::steward_log)
-        .collect();
+    let logs: String = rig.members.iter().map(Member::steward_log).collect();
     let count = logs.matches(" defragmented member=").count();
     let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     ensure!(!alarms.alarms().is_empty(), "the alarm was cleared");
