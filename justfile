@@ -7,6 +7,7 @@ export PATH := cache / "bin:" + env("PATH")
 export KUBECONFIG := env("DRUID_KUBECONFIG", env("DRUID_DEV_STATE", "/var/lib/druid-dev") / "admin.kubeconfig")
 
 cluster := "e2e/cluster"
+basic_images := "druid etcd:3.6"
 
 [private]
 default:
@@ -15,45 +16,54 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, and all tests but those of `test-long`. CI also runs `lint`
-test: fmt-check shellcheck tools-ahead build-tests build local-tests cluster-ahead basic-scenarios last-checks
+test: style tools-ahead (tests-but "" "--no-run") build local-tests cluster-ahead basic-scenarios last-checks
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
 
-[private]
-build-tests:
-    cargo test --workspace --no-run
-
-# `test-unit` in parts, and the shaker, which mostly waits. Not beside the dev cluster's tests: Linux divides the
-# processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
 [parallel]
 [private]
-local-tests: rig-tests crate-tests shake-slice-and-etcd-tests
+style: fmt-check shellcheck
 
-# Cargo runs one test program at a time, so `etcd` and `stores`, which mostly wait, aren't among `crate-tests`
+# Test programs that have nothing but the scenarios of `test-long`: only it compiles them
+long_programs := "gate interruptions lost_node tasks undecodable"
+
+# `cargo test` with unit tests and all other test programs but those of `long_programs` and `except`
 [private]
-shake-slice-and-etcd-tests: shake-slice (test-program "etcd")
+tests-but except *args:
+    programs=$(cargo metadata --no-deps --format-version 1 | jq -r --arg except "{{ long_programs }} {{ except }}" \
+      '[.packages[].targets[] | select(.kind == ["test"]).name] - ($except | split(" ")) | "--test=" + .[]'); \
+    cargo test --workspace --no-fail-fast --lib --bins $programs {{ args }}
+
+# `threads`: for each processor, as a number or a fraction
+[private]
+test-program name threads="1" *args:
+    threads=$(($(nproc) * {{ threads }})); \
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} cargo test --workspace --test {{ name }} -- {{ args }}
+
+# `test-unit` in parts, for cargo runs one test program at a time, and the shaker. Not beside the dev cluster's tests: Linux divides
+# the processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
+[parallel]
+[private]
+local-tests: rig-tests (test-program "cli") crate-tests shaker-and-engine
+
+# Those of `versions` take longest, and would begin last
+[parallel]
+[private]
+rig-tests: (test-program "steward" "7 / 2" "--skip versions::") (test-program "steward" "1 / 2" "versions::")
 
 [private]
-test-program name:
-    cargo test --workspace --test {{ name }}
+crate-tests: (tests-but "steward cli engine stores") (test-program "stores")
 
 [private]
-rig-tests:
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 7 / 2))} cargo test --workspace --test steward
-
-[private]
-crate-tests:
-    tests=$(cargo metadata --no-deps --format-version 1 | \
-      jq -r '.packages[].targets[] | select(.kind == ["test"] and (.name | IN("steward", "etcd", "stores") | not)) | "--test=" + .name'); \
-    cargo test --workspace --no-fail-fast --lib --bins $tests
+shaker-and-engine: shake-slice (test-program "engine")
 
 [parallel]
 [private]
 cluster-ahead: test-cluster store-tests images-ahead
 
 [private]
-images-ahead: build (up "3") images
+images-ahead: build (up "3") (images basic_images)
 
 [private]
 store-tests: up test-stores
@@ -61,7 +71,7 @@ store-tests: up test-stores
 # `uninstall` mostly waits
 [parallel]
 [private]
-last-checks: uninstall (test-program "stores") doc-tests generate-check deny helm-lint
+last-checks: uninstall doc-tests generate-check deny helm-lint
 
 [private]
 doc-tests:
@@ -74,7 +84,7 @@ tools-ahead:
     nice -n 19 {{ cluster }}/build.sh cluster cargo-deny s3 gcs cert-manager </dev/null >/dev/null 2>&1 &
 
 # A cluster with Druid and an etcd cluster with backups on it, and a short tour
-demo: programs (up "3") (images "druid etcd:3.6") stores
+demo: programs (up "3") (images basic_images) stores
     e2e/demo.sh
 
 # A task as on a machine that never built Druid: in a bare Debian root, with no more than Rust, Go and their download caches
@@ -100,24 +110,18 @@ test-unit *args:
 
 # Tests of single crates against a real API server
 [parallel]
-test-cluster *args: (cluster-members args) (cluster-objects args) (cluster-authority args)
+test-cluster *args: (cluster-members args) (own-server "authority" args) (own-server "rollouts" args) (cluster-others args)
 
 [private]
-cluster-members *args: up
-    {{ cluster }}/build.sh etcd-3.6
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
-      cargo test --workspace --test steward -- --ignored cluster_ {{ args }}
+cluster-members *args: build up (test-program "steward" "2" "--ignored cluster_" args)
+
+# Each of these tests starts an API server
+[private]
+own-server program *args: build && (test-program program "3 / 2" "--ignored cluster_" args)
+    {{ cluster }}/build.sh etcd-3.6 kube-apiserver kube-controller-manager
 
 [private]
-cluster-objects *args: build up
-    {{ cluster }}/build.sh etcd-3.6
-    cargo test --workspace --tests --no-fail-fast -- --ignored cluster_ --skip etcd_members:: --skip cluster_the_ca_ {{ args }}
-
-# It waits for more than a minute, and cargo runs one test program at a time
-[private]
-cluster-authority *args: build up
-    {{ cluster }}/build.sh etcd-3.6
-    cargo test --workspace --test authority -- --ignored cluster_the_ca_ {{ args }}
+cluster-others *args: build up (tests-but "steward authority rollouts" "-- --ignored cluster_" args)
 
 # Scenarios of `test-unit` with faults of volumes, peers and stores, again with EtcdMembers in a real API server
 test-with-members *args=fault_scenarios: build up stores
@@ -130,10 +134,17 @@ fault_scenarios := append("::", "backups compaction_jobs damaged_data elections 
     "peer_tls quorum raised_revision restores secondary_store shared_prefix slow_store volume_rollback")
 
 # What all stores must do, on real servers: S3 and Google's; Azure's if there is npm, Swift if there are Python and apt
-test-stores *args:
+[parallel]
+test-stores *args: (members-with-s3 args) (all-stores args)
+
+[private]
+members-with-s3 *args: build stores (test-program "steward" "3" "--ignored store_s3" args)
+
+[private]
+all-stores *args: stores
     #!/usr/bin/env bash
     set -euo pipefail
-    servers=(s3 gcs) tests=(store_s3 store_gcs)
+    servers=(gcs) tests=(store_s3 store_gcs)
     if command -v npm >/dev/null; then
       servers+=(azurite) tests+=(store_azure)
     else
@@ -145,8 +156,7 @@ test-stores *args:
     else
       echo "no Swift, which needs Python with venv, and apt: its tests are left out" >&2
     fi
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
-      cargo test --workspace --tests --no-fail-fast -- --ignored "${tests[@]}" {{ args }}
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 3))} just tests-but steward -- --ignored "${tests[@]}" {{ args }}
 
 # Restore, compaction and full snapshot beside etcd's own tools, with so much data; `0.1 release`: a tenth, all optimized
 bench-storage size="1" profile="dev":
@@ -176,10 +186,10 @@ shake runs="20" seed=`date +%s` parallel="4": build
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} SHAKE_SECONDS=86400 \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
-# The same with the seeds from 1 on, for five minutes
+# The same with the seeds from 1 on, for five minutes: the last run begins after four
 shake-slice: build
     {{ cluster }}/build.sh etcd-3.5 etcd-3.6 etcd-3.7 linearizable kube-apiserver
-    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-300} \
+    SHAKE_SEED=1 SHAKE_PARALLEL=${SHAKE_PARALLEL:-$(nproc)} SHAKE_SECONDS=${SHAKE_SECONDS:-240} \
       cargo test --workspace --test steward -- --ignored --nocapture --exact shaker::shaker
 
 # Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
@@ -196,7 +206,7 @@ shake-controllers runs="20" seed=`date +%s`: install
 e2e *args: (basic-scenarios args) uninstall (test-long args)
 
 [private]
-install: build (up "3") images (stores "s3 other-s3")
+install images="": build (up "3") (images images) (stores "s3 other-s3")
     {{ cluster }}/build.sh cert-manager
     e2e/install.sh
 
@@ -210,10 +220,10 @@ basic := "basic::e2e_ compaction::e2e_ control::e2e_ documented::e2e_ examples::
 not_basic := "e2e_ " + prepend("--skip=", basic)
 
 [private]
-basic-scenarios *args: install (scenarios-of "scenarios" "3 / 2" basic args)
+basic-scenarios *args: (install basic_images) (scenarios-of "scenarios" "3 / 2" basic args)
 
 [private]
-uninstall: install
+uninstall: (install basic_images)
     e2e/uninstall.sh
 
 [parallel]
@@ -221,9 +231,7 @@ uninstall: install
 shared-scenarios *args: (scenarios-of "scenarios" "3 / 2" not_basic args) (scenarios-of "tasks" "1" "e2e_" args)
 
 [private]
-scenarios-of program threads_per_core *args:
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * {{ threads_per_core }}))} \
-      cargo test --workspace --test {{ program }} -- --ignored {{ args }}
+scenarios-of program threads *args: (test-program program threads "--ignored" args)
 
 # Lints of all code, tests too
 lint:

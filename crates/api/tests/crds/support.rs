@@ -1,7 +1,5 @@
 //! An API server with the CRDs, for tests whose name starts with `cluster_`.
 
-#![allow(dead_code, reason = "each test binary uses its own part")]
-
 use std::{env, time::Duration};
 
 use anyhow::{Context, Result};
@@ -18,16 +16,23 @@ use kube::{
     runtime::{conditions::is_crd_established, wait::await_condition},
 };
 use serde_json::{Value, json};
+use tokio::sync::OnceCell;
 
-/// A client of the API server that `KUBECONFIG` names.
+/// A client of the API server that `KUBECONFIG` names, which then has the CRDs.
 pub(crate) async fn client() -> Result<Client> {
+    // Each time costs the server seconds.
+    static APPLIED: OnceCell<()> = OnceCell::const_new();
     env::var_os("KUBECONFIG").context(
         "this test needs an API server: point KUBECONFIG to one that may be written to, or leave such tests out \
          with `cargo test -- --skip cluster_`",
     )?;
-    Client::try_default()
+    let client = Client::try_default()
         .await
-        .context("connect to the API server of KUBECONFIG")
+        .context("connect to the API server of KUBECONFIG")?;
+    APPLIED
+        .get_or_try_init(async || apply_crds(&client, &api::crd::all()).await)
+        .await?;
+    Ok(client)
 }
 
 /// Applies CRDs and waits until they are served.
@@ -144,7 +149,6 @@ pub(crate) fn renamed(manifest: &Value, name: &str) -> Result<Value> {
 /// Runs `body` in a namespace of its own.
 pub(crate) async fn in_namespace(body: impl AsyncFnOnce(Client, String) -> Result<()>) -> Result<()> {
     let client = client().await?;
-    apply_crds(&client, &api::crd::all()).await?;
     let namespace = create_namespace(&client).await?;
     let result = body(client.clone(), namespace.clone()).await;
     Api::<Namespace>::all(client)

@@ -1,8 +1,5 @@
 //! Restores and compactions, checked with real etcd servers from `bin/etcd-3.x` in the folder
 //! `DRUID_DEV_CACHE`, by default `~/.cache/druid-dev`.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
-
-mod common;
 
 use std::{
     collections::HashMap,
@@ -16,10 +13,6 @@ use std::{
     time::Duration,
 };
 
-use common::{
-    from_etcd::{deltas_after, dumped_lines, full_object},
-    server::{Etcd, MemberAddress, binaries, cluster, put_request},
-};
 use etcd_storage::{
     assemble,
     bolt::Db,
@@ -32,6 +25,12 @@ use etcd_storage::{
     validate::{Verdict, full, sanity},
 };
 use serde_json::json;
+
+use crate::common::{
+    self,
+    from_etcd::{deltas_after, dumped_lines, full_object},
+    server::{Etcd, MemberAddress, binaries, cluster, put_request},
+};
 
 fn options_for(data_dir: &Path, addresses: &[MemberAddress], name: &str, minor: MinorVersion) -> Options {
     Options {

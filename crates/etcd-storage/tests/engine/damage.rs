@@ -1,7 +1,4 @@
 //! Backups with random damage: a restore gives the right result or an error, never a wrong result.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
-
-mod common;
 
 use std::{
     fs,
@@ -11,14 +8,15 @@ use std::{
     sync::Arc,
 };
 
-use common::{
-    Case, Stored, cases, plan, restore_to,
-    rng::{Rng, damage},
-};
 use etcd_storage::{
     bolt::Db,
     compact, dump,
     object::{Chain, Object},
+};
+
+use crate::common::{
+    self, Case, Stored, cases, plan, restore_to,
+    rng::{Rng, damage},
 };
 
 /// Attempts for each chain.

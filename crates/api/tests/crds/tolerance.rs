@@ -3,10 +3,10 @@
 
 #![expect(clippy::panic, clippy::unwrap_used, reason = "everything here is a test")]
 
-mod support;
-
 use api::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask};
 use serde_json::{Map, Value, json};
+
+use crate::support;
 
 /// Reads an object as its kind, and writes it again.
 fn round_trip(kind: &str, object: &Value) -> serde_json::Result<Value> {

@@ -1,7 +1,5 @@
 //! CRDs in a real API server: columns, the scale subresource and `kubectl explain`.
 
-mod support;
-
 use anyhow::{Context, Result, ensure};
 use api::v1alpha1::Etcd;
 use kube::{
@@ -9,6 +7,8 @@ use kube::{
     api::{Patch, PatchParams, PostParams},
 };
 use serde_json::{Value, json};
+
+use crate::support;
 
 /// The columns of `kubectl get` show the most important fields.
 #[tokio::test]
@@ -126,7 +126,6 @@ async fn cluster_pdb_05_scales() -> Result<()> {
 #[ignore = "needs the API server of the dev cluster: just test-cluster"]
 async fn cluster_explains_every_field() -> Result<()> {
     let client = support::client().await?;
-    support::apply_crds(&client, &api::crd::all()).await?;
     for crd in api::crd::all() {
         let kind = &crd.spec.names.kind;
         let schema = serde_json::to_value(&crd.spec.versions[0].schema)?["openAPIV3Schema"].take();

@@ -1,8 +1,6 @@
 //! Validates the cases of `validation.yaml` and the edits of `edits.yaml` with a real API server: which objects are
 //! accepted, which are rejected, and with which messages.
 
-mod support;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
@@ -18,6 +16,8 @@ use kube::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+
+use crate::support;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -73,16 +73,15 @@ fn etcd() -> String {
 }
 
 fn edits() -> Result<Edits> {
-    Ok(serde_saphyr::from_str(include_str!("edits.yaml"))?)
+    Ok(serde_saphyr::from_str(include_str!("../edits.yaml"))?)
 }
 
 /// Every case is accepted or rejected as expected, and each rule of the CRDs rejects at least one case.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the API server of the dev cluster: just test-cluster"]
 async fn cluster_takes_and_refuses_as_the_table_says() -> Result<()> {
-    let table: Table = serde_saphyr::from_str(include_str!("validation.yaml"))?;
+    let table: Table = serde_saphyr::from_str(include_str!("../validation.yaml"))?;
     let client = support::client().await?;
-    support::apply_crds(&client, &api::crd::all()).await?;
     let namespace = support::create_namespace(&client).await?;
 
     let mut faults = String::new();
@@ -169,7 +168,6 @@ async fn cluster_refuses_edits_with_advice() -> Result<()> {
     let Edits { stored, edits } = edits()?;
     ensure!(edits.len() >= 60, "only {} edits", edits.len());
     let client = support::client().await?;
-    support::apply_crds(&client, &api::crd::all()).await?;
     let namespace = support::create_namespace(&client).await?;
     let mut faults = String::new();
     for (number, edit) in edits.iter().enumerate() {

@@ -1,7 +1,5 @@
 //! Objects that were stored before a rule existed can still be changed, in a real API server.
 
-mod support;
-
 use std::fmt::Write;
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +9,8 @@ use kube::{
     api::{DeleteParams, DynamicObject, Patch, PatchParams},
 };
 use serde_json::{Value, json};
+
+use crate::support;
 
 /// An API group of its own, so that no other test is affected.
 const GROUP: &str = "stored.druid.test";
@@ -114,7 +114,7 @@ async fn change_and_delete(api: &Api<DynamicObject>, name: &str) -> Result<()> {
 
 /// Stores the Etcds that `validation.yaml` has refused, but for those that no CRD of this version has accepted.
 async fn store_refused_cases(client: &Client, namespace: &str) -> Result<Vec<(String, Value)>> {
-    let table: Value = serde_saphyr::from_str(include_str!("validation.yaml"))?;
+    let table: Value = serde_saphyr::from_str(include_str!("../validation.yaml"))?;
     let cases = table["cases"].as_array().context("no cases")?.iter().enumerate();
     let refused = cases
         .filter(|(_, case)| case["kind"] == "Etcd" && !case["refused"].is_null() && case["then"].is_null());

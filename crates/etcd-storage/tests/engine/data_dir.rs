@@ -1,16 +1,14 @@
 //! Damaged data directories of real etcd servers, from `bin/etcd-3.x` in the folder `DRUID_DEV_CACHE`, by default
 //! `~/.cache/druid-dev`.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
-
-mod common;
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use common::server::{Etcd, MemberAddress};
 use etcd_storage::{
     schema::MinorVersion,
     validate::{Verdict, full},
 };
+
+use crate::common::server::{Etcd, MemberAddress};
 
 fn newest_snap_file(data_dir: &std::path::Path) -> PathBuf {
     let files = fs::read_dir(data_dir.join("member/snap")).unwrap();

@@ -1,11 +1,7 @@
 //! Restores the real backups of the fixtures.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
-
-mod common;
 
 use std::{ops::ControlFlow, os::unix::fs::symlink, path::Path, time::Duration};
 
-use common::{Case, cases, options, plan, restore_to};
 use etcd_storage::{
     assemble::{Error, Progress},
     bolt::{self, Db},
@@ -14,6 +10,8 @@ use etcd_storage::{
     restore::restore,
     validate::{Verdict, full},
 };
+
+use crate::common::{self, Case, cases, options, plan, restore_to};
 
 fn dumped(data_dir: &Path) -> (String, u32) {
     let db = Db::open(&data_dir.join("member/snap/db")).unwrap();

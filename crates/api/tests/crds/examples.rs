@@ -1,7 +1,5 @@
 //! The types and the API server know every field of the manifests in `examples/`.
 
-mod support;
-
 use std::{fs, path::Path};
 
 use anyhow::{Context, Result};
@@ -9,6 +7,8 @@ use api::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask};
 use kube::api::Patch;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+
+use crate::support;
 
 /// All manifests, each with the name of its file.
 fn examples() -> Result<Vec<(String, Value)>> {
@@ -61,7 +61,6 @@ fn examples_survive_the_types() {
 #[ignore = "needs the API server of the dev cluster: just test-cluster"]
 async fn cluster_accepts_every_example() -> Result<()> {
     let client = support::client().await?;
-    support::apply_crds(&client, &api::crd::all()).await?;
     for (file, manifest) in examples()? {
         let api = support::api_of(&client, "default", &manifest).await?;
         let name = manifest["metadata"]["name"].as_str().context("no name")?;
