@@ -151,6 +151,8 @@ impl ApiServer {
         let log = File::create(log)?;
         Command::new(&path)
             .args(arguments)
+            // As in the dev cluster: more memory, and less time for Go's garbage collection.
+            .env("GOGC", "400")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

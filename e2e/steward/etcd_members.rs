@@ -47,10 +47,17 @@ async fn uncovered(ns: &TestNamespace) -> anyhow::Result<Option<i64>> {
     Ok(most)
 }
 
+/// Installs the CRDs in the dev cluster, once for all tests: each time costs its API server seconds.
+async fn ensure_crds(ns: &TestNamespace) -> anyhow::Result<()> {
+    static INSTALLED: tokio::sync::OnceCell<()> = tokio::sync::OnceCell::const_new();
+    INSTALLED.get_or_try_init(|| install_crds(&ns.client)).await?;
+    Ok(())
+}
+
 /// Starts three members with ten keys that are stored and five that aren't, and waits until the EtcdMembers
 /// show that.
 async fn start_with_etcd_members(ns: &TestNamespace) -> anyhow::Result<Rig> {
-    install_crds(&ns.client).await?;
+    ensure_crds(ns).await?;
     create_etcd_members(ns).await?;
     let mut rig = Rig::new(Setup::default())?;
     rig.use_kubernetes(&ns.name)?;

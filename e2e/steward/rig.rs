@@ -27,6 +27,7 @@ use crate::member::Member;
 /// Long enough for a machine that is busy with other work, and for what is tried again after a minute.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A cluster on loopback. Its processes end when it is dropped, and its folder is removed.
 #[derive(Debug)]
@@ -182,15 +183,16 @@ impl Rig {
         what: &str,
         check: impl AsyncFn() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let begin = Instant::now();
         loop {
             match check().await {
                 Ok(value) => return Ok(value),
-                Err(error) if Instant::now() > deadline => {
+                Err(error) if begin.elapsed() > WAIT_TIMEOUT => {
                     let logs: String = self.members.iter().map(Member::log_tail).collect();
                     return Err(error.context(format!("waited {WAIT_TIMEOUT:?} until {what}\n{logs}")));
                 }
-                Err(_) => sleep(POLL_INTERVAL).await,
+                // Most checks connect to etcd or read logs, which takes the processors from what is waited for.
+                Err(_) => sleep((begin.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)).await,
             }
         }
     }

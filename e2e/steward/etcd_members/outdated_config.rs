@@ -4,10 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 use api::{labels::annotation::WANTED_MEMBERS, v1alpha1::EtcdMember};
-use e2e::{
-    api_server::install_crds,
-    namespace::{self, TestNamespace},
-};
+use e2e::namespace::{self, TestNamespace};
 use serde_json::json;
 
 use crate::rig::{Rig, Setup, member_objects};
@@ -23,7 +20,7 @@ async fn apply_members(ns: &TestNamespace, wanted: usize) -> anyhow::Result<()> 
 }
 
 async fn start_single(ns: &TestNamespace) -> anyhow::Result<Rig> {
-    install_crds(&ns.client).await?;
+    super::ensure_crds(ns).await?;
     apply_members(ns, 1).await?;
     let mut rig = Rig::new(Setup::single())?;
     rig.use_kubernetes(&ns.name)?;

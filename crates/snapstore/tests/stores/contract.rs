@@ -24,10 +24,13 @@ fn moment(age: i64) -> Timestamp {
 
 /// Bytes without repetition, so that shifted or repeated parts are detected.
 pub(crate) fn content(length: usize) -> Bytes {
-    (0..length.div_ceil(8))
-        .flat_map(|n| (n as u64).to_be_bytes())
-        .take(length)
-        .collect()
+    // Not byte by byte: tests aren't optimized.
+    let mut bytes = Vec::with_capacity(length + 8);
+    for number in 0..length.div_ceil(8) as u64 {
+        bytes.extend_from_slice(&number.to_be_bytes());
+    }
+    bytes.truncate(length);
+    bytes.into()
 }
 
 pub(crate) async fn put(store: &SnapshotStore, name: &SnapshotName, content: Bytes) -> StoredSnapshot {

@@ -34,10 +34,19 @@ start_cache() {
 
 servers=(account container object)
 
-ring() { # ring NAME PORT: all partitions on the one device
-  (cd "$dir/etc" && export PYTHONWARNINGS=ignore && "$bin/swift-ring-builder" "$1.builder" create 2 1 1 &&
-    "$bin/swift-ring-builder" "$1.builder" add "r1z1-127.0.0.1:$2/d1" 1 &&
-    "$bin/swift-ring-builder" "$1.builder" rebalance) >/dev/null
+rings() { # all partitions on the one device. Not with swift-ring-builder, of which nine calls take ten seconds
+  "$bin/python" -W ignore - "$dir/etc" "$PORT" "${servers[@]}" <<'EOF'
+import sys
+from swift.common.ring import RingBuilder
+
+folder, proxy_port, *servers = sys.argv[1:]
+for port, server in enumerate(servers, int(proxy_port) + 1):
+    builder = RingBuilder(part_power=2, replicas=1, min_part_hours=1)
+    builder.add_dev({"region": 1, "zone": 1, "ip": "127.0.0.1", "port": port, "replication_ip": "127.0.0.1",
+                     "replication_port": port, "device": "d1", "weight": 1})
+    builder.rebalance()
+    builder.get_ring().save(f"{folder}/{server}.ring.gz")
+EOF
 }
 
 backend_conf() { # backend_conf NAME PORT
@@ -114,10 +123,10 @@ up() {
   printf '[swift-hash]\nswift_hash_path_suffix = dev\n[storage-policy:0]\nname = one\ndefault = yes\n' >"$dir/etc/swift.conf"
   export SWIFT_DIR=$dir/etc
   down_processes
+  [[ -f $dir/etc/object.ring.gz ]] || rings
   local at=$PORT
   for server in "${servers[@]}"; do
     at=$((at + 1))
-    [[ -f $dir/etc/$server.ring.gz ]] || ring "$server" "$at"
     backend_conf "$server" "$at"
     start "$server"
   done
