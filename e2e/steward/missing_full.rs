@@ -133,6 +133,15 @@ async fn a_delta_that_arrives_in_another_store_is_removed() -> anyhow::Result<()
 }
 
 #[tokio::test]
+async fn a_delta_that_arrives_in_an_empty_store_is_removed() -> anyhow::Result<()> {
+    let (rig, stub) = start_with_rare_listings().await?;
+    let move_aside = |folder: &Path| Ok(fs::rename(folder, folder.with_file_name("v2-aside"))?);
+    let deltas = change_during_upload(&rig, &stub, move_aside).await?;
+    ensure!(deltas.is_empty(), "{deltas:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_delta_that_continues_an_earlier_full_snapshot_stays() -> anyhow::Result<()> {
     let (rig, stub) = start_with_rare_listings().await?;
     let deltas = change_during_upload(&rig, &stub, |folder| keep_oldest_full(&rig, folder)).await?;
