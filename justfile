@@ -66,7 +66,7 @@ cluster-ahead: test-cluster store-tests images-ahead
 images-ahead: build (up "3") (images basic_images)
 
 [private]
-store-tests: up test-stores
+store-tests: (up "3") test-stores
 
 # `uninstall` mostly waits
 [parallel]
@@ -113,7 +113,7 @@ test-unit *args:
 test-cluster *args: (cluster-members args) (own-server "authority" args) (own-server "rollouts" args) (cluster-others args)
 
 [private]
-cluster-members *args: build up (test-program "steward" "2" "--ignored cluster_" args)
+cluster-members *args: build (up "3") (test-program "steward" "5 / 2" "--ignored cluster_" args)
 
 # Each of these tests starts an API server
 [private]
@@ -121,7 +121,7 @@ own-server program *args: build && (test-program program "3 / 2" "--ignored clus
     {{ cluster }}/build.sh etcd-3.6 kube-apiserver kube-controller-manager
 
 [private]
-cluster-others *args: build up (tests-but "steward authority rollouts" "-- --ignored cluster_" args)
+cluster-others *args: build (up "3") (tests-but "steward authority rollouts" "-- --ignored cluster_" args)
 
 # Scenarios of `test-unit` with faults of volumes, peers and stores, again with EtcdMembers in a real API server
 test-with-members *args=fault_scenarios: build up stores
