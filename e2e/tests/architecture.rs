@@ -111,6 +111,27 @@ fn ignored_tests_have_the_filter_of_one_task() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
+/// Only `just test-long` compiles these programs, and it runs no other tests of them than the ignored ones.
+#[test]
+fn programs_with_long_scenarios_have_only_ignored_tests() {
+    let justfile = fs::read_to_string(Path::new(ROOT).join("justfile")).unwrap();
+    let (_, rest) = justfile.split_once("long_programs := \"").unwrap();
+    let programs: Vec<_> = rest.split('"').next().unwrap().split(' ').collect();
+    let folder = Path::new(ROOT).join("e2e/tests");
+    let mut found = BTreeSet::new();
+    for file in rust_files(&folder) {
+        let first = file.strip_prefix(&folder).unwrap().iter().next().unwrap();
+        let program = first.to_str().unwrap().trim_end_matches(".rs");
+        if programs.contains(&program) {
+            found.insert(program.to_owned());
+            let text = fs::read_to_string(&file).unwrap();
+            let tests = text.matches("#[test]").count() + text.matches("#[tokio::test").count();
+            assert_eq!(tests, text.matches("#[ignore = ").count(), "{}", file.display());
+        }
+    }
+    assert_eq!(found.len(), programs.len(), "{found:?} of {programs:?}");
+}
+
 /// STA-10: whoever reads a reason in a status, an Event, a log or a metric also finds what to do about it.
 #[test]
 fn sta_10_operations_explain_every_reason() {
