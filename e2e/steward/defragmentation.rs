@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use e2e::probe::{is_overloaded, max_gap};
-use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, DeleteOptions, GetOptions};
 use serde_json::{Value, json};
 
 use crate::{
@@ -164,25 +164,45 @@ async fn a_full_database_that_was_compacted_during_a_snapshot_accepts_writes_aga
     .await
 }
 
-/// Each defragmentation moves the leadership, and the next leader finds the alarm too.
+/// The same pages count as used when somebody asks for a defragmentation that is worth it.
 #[tokio::test]
-async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> anyhow::Result<()> {
-    // Under its quota etcd may refuse a write early enough for a defragmentation to make room. So the quota comes later.
-    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
-    rig.fill("/large/", 3).await?;
-    rig.kill_all();
-    rig.change_options(json!({"quota-backend-bytes": 2 << 20}))?;
-    rig.start_all()?;
-    rig.wait_until_ready().await?;
-    let mut client = rig.client().await?;
-    rig.wait_until("the database is full", async || {
-        let mut client = rig.client().await?;
-        let _refused = client.put("/more", "value", None).await;
-        let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
-        ensure!(!alarms.alarms().is_empty());
+async fn a_threshold_does_not_keep_a_full_database_from_being_defragmented() -> anyhow::Result<()> {
+    let rig = full_cluster(1, 12).await?;
+    let member = &rig.members[0];
+    rig.wait_until("the steward has given up", async || {
+        ensure!(member.steward_log().contains("no room could be made"));
         Ok(())
     })
     .await?;
+    let defragment = async || {
+        let path = format!("{DEFRAGMENT}?minReclaimableBytes={}", 8 << 20);
+        let (status, answer) = member.call("POST", &path).await?;
+        ensure!(status == 200, "{status}: {answer}");
+        anyhow::Ok(answer["result"]["members"][0].clone())
+    };
+    let unchanged = defragment().await?;
+    ensure!(unchanged["skipped"] == true, "{unchanged}");
+
+    let mut client = rig.client().await?;
+    let all = Some(DeleteOptions::new().with_prefix());
+    let deleted = client.delete("/large/", all).await?;
+    let uncompacted = defragment().await?;
+    let mut snapshot = rig.client().await?.snapshot().await?;
+    snapshot.message().await?;
+    let revision = deleted.header().context("a header")?.revision();
+    let physical = Some(CompactionOptions::new().with_physical());
+    client.compact(revision, physical).await?;
+    drop(snapshot);
+    let compacted = defragment().await?;
+    ensure!(compacted["skipped"] == false, "{compacted} after {uncompacted}");
+    rig.put("/after/", 1).await.map(drop)
+}
+
+/// Each defragmentation moves the leadership, and the next leader finds the alarm too.
+#[tokio::test]
+async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> anyhow::Result<()> {
+    let rig = full_cluster(3, 3).await?;
+    let mut client = rig.client().await?;
     tokio::time::sleep(Duration::from_secs(55)).await;
     let logs: String = rig.members.iter().map(Member::steward_log).collect();
     let count = logs.matches(" defragmented member=").count();
@@ -191,6 +211,26 @@ async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> an
     // At most one round of each steward.
     ensure!((3..=9).contains(&count), "{count} defragmentations");
     Ok(())
+}
+
+/// A cluster with the alarm NOSPACE: it has `mebibytes` of live data, and a quota of two.
+async fn full_cluster(size: usize, mebibytes: usize) -> anyhow::Result<Rig> {
+    // Under its quota etcd may refuse a write early enough for a defragmentation to make room. So the quota comes later.
+    let mut rig = Rig::start(Setup::without_backups(size, "3.6")).await?;
+    rig.fill("/large/", mebibytes).await?;
+    rig.kill_all();
+    rig.change_options(json!({"quota-backend-bytes": 2 << 20}))?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.wait_until("the database is full", async || {
+        let mut client = rig.client().await?;
+        let _refused = client.put("/more", "value", None).await;
+        let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
+        ensure!(!alarms.alarms().is_empty());
+        Ok(())
+    })
+    .await?;
+    Ok(rig)
 }
 
 /// DFR-09: a member whose database was altered on disk is detected by comparison, and replaced. No other

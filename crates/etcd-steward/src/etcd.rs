@@ -6,9 +6,12 @@ pub mod watch;
 
 use std::{path::PathBuf, time::Duration};
 
-use api::steward::{auth, certificates_hash, tls};
+use api::{
+    steward::{auth, certificates_hash, tls},
+    v1alpha1::Alarm,
+};
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
-use etcd_client::{Client, GetOptions, Member, MemberListResponse, TlsOptions};
+use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse, TlsOptions};
 use tokio::{fs, net::TcpStream, time::timeout};
 use tonic::transport::{Certificate, Identity};
 
@@ -218,6 +221,18 @@ pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
     let options = GetOptions::new().with_count_only();
     let response = call("read the revision", CALL_TIMEOUT, client.get("\0", Some(options))).await?;
     Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
+}
+
+/// The alarms of all members, each with the member's ID. A status has them as text: `memberID:123 alarm:NOSPACE `.
+pub fn alarms(status: &StatusResponse) -> impl Iterator<Item = (u64, Alarm)> {
+    status.errors().iter().filter_map(|text| {
+        let (member, alarm) = text.split_once("alarm:")?;
+        // The ID 0 is left out.
+        let id = member
+            .split_once("memberID:")
+            .and_then(|(_, id)| id.trim().parse().ok());
+        Some((id.unwrap_or(0), Alarm::from(alarm.trim())))
+    })
 }
 
 /// `host:port` of a URL.

@@ -7,16 +7,18 @@ mod comparison;
 mod defragmentation;
 mod downgrade;
 mod error;
+mod history;
 mod leadership;
 mod members;
 mod removal;
 mod replacement;
 pub mod scheduler;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::Mutex;
 
+use self::history::History;
 pub use self::{defragmentation::Threshold, error::MaintenanceError, leadership::LeaderMove};
 use crate::{etcd::Connector, etcd_config::running::RunningConfig, metrics::Metrics};
 
@@ -29,8 +31,9 @@ pub struct Maintenance {
     running_config: RunningConfig,
     metrics: Metrics,
     lock: Arc<Mutex<()>>,
-    /// The revision of the compaction after which space was last freed. It outlasts a term, which a defragmentation ends.
-    freed_space_at: Arc<Mutex<Option<i64>>>,
+    /// By member ID: the history with which a full database was last defragmented. It outlasts a term, which a
+    /// defragmentation ends.
+    defragmented_when_full: Arc<Mutex<BTreeMap<u64, History>>>,
 }
 
 impl Maintenance {
@@ -47,7 +50,7 @@ impl Maintenance {
             running_config,
             metrics,
             lock: Arc::default(),
-            freed_space_at: Arc::default(),
+            defragmented_when_full: Arc::default(),
         }
     }
 }

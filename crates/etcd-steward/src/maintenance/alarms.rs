@@ -62,17 +62,13 @@ impl Maintenance {
         compact_to: Option<i64>,
         progress: &ProgressReporter,
     ) -> Result<SpaceRecovery, MaintenanceError> {
-        let mut compacted = 0;
-        if let Some(revision) = compact_to {
-            match self.compact(revision).await {
-                Ok(result) => compacted = result.revision,
-                // Defragmentation may still help.
-                Err(error) => info!(%error, revision, "the history can't be compacted any further"),
-            }
+        if let Some(revision) = compact_to
+            && let Err(error) = self.compact(revision).await
+        {
+            // Defragmentation may still help.
+            info!(%error, revision, "the history can't be compacted any further");
         }
-        let mut before = self.freed_space_at.lock().await;
-        self.defragment(threshold(compacted, *before), progress).await?;
-        *before = Some(compacted);
+        self.defragment(MIN_GAIN, progress).await?;
         self.disarm_if_there_is_space(members).await
     }
 
@@ -112,16 +108,6 @@ impl Maintenance {
     }
 }
 
-/// etcd counts its free pages anew only when it writes, which the alarm prevents. So after a compaction, the size in use may
-/// be too high for good, and only a defragmentation shows what there is to gain.
-fn threshold(compacted: i64, compacted_before: Option<i64>) -> Threshold {
-    if compacted_before == Some(compacted) {
-        MIN_GAIN
-    } else {
-        Threshold::default()
-    }
-}
-
 fn has_space(size: u64, quota: u64) -> bool {
     size <= quota - quota / MIN_FREE_DIVISOR
 }
@@ -142,12 +128,6 @@ pub(super) async fn disarm(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_database_without_free_pages_is_defragmented_once_for_each_compaction() {
-        let is_defragmented = |before| threshold(9, before).is_reached(1 << 30, 1 << 30);
-        assert_eq!([None, Some(5), Some(9)].map(is_defragmented), [true, true, false]);
-    }
 
     #[test]
     fn the_alarm_stays_until_there_is_space() {

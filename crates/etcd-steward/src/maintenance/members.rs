@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use api::v1alpha1::Alarm;
 use etcd_client::{Client, GetOptions, Member, StatusResponse};
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
 use tracing::info;
 
 use super::{Maintenance, MaintenanceError};
-use crate::etcd::{CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, list_members};
+use crate::etcd::{CALL_TIMEOUT, Connector, Consistency, EtcdError, alarms, call, hex_id, list_members};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take to catch up.
@@ -72,6 +73,11 @@ impl ConnectedMember {
     /// Bytes of the database file that hold data.
     pub(super) fn db_size_in_use(&self) -> u64 {
         u64::try_from(self.status.raft_used_db_size()).unwrap_or(0)
+    }
+
+    /// Whether the alarm NOSPACE is raised for any member: then none of them accepts writes.
+    pub(super) fn has_no_space_alarm(&self) -> bool {
+        alarms(&self.status).any(|(_, alarm)| alarm == Alarm::NoSpace)
     }
 
     pub(super) fn is_leader(&self) -> bool {

@@ -15,7 +15,7 @@ use super::{
     transition::transition_to_role,
 };
 use crate::{
-    etcd::hex_id,
+    etcd::{alarms, hex_id},
     etcd_config::{ConfigHash, ServedTls},
     member::{learner_lag::rounded_lag, learner_progress::LearnerProgress},
 };
@@ -122,11 +122,8 @@ fn role_of(answer: &StatusResponse, own_id: u64) -> Option<MemberRole> {
     }
 }
 
-/// This member's alarms. etcd lists those of all members as text: `memberID:123 alarm:NOSPACE `.
+/// This member's alarms.
 fn alarms_of(answer: &StatusResponse, own_id: u64) -> Vec<Alarm> {
-    let marker = format!("memberID:{own_id} ");
-    let own = answer.errors().iter().filter(|text| text.contains(&marker));
-    own.filter_map(|text| text.split("alarm:").nth(1))
-        .map(|alarm| Alarm::from(alarm.trim()))
-        .collect()
+    let own = alarms(answer).filter(|(id, _)| *id == own_id);
+    own.map(|(_, alarm)| alarm).collect()
 }
