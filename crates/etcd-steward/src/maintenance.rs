@@ -7,7 +7,7 @@ mod comparison;
 mod defragmentation;
 mod downgrade;
 mod error;
-mod history;
+mod full_databases;
 mod leadership;
 mod members;
 mod removal;
@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::Mutex;
 
-use self::history::History;
+use self::full_databases::Attempt;
 pub use self::{defragmentation::Threshold, error::MaintenanceError, leadership::LeaderMove};
 use crate::{etcd::Connector, etcd_config::running::RunningConfig, metrics::Metrics};
 
@@ -31,9 +31,8 @@ pub struct Maintenance {
     running_config: RunningConfig,
     metrics: Metrics,
     lock: Arc<Mutex<()>>,
-    /// By member ID: the history with which a full database was last defragmented. It outlasts a term, which a
-    /// defragmentation ends.
-    defragmented_when_full: Arc<Mutex<BTreeMap<u64, History>>>,
+    /// By member ID. They outlast a term, which a defragmentation ends.
+    attempts: Arc<Mutex<BTreeMap<u64, Attempt>>>,
 }
 
 impl Maintenance {
@@ -50,7 +49,7 @@ impl Maintenance {
             running_config,
             metrics,
             lock: Arc::default(),
-            defragmented_when_full: Arc::default(),
+            attempts: Arc::default(),
         }
     }
 }

@@ -4,7 +4,7 @@
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, Threshold, members::ConnectedMember};
+use super::{Maintenance, MaintenanceError, Threshold, full_databases::has_space, members::ConnectedMember};
 use crate::{
     etcd::{CALL_TIMEOUT, call, hex_id},
     operations::ProgressReporter,
@@ -12,8 +12,6 @@ use crate::{
 
 /// etcd's default for `quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-/// NOSPACE is disarmed once this part of the quota is free: one in 20.
-const MIN_FREE_DIVISOR: u64 = 20;
 /// Smaller gains are pages that etcd itself keeps free.
 const MIN_GAIN: Threshold = Threshold {
     bytes: 1 << 20,
@@ -108,10 +106,6 @@ impl Maintenance {
     }
 }
 
-fn has_space(size: u64, quota: u64) -> bool {
-    size <= quota - quota / MIN_FREE_DIVISOR
-}
-
 pub(super) async fn disarm(
     client: &mut Client,
     member: u64,
@@ -123,16 +117,4 @@ pub(super) async fn disarm(
     call("clear an alarm", CALL_TIMEOUT, disarming).await?;
     warn!(member = hex_id(member), ?alarm, "cleared an alarm");
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_alarm_stays_until_there_is_space() {
-        assert!(has_space(95, 100));
-        assert!(!has_space(96, 100));
-        assert!(!has_space(200, 100));
-    }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, history::History, members::ConnectedMember};
+use super::{Maintenance, MaintenanceError, members::ConnectedMember};
 use crate::{
     etcd::{CALL_TIMEOUT, EtcdError},
     operations::ProgressReporter,
@@ -44,6 +44,14 @@ impl Threshold {
             && free >= self.bytes
             && free.saturating_mul(100) >= size.saturating_mul(self.percent)
     }
+
+    /// For a database whose size in use isn't known.
+    fn of_size_alone(self) -> Self {
+        Self {
+            size: self.size,
+            ..Self::default()
+        }
+    }
 }
 
 impl Maintenance {
@@ -72,8 +80,9 @@ impl Maintenance {
                 return Ok(result);
             };
             progress.report(&next.name, count, total, "members");
-            let untried = self.untried_history(next).await?;
-            if untried.is_none() && !threshold.is_reached(next.db_size(), next.db_size_in_use()) {
+            let full_at = self.may_make_room(next).await?;
+            let threshold = full_at.map_or(threshold, |_| threshold.of_size_alone());
+            if !threshold.is_reached(next.db_size(), next.db_size_in_use()) {
                 done.insert(next.id);
                 result.members.push(skipped(next, threshold));
                 continue;
@@ -90,23 +99,13 @@ impl Maintenance {
             done.insert(next.id);
             let report =
                 |note: &str| progress.report(&format!("{}: {note}", next.name), count, total, "members");
-            result.members.push(self.defragment_member(next, report).await?);
-            if let Some(history) = untried {
-                self.defragmented_when_full.lock().await.insert(next.id, history);
+            let defragmented = self.defragment_member(next, report).await?;
+            if let Some(revision) = full_at {
+                self.record_attempt(next.id, revision, defragmented.db_size_after_bytes)
+                    .await;
             }
+            result.members.push(defragmented);
         }
-    }
-
-    /// The history of a full database, unless it has been defragmented with the same one. No threshold applies then: etcd
-    /// counts its free pages anew only when it writes, which the alarm prevents. So the size in use may be too high for good,
-    /// and only a defragmentation shows what there is to gain.
-    async fn untried_history(&self, member: &ConnectedMember) -> Result<Option<History>, MaintenanceError> {
-        if !member.has_no_space_alarm() {
-            return Ok(None);
-        }
-        let history = History::of(member).await?;
-        let defragmented = self.defragmented_when_full.lock().await;
-        Ok((defragmented.get(&member.id) != Some(&history)).then_some(history))
     }
 
     async fn defragment_member(

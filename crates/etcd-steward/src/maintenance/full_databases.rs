@@ -1,0 +1,103 @@
+//! When a full database is defragmented although etcd reports too little to gain.
+//!
+//! etcd counts its free pages anew only when it writes, which the alarm NOSPACE prevents. So the size in use may be too high
+//! for good, and only a defragmentation shows what there is to gain. Once it has shown that the data itself is too large,
+//! only a compaction can change that.
+
+use etcd_client::{GetOptions, ResponseHeader};
+
+use super::{Maintenance, MaintenanceError, members::ConnectedMember};
+use crate::etcd::{CALL_TIMEOUT, call};
+
+/// NOSPACE is disarmed once this part of the quota is free: one in 20.
+const MIN_FREE_DIVISOR: u64 = 20;
+
+/// The last defragmentation of a member's full database.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    compact_revision: i64,
+    size_after_bytes: u64,
+}
+
+impl Attempt {
+    /// Whether a defragmentation at `compact_revision` can't make room either.
+    fn rules_out(self, compact_revision: i64, quota_bytes: u64) -> bool {
+        self.compact_revision == compact_revision && !has_space(self.size_after_bytes, quota_bytes)
+    }
+}
+
+impl Maintenance {
+    /// If the member's database keeps the alarm raised, and a defragmentation may make room: its compact revision.
+    pub(super) async fn may_make_room(
+        &self,
+        member: &ConnectedMember,
+    ) -> Result<Option<i64>, MaintenanceError> {
+        let quota_bytes = self.quota_bytes();
+        if !member.has_no_space_alarm() || has_space(member.db_size(), quota_bytes) {
+            return Ok(None);
+        }
+        let revision = compact_revision(member).await?;
+        let last = self.attempts.lock().await.get(&member.id).copied();
+        let is_futile = last.is_some_and(|last| last.rules_out(revision, quota_bytes));
+        Ok((!is_futile).then_some(revision))
+    }
+
+    pub(super) async fn record_attempt(&self, member: u64, compact_revision: i64, size_after_bytes: i64) {
+        let attempt = Attempt {
+            compact_revision,
+            size_after_bytes: u64::try_from(size_after_bytes).unwrap_or(0),
+        };
+        self.attempts.lock().await.insert(member, attempt);
+    }
+}
+
+pub(super) fn has_space(size: u64, quota: u64) -> bool {
+    size <= quota - quota / MIN_FREE_DIVISOR
+}
+
+/// The oldest revision that the member can read, by a binary search. The calls that name it are expensive: a hash reads the
+/// whole database, and a watch has etcd load all of a history that was never compacted into memory.
+async fn compact_revision(member: &ConnectedMember) -> Result<i64, MaintenanceError> {
+    let mut client = member.client.clone();
+    let (mut low, mut high) = (1, member.status.header().map_or(0, ResponseHeader::revision));
+    while low < high {
+        let middle = low.midpoint(high);
+        let options = GetOptions::new().with_serializable().with_count_only();
+        let reading = client.get("\0", Some(options.with_revision(middle)));
+        match call("read the history", CALL_TIMEOUT, reading).await {
+            Ok(_) => high = middle,
+            Err(error) if error.is_compacted() => low = middle + 1,
+            Err(error) => return Err(member.error(error)),
+        }
+    }
+    Ok(low)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_attempt_that_made_no_room_rules_out_the_next() {
+        for (size_after_bytes, compact_revision, quota, expected) in [
+            (99, 5, 100, true),
+            (99, 9, 100, false), // compacted since
+            (99, 5, 200, false), // full again under a higher quota
+            (50, 5, 100, false), // full again after a recovery
+        ] {
+            let attempt = Attempt {
+                compact_revision: 5,
+                size_after_bytes,
+            };
+            let is_futile = attempt.rules_out(compact_revision, quota);
+            assert_eq!(is_futile, expected, "{attempt:?}, {compact_revision}, {quota}");
+        }
+    }
+
+    #[test]
+    fn the_alarm_stays_until_there_is_space() {
+        assert!(has_space(95, 100));
+        assert!(!has_space(96, 100));
+        assert!(!has_space(200, 100));
+    }
+}
