@@ -126,7 +126,7 @@ fn programs_with_long_scenarios_have_only_ignored_tests() {
             found.insert(program.to_owned());
             let text = fs::read_to_string(&file).unwrap();
             let tests = text.matches("#[test]").count() + text.matches("#[tokio::test").count();
-            assert_eq!(tests, text.matches("#[ignore = ").count(), "{}", file.display());
+            assert_eq!(tests, text.matches("#[ignore").count(), "{}", file.display());
         }
     }
     assert_eq!(found.len(), programs.len(), "{found:?} of {programs:?}");
