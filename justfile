@@ -16,7 +16,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, and all tests but those of `test-long`. CI also runs `lint`
-test: style tools-ahead (tests-but "" "--no-run") build local-tests cluster-ahead basic-scenarios last-checks
+test: style tools-ahead (tests-but "" "--no-run") build before-scenarios basic-scenarios uninstall
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -41,16 +41,24 @@ test-program name threads="1" *args:
     threads=$(($(nproc) * {{ threads }})); \
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} cargo test --workspace --test {{ name }} -- {{ args }}
 
-# `test-unit` in parts, for cargo runs one test program at a time, and the shaker. Not beside the dev cluster's tests: Linux divides
-# the processors by sessions, each daemon has its own, and all etcds of these tests together would get no more than one kubelet
+# `test-unit` and `test-cluster` in parts, for cargo runs one test program at a time. The last tests of each part mostly wait,
+# so the other lane has the processors then
 [parallel]
 [private]
-local-tests: rig-tests (test-program "cli") crate-tests shaker-and-engine
+before-scenarios: rig-lane other-lane
 
-# Those of `versions` take longest, and would begin last
+# The dev cluster only after the rig: Linux divides the processors by sessions, each daemon has its own, and all etcds of the rig
+# together would get no more than one kubelet
+[private]
+rig-lane: (test-program "steward" "7 / 2" "--skip versions::") cluster-ahead
+
+[private]
+other-lane: local-tests own-server-tests static-checks
+
+# Those of `versions` would begin last, and take longest
 [parallel]
 [private]
-rig-tests: (test-program "steward" "7 / 2" "--skip versions::") (test-program "steward" "1 / 2" "versions::")
+local-tests: (test-program "steward" "1 / 2" "versions::") (test-program "cli") crate-tests shaker-and-engine
 
 [private]
 crate-tests: (tests-but "steward cli engine stores") (test-program "stores")
@@ -60,7 +68,7 @@ shaker-and-engine: shake-slice (test-program "engine")
 
 [parallel]
 [private]
-cluster-ahead: test-cluster store-tests images-ahead
+cluster-ahead: cluster-members cluster-others store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") (images basic_images)
@@ -68,10 +76,9 @@ images-ahead: build (up "3") (images basic_images)
 [private]
 store-tests: (up "3") test-stores
 
-# `uninstall` mostly waits
 [parallel]
 [private]
-last-checks: uninstall doc-tests generate-check deny helm-lint
+static-checks: doc-tests generate-check deny helm-lint
 
 [private]
 doc-tests:
@@ -110,12 +117,16 @@ test-unit *args:
 
 # Tests of single crates against a real API server
 [parallel]
-test-cluster *args: (cluster-members args) (own-server "authority" args) (own-server "rollouts" args) (cluster-others args)
+test-cluster *args: (cluster-members args) (own-server-tests args) (cluster-others args)
 
 [private]
 cluster-members *args: build (up "3") (test-program "steward" "5 / 2" "--ignored cluster_" args)
 
 # Each of these tests starts an API server
+[parallel]
+[private]
+own-server-tests *args: (own-server "authority" args) (own-server "rollouts" args)
+
 [private]
 own-server program *args: build && (test-program program "3 / 2" "--ignored cluster_" args)
     {{ cluster }}/build.sh etcd-3.6 kube-apiserver kube-controller-manager
