@@ -16,7 +16,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, and all tests but those of `test-long`. CI also runs `lint`
-test: style tools-ahead (tests-but "" "--no-run") build before-scenarios basic-scenarios uninstall
+test: style tools-ahead (tests-but "" "--no-run") build before-scenarios basic-scenarios after-scenarios
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -39,7 +39,8 @@ tests-but except *args:
 [private]
 test-program name threads="1" *args:
     threads=$(($(nproc) * {{ threads }})); \
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} cargo test --workspace --test {{ name }} -- {{ args }}
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} \
+      e2e/crowded.sh cargo test --workspace --test {{ name }} -- {{ args }}
 
 # `test-unit` and `test-cluster` in parts, for cargo runs one test program at a time. The last tests of each part mostly wait,
 # so the other lane has the processors then
@@ -53,22 +54,23 @@ before-scenarios: rig-lane other-lane
 rig-lane: (test-program "steward" "7 / 2" "--skip versions::") cluster-ahead
 
 [private]
-other-lane: local-tests own-server-tests static-checks
+other-lane: local-tests own-server-tests
 
 # Those of `versions` would begin last, and take longest
 [parallel]
 [private]
-local-tests: (test-program "steward" "1 / 2" "versions::") (test-program "cli") crate-tests shaker-and-engine
+local-tests: (test-program "steward" "1 / 2" "versions::") (test-program "cli") crate-tests shake-slice
 
 [private]
 crate-tests: (tests-but "steward cli engine stores") (test-program "stores")
 
-[private]
-shaker-and-engine: shake-slice (test-program "engine")
-
 [parallel]
 [private]
-cluster-ahead: cluster-members cluster-others store-tests images-ahead
+cluster-ahead: cluster-members others-and-engine store-tests images-ahead
+
+# The engine's tests mostly compute, and come when the last ones beside them mostly wait
+[private]
+others-and-engine: cluster-others (test-program "engine")
 
 [private]
 images-ahead: build (up "3") (images basic_images)
@@ -76,9 +78,10 @@ images-ahead: build (up "3") (images basic_images)
 [private]
 store-tests: (up "3") test-stores
 
+# `uninstall` mostly waits
 [parallel]
 [private]
-static-checks: doc-tests generate-check deny helm-lint
+after-scenarios: uninstall doc-tests generate-check deny helm-lint
 
 [private]
 doc-tests:
