@@ -203,11 +203,25 @@ async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> an
     let mut client = rig.client().await?;
     tokio::time::sleep(Duration::from_secs(55)).await;
     let logs: String = rig.members.iter().map(Member::steward_log).collect();
-    let count = logs.matches(" defragmented member=").count();
+    // Lines begin with their time.
+    let mut lines: Vec<_> = logs.lines().collect();
+    lines.sort_unstable();
+    let compaction = lines
+        .iter()
+        .position(|line| line.contains("maintenance::compaction"));
+    let (before, after) = lines.split_at(compaction.context("no compaction")?);
+    let count = |lines: &[&str]| lines.concat().matches(" defragmented member=").count();
     let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     ensure!(!alarms.alarms().is_empty(), "the alarm was cleared");
-    // At most one round of each steward.
-    ensure!((3..=9).contains(&count), "{count} defragmentations");
+    // A steward may find free pages near the quota before it finds the alarm. The compaction is a reason for another try.
+    ensure!(
+        count(before) <= 3,
+        "more than one round before the compaction:\n{logs}"
+    );
+    ensure!(
+        (3..=9).contains(&count(after)),
+        "not one round of each steward at most:\n{logs}"
+    );
     Ok(())
 }
 
