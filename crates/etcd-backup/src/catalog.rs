@@ -18,8 +18,10 @@ use etcd_storage::{
     chain::{ChainPlan, SnapshotRef},
     object::Chain,
 };
+use jiff::Timestamp;
 use snapstore::{
-    Layout, Listing, SnapshotStore, StoredSnapshot, UnknownObject, manifest::Manifest, name::NameError,
+    Layout, Listing, SnapshotKind, SnapshotStore, StoredSnapshot, UnknownObject, manifest::Manifest,
+    name::NameError,
 };
 use tokio::runtime::Handle;
 
@@ -78,6 +80,14 @@ impl Catalog {
     pub fn last_revision(&self) -> i64 {
         let own = self.0.iter().filter(|entry| !entry.is_other_cluster);
         own.map(|entry| entry.link.last).max().unwrap_or(0)
+    }
+
+    /// The latest time in the name of a full snapshot at `revision`. Another one needs a later time: with the same it
+    /// can't be stored, and with an earlier one a restore doesn't choose it.
+    pub fn newest_full_time(&self, revision: i64) -> Option<Timestamp> {
+        let names = self.0.iter().map(|entry| &entry.stored.name);
+        let fulls = names.filter(|name| name.kind == SnapshotKind::Full && name.last_revision == revision);
+        fulls.map(|name| name.created_on).max()
     }
 
     /// Marks a snapshot as damaged, so that later plans do without it. Returns false if it was marked before,

@@ -8,7 +8,7 @@ use etcd_storage::{
     chain::{SnapshotKind, SnapshotRef},
     compression::Compression,
 };
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 /// The name of one snapshot.
 ///
@@ -85,6 +85,12 @@ impl SnapshotName {
             index,
         }
     }
+}
+
+/// Now, but at least a second after `before`: names have whole seconds.
+pub fn next_time(before: Timestamp) -> Timestamp {
+    let next = before.checked_add(SignedDuration::from_secs(1)).ok();
+    whole_seconds(next.map_or_else(Timestamp::now, |next| next.max(Timestamp::now())))
 }
 
 /// Names have no fractions of a second.

@@ -11,7 +11,7 @@ use etcd_storage::compression::Compression;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata};
+use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata, name::next_time};
 use tonic::transport::{Certificate, Identity};
 
 use super::{
@@ -22,6 +22,7 @@ use super::{
     store::CommonArgs,
 };
 use crate::{
+    catalog::Catalog,
     etcd,
     full::{self, FullError, StoreAhead},
 };
@@ -108,14 +109,13 @@ async fn read(path: &PathBuf) -> Result<Vec<u8>, CliError> {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = store.list().await?;
+    let catalog = Catalog::new(store.list().await?);
     let client = args.etcd.connect().await?;
     let bar = ProgressBar::spinner("reading the snapshot");
     let spooled = full::fetch(client, args.compression, &args.temp_dir).await?;
     let revision = spooled.summary.revision;
     // A restore would never choose this snapshot while the store has newer ones of another history.
-    let stored = listing.snapshots.iter().filter(|stored| !stored.excluded);
-    let newest = stored.map(|stored| stored.name.last_revision).max().unwrap_or(0);
+    let newest = catalog.last_revision();
     if newest > revision {
         return Err(CliError::StoreAhead(StoreAhead {
             stored: newest,
@@ -123,7 +123,10 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         }));
     }
     bar.set_message("storing the snapshot".to_owned());
-    let name = SnapshotName::full(revision, Timestamp::now(), args.compression).with_final(args.r#final);
+    let time = catalog
+        .newest_full_time(revision)
+        .map_or_else(Timestamp::now, next_time);
+    let name = SnapshotName::full(revision, time, args.compression).with_final(args.r#final);
     let body = Body::from_file(spooled.file.path()).await;
     let metadata = SnapshotMetadata {
         keys: spooled.summary.keys,

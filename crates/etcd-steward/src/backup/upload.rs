@@ -12,6 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use service::Backoff;
 use snapstore::{
     Body, Digest, ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot, manifest::SnapshotMetadata,
+    name::next_time,
 };
 use tokio::{
     sync::watch,
@@ -20,10 +21,7 @@ use tokio::{
 use tracing::{debug, instrument, warn};
 
 use super::{context::BackupContext, delta::Delta, fence::Fence, full_presence};
-use crate::{
-    backup_handle::{BackupError, SnapshotMarks},
-    member::whole_seconds,
-};
+use crate::backup_handle::{BackupError, SnapshotMarks};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_mins(1);
@@ -292,15 +290,10 @@ fn next_name_time(name: &SnapshotName) -> Timestamp {
     }
 }
 
-/// Now, but at least a second after `before`: names have whole seconds.
-fn next_time(before: Timestamp) -> Timestamp {
-    let next = before.checked_add(SignedDuration::from_secs(1)).ok();
-    whole_seconds(next.map_or_else(Timestamp::now, |next| next.max(Timestamp::now())))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::member::whole_seconds;
 
     /// Hours may pass until a delta is stored. Its writes are older all the same.
     #[test]

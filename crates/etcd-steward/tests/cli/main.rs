@@ -17,6 +17,7 @@ mod image;
 mod kill;
 mod live;
 mod manifests;
+mod names;
 mod program;
 #[path = "../../../etcd-storage/tests/common/rng.rs"]
 mod rng;

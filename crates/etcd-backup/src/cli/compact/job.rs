@@ -15,7 +15,7 @@ use etcd_storage::{
     full::Scanner,
 };
 use jiff::Timestamp;
-use snapstore::{SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
+use snapstore::{SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata, name::next_time};
 use tokio::runtime::Handle;
 
 use super::Args;
@@ -35,6 +35,8 @@ pub(super) struct CompactionJob {
     compression: Compression,
     /// A final full snapshot without deltas stays final. If there are deltas, the cluster has continued.
     is_final: bool,
+    /// The time of the newest full snapshot at the end of the chain.
+    newest_full_time: Option<Timestamp>,
     bar: ProgressBar,
 }
 
@@ -61,6 +63,7 @@ impl CompactionJob {
             runtime,
             compression: args.compression.or(newest_compression).unwrap_or_default(),
             is_final: newest.is_some_and(|stored| stored.name.is_final),
+            newest_full_time: newest.and_then(|stored| catalog.newest_full_time(stored.name.last_revision)),
         }
     }
 
@@ -78,7 +81,8 @@ impl CompactionJob {
                 (Arc::clone(&last_revision), self.compression, self.is_final);
             move || {
                 let revision = last_revision.load(Ordering::Relaxed);
-                SnapshotName::full(revision, Timestamp::now(), compression).with_final(is_final)
+                let time = self.newest_full_time.map_or_else(Timestamp::now, next_time);
+                SnapshotName::full(revision, time, compression).with_final(is_final)
             }
         };
         let mut upload = Upload::new(Arc::clone(&self.store), self.runtime.clone(), name);
