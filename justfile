@@ -48,21 +48,13 @@ test-program name threads="1" *args:
 [private]
 before-scenarios: rig-lane other-lane
 
-# Work in the dev cluster only after the rig: Linux divides the processors by sessions, each daemon has its own, and all etcds of the rig
+# The dev cluster only after the rig: Linux divides the processors by sessions, each daemon has its own, and all etcds of the rig
 # together would get no more than one kubelet
 [private]
 rig-lane: (test-program "steward" "7 / 2" "--skip versions::") cluster-ahead
 
 [private]
-other-lane: local-tests late-tests
-
-[parallel]
-[private]
-late-tests: (own-server "rollouts") authority-and-cluster
-
-# Its end comes about when the rig's last tests only wait
-[private]
-authority-and-cluster: (own-server "authority") (up "3")
+other-lane: local-tests own-server-tests
 
 # Those of `versions` would begin last, and take longest
 [parallel]
