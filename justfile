@@ -48,18 +48,20 @@ test-program name threads="1" *args:
 [private]
 before-scenarios: rig-lane other-lane
 
+# Their tests would begin last, and wait longest: they run beside the others
+last_modules := "versions:: volume_rollback::scale_out::"
+
 # The dev cluster only after the rig: Linux divides the processors by sessions, each daemon has its own, and all etcds of the rig
 # together would get no more than one kubelet
 [private]
-rig-lane: (test-program "steward" "7 / 2" "--skip versions::") cluster-ahead
+rig-lane: (test-program "steward" "7 / 2" prepend("--skip=", last_modules)) cluster-ahead
 
 [private]
 other-lane: local-tests own-server-tests
 
-# Those of `versions` would begin last, and take longest
 [parallel]
 [private]
-local-tests: (test-program "steward" "1 / 2" "versions::") (test-program "cli") crate-tests shake-slice
+local-tests: (test-program "steward" "1 / 2" last_modules) (test-program "cli") crate-tests shake-slice
 
 [private]
 crate-tests: (tests-but "steward cli engine stores") (test-program "stores")
