@@ -16,7 +16,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, and all tests but those of `test-long`. CI also runs `lint`
-test: style tools-ahead (tests-but "" "--no-run") build before-scenarios basic-scenarios after-scenarios
+test: style tools-ahead (tests-but "" "--no-run") build before-scenarios scenarios-and-checks uninstall-and-engine
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -35,12 +35,14 @@ tests-but except *args:
       '[.packages[].targets[] | select(.kind == ["test"]).name] - ($except | split(" ")) | "--test=" + .[]'); \
     cargo test --workspace --no-fail-fast --lib --bins $programs {{ args }}
 
+[private]
+test-program name threads="1" *args: (run-program "e2e/crowded.sh" name threads args)
+
 # `threads`: for each processor, as a number or a fraction
 [private]
-test-program name threads="1" *args:
+run-program wrapper name threads *args:
     threads=$(($(nproc) * {{ threads }})); \
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} \
-      e2e/crowded.sh cargo test --workspace --test {{ name }} -- {{ args }}
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads ? threads : 1))} {{ wrapper }} cargo test --workspace --test {{ name }} -- {{ args }}
 
 # `test-unit` and `test-cluster` in parts, for cargo runs one test program at a time. The last tests of each part mostly wait,
 # so the other lane has the processors then
@@ -64,15 +66,11 @@ other-lane: local-tests own-server-tests
 local-tests: (test-program "steward" "1 / 2" last_modules) (test-program "cli") crate-tests shake-slice
 
 [private]
-crate-tests: (tests-but "steward cli engine stores") (test-program "stores")
+crate-tests: (tests-but "steward cli engine stores") (test-program "stores") doc-tests
 
 [parallel]
 [private]
-cluster-ahead: cluster-members others-and-engine store-tests images-ahead
-
-# The engine's tests mostly compute, and come when the last ones beside them mostly wait
-[private]
-others-and-engine: cluster-others (test-program "engine")
+cluster-ahead: cluster-members cluster-others store-tests images-ahead
 
 [private]
 images-ahead: build (up "3") (images basic_images)
@@ -80,10 +78,15 @@ images-ahead: build (up "3") (images basic_images)
 [private]
 store-tests: (up "3") test-stores
 
-# `uninstall` mostly waits
+# The scenarios begin with waiting for Druid
 [parallel]
 [private]
-after-scenarios: uninstall doc-tests generate-check deny helm-lint
+scenarios-and-checks: basic-scenarios generate-check deny helm-lint
+
+# One mostly waits, and the other mostly computes
+[parallel]
+[private]
+uninstall-and-engine: uninstall (test-program "engine")
 
 [private]
 doc-tests:
@@ -247,7 +250,7 @@ uninstall: (install basic_images)
 shared-scenarios *args: (scenarios-of "scenarios" "3 / 2" not_basic args) (scenarios-of "tasks" "1" "e2e_" args)
 
 [private]
-scenarios-of program threads *args: (test-program program threads "--ignored" args)
+scenarios-of program threads *args: (run-program "" program threads "--ignored" args)
 
 # Lints of all code, tests too
 lint:

@@ -1,8 +1,8 @@
 #!/bin/bash
 # Run tests that share each processor with a dozen etcds: crowded.sh COMMAND...
 #
-# It spares two kinds of work that such tests can't see, and that take about a seventh of their processor time.
-# The shaker, the drills, the benchmarks and the pods of the dev cluster run without it.
+# It spares two kinds of work that such tests can't see, and that take about a tenth of their processor time.
+# The shaker, the drills, the benchmarks and the scenarios in the dev cluster run without it.
 set -euo pipefail
 
 # Idle threads of Go's scheduler spin, and wake each other, for processors that are never free.
