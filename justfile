@@ -16,7 +16,7 @@ default:
 # --- everything -----------------------------------------------------------------
 
 # Style, and all tests but those of `test-long`. CI also runs `lint`
-test: style tools-ahead (tests-but "" "--no-run") build before-scenarios scenarios-and-checks uninstall-and-engine
+test: style tools-ahead (tests-but "" "--no-run") build before-scenarios scenarios-and-checks uninstall
 
 # The long scenarios in the dev cluster: changes under load, lost nodes, killed controllers, faults of tasks. CI runs them once its cache is filled
 test-long *args: (lone-scenarios args) (shared-scenarios args) (scenarios-of "interruptions" "1" "e2e_" args)
@@ -58,8 +58,9 @@ last_modules := "versions:: volume_rollback::scale_out::"
 [private]
 rig-lane: (test-program "steward" "7 / 2" prepend("--skip=", last_modules)) cluster-ahead
 
+# The engine's tests mostly compute, and come when the last ones of `cluster-ahead` mostly wait
 [private]
-other-lane: local-tests own-server-tests
+other-lane: local-tests own-server-tests (test-program "engine")
 
 [parallel]
 [private]
@@ -82,11 +83,6 @@ store-tests: (up "3") test-stores
 [parallel]
 [private]
 scenarios-and-checks: basic-scenarios generate-check deny helm-lint
-
-# One mostly waits, and the other mostly computes
-[parallel]
-[private]
-uninstall-and-engine: uninstall (test-program "engine")
 
 [private]
 doc-tests:
