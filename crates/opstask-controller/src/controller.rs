@@ -22,16 +22,17 @@ use tokio::sync::Mutex;
 
 use crate::{
     dereference::{cached_tasks, live_queue, live_task, task_context},
-    etcd_status::{check_intent, record_intent},
-    handler::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     handlers::Handlers,
-    lifecycle,
     metrics::TaskMetrics,
-    operation_watch::{OperationWatcher, task_ref},
     preconditions,
     queue::{blocked_by, is_recovery, is_same_queue},
-    report,
-    transition::Transition,
+    status::{
+        etcd::{check_intent, record_intent},
+        lifecycle, report,
+        transition::Transition,
+    },
+    task::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
+    work::watch::{OperationWatcher, task_ref},
 };
 
 /// The end of a task triggers a reconcile of those that wait for it. This is for an event that the watch

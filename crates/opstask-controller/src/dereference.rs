@@ -6,7 +6,7 @@ use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
 use kube::{Api, Client, ResourceExt as _, api::ListParams, runtime::reflector::Store};
 use operator::{RequestError, cache, reconcile::Guarded, request_error};
 
-use crate::handler::TaskContext;
+use crate::task::TaskContext;
 
 /// The task as the API server has it. The cache may lack the status that was written last, and the next step
 /// depends on it. `None`: it is gone.

@@ -1,18 +1,23 @@
 //! The types of tasks that this version carries out.
 
+mod compaction;
+mod copy;
+mod maintenance;
+mod recovery;
+mod snapshot;
+
 use std::{collections::HashMap, sync::Arc};
 
 use api::v1alpha1::{EtcdOpsTask, TaskType};
 use steward_client::{StewardApi, StewardClient};
 
+use self::{
+    compaction::OnDemandSnapshotCompaction, copy::EtcdCopyBackups, maintenance::OnDemandMaintenance,
+    recovery::QuorumLossRecovery, snapshot::OnDemandSnapshot,
+};
 use crate::{
-    etcd_copy_backups::EtcdCopyBackups,
-    handler::{Handler, TaskError},
-    on_demand_maintenance::OnDemandMaintenance,
-    on_demand_snapshot::OnDemandSnapshot,
-    on_demand_snapshot_compaction::OnDemandSnapshotCompaction,
-    quorum_loss_recovery::QuorumLossRecovery,
-    task_job::TaskJobs,
+    task::{Handler, TaskError},
+    work::job::TaskJobs,
 };
 
 /// The handler of each type of task.

@@ -2,25 +2,15 @@
 
 mod config;
 mod controller;
-mod copy_backups_task;
+mod copy_backups_controller;
 mod dereference;
-mod etcd_copy_backups;
-mod etcd_status;
-mod handler;
 mod handlers;
-mod lifecycle;
 mod metrics;
-mod on_demand_maintenance;
-mod on_demand_snapshot;
-mod on_demand_snapshot_compaction;
-mod operation_watch;
 mod preconditions;
 mod queue;
-mod quorum_loss_recovery;
-mod report;
-mod steward_operation;
-mod task_job;
-mod transition;
+mod status;
+mod task;
+mod work;
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -52,12 +42,15 @@ use steward_client::{StewardClient, locator};
 pub use crate::config::{Config, Images};
 use crate::{
     controller::TaskController,
-    copy_backups_task::CopyBackupsController,
+    copy_backups_controller::CopyBackupsController,
     dereference::cached_tasks,
     handlers::Handlers,
     metrics::TaskMetrics,
-    operation_watch::{OperationWatcher, TaskRef, Trigger, task_ref},
-    task_job::TaskJobs,
+    status::lifecycle,
+    work::{
+        job::TaskJobs,
+        watch::{OperationWatcher, TaskRef, Trigger, task_ref},
+    },
 };
 
 type CopyTrigger = Trigger<ObjectRef<Guarded<EtcdCopyBackupsTask>>>;

@@ -12,7 +12,7 @@ use prometheus_client::{
 };
 use service::metrics::Registry;
 
-use crate::lifecycle;
+use crate::status::lifecycle;
 
 /// Seconds that a task takes: a delta snapshot takes one, a restore or a copy may take hours.
 const DURATION_BUCKETS: [f64; 13] = [

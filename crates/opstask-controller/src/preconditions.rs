@@ -6,7 +6,7 @@ use api::{
 };
 use kube::ResourceExt as _;
 
-use crate::handler::{TaskContext, TaskError};
+use crate::task::{TaskContext, TaskError};
 
 /// The errors of all `checks` of the task's Etcd, or that it doesn't exist.
 pub(crate) fn of_etcd<const N: usize>(

@@ -4,7 +4,7 @@
 use api::{steward::store_location, v1alpha1::EtcdOpsTask};
 use kube::ResourceExt as _;
 
-use crate::lifecycle::{has_finalizer, is_finished, is_running};
+use crate::status::lifecycle::{has_finalizer, is_finished, is_running};
 
 /// Whether two tasks copy to the same place, or else are of the same Etcd. A copy may wait for a snapshot of its Etcd.
 pub(crate) fn is_same_queue(task: &EtcdOpsTask, other: &EtcdOpsTask) -> bool {

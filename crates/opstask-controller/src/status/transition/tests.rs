@@ -2,7 +2,7 @@ use api::v1alpha1::{SnapshotResult, TaskResult, TaskType, find_condition};
 use serde_json::json;
 
 use super::*;
-use crate::lifecycle::{is_finished, state};
+use crate::status::lifecycle::{is_finished, state};
 
 fn new_task() -> EtcdOpsTask {
     serde_json::from_value(json!({

@@ -13,9 +13,9 @@ use steward_client::{Location, StewardClient, StewardError, locator};
 use steward_proto::v1::{CompactRequest, DefragmentRequest, MemberDefragmentation, Operation, operation};
 
 use crate::{
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     preconditions,
-    steward_operation::{self, steward_error},
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    work::{self, operation::steward_error},
 };
 
 const MAX_FAILURES: i32 = 3;
@@ -80,7 +80,7 @@ impl Handler for OnDemandMaintenance {
     }
 
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
-        steward_operation::cancel(&self.0, context, progress).await
+        work::operation::cancel(&self.0, context, progress).await
     }
 }
 
@@ -95,13 +95,13 @@ impl OnDemandMaintenance {
     ) -> Result<Execution, TaskError> {
         let etcd = preconditions::etcd_exists(context)?;
         let failed = |error| steward_error(ERROR_CODE, &error);
-        let Some((steward, _)) = steward_operation::locate(etcd, progress) else {
+        let Some((steward, _)) = work::operation::locate(etcd, progress) else {
             let stewards = locator::by_rank(etcd, &context.members);
             let leader = stewards.first().ok_or(StewardError::NoMembers).map_err(failed)?;
-            progress.operation_id = Some(steward_operation::id(leader, ""));
+            progress.operation_id = Some(work::operation::id(leader, ""));
             return Ok(Execution::Waiting(Duration::ZERO));
         };
-        let operation = match steward_operation::find(&self.0, etcd, progress)
+        let operation = match work::operation::find(&self.0, etcd, progress)
             .await
             .map_err(failed)?
         {
@@ -112,7 +112,7 @@ impl OnDemandMaintenance {
             .progress
             .as_ref()
             .is_some_and(|progress| progress.done > 0);
-        let flow = steward_operation::check(ERROR_CODE, &steward, operation, progress);
+        let flow = work::operation::check(ERROR_CODE, &steward, operation, progress);
         match flow.map_err(|error| {
             if has_begun {
                 count_failure(error, progress)

@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource as _;
 
-use crate::handler::{TaskError, TaskProgress};
+use crate::task::{TaskError, TaskProgress};
 
 /// All fields of the status. This controller owns them.
 pub(crate) const STATUS_FIELDS: &[&str] = &[

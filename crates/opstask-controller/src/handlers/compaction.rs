@@ -13,9 +13,9 @@ use operator::job::{JobStore, StewardJob, host_path};
 use service::job_report::{Compacted, JobReport};
 
 use crate::{
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress},
     preconditions,
-    task_job::{TaskJobs, done_without_report},
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress},
+    work::job::{TaskJobs, done_without_report},
 };
 
 pub(crate) struct OnDemandSnapshotCompaction(pub(crate) TaskJobs);

@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use steward_proto::v1::{Availability, Database};
 
 use super::survey::{Member, describe};
-use crate::{handler::TaskError, steward_operation::time};
+use crate::{task::TaskError, work::operation::time};
 
 pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
 pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";

@@ -13,7 +13,7 @@ use steward_proto::{
 };
 use tonic::Code;
 
-use crate::handler::{Execution, OperationRef, TaskContext, TaskError, TaskProgress};
+use crate::task::{Execution, OperationRef, TaskContext, TaskError, TaskProgress};
 
 /// `Break` while an operation runs, `Continue` with its result when it has succeeded.
 pub(crate) type OperationFlow = ControlFlow<Execution, Option<operation::Result>>;

@@ -20,7 +20,7 @@ use service::job_report::JobReport;
 
 use crate::{
     config::Images,
-    handler::{Execution, TaskError, TaskProgress},
+    task::{Execution, TaskError, TaskProgress},
 };
 
 const ERROR_CODE: &str = "ERR_JOB";

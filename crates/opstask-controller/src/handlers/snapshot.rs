@@ -19,9 +19,13 @@ use steward_client::{Location, StewardApi, backup_owner, locator};
 use steward_proto::v1::{self as proto, CreateSnapshotRequest, Operation, operation};
 
 use crate::{
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress},
-    lifecycle, preconditions,
-    steward_operation::{self, is_not_found, steward_error},
+    preconditions,
+    status::lifecycle,
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress},
+    work::{
+        self,
+        operation::{is_not_found, steward_error},
+    },
 };
 
 /// `lastErrors[].code` of a snapshot that failed.
@@ -70,7 +74,7 @@ impl Handler for OnDemandSnapshot {
             Some(running) => running,
             None => self.start(&context.task, &stewards, progress).await?,
         };
-        let checked = steward_operation::check(ERROR_CODE, &steward, operation, progress);
+        let checked = work::operation::check(ERROR_CODE, &steward, operation, progress);
         let checked =
             checked.inspect_err(|error| attempt::end(&mut progress.steps, &error.message, Timestamp::now()));
         let result = match checked? {
@@ -85,7 +89,7 @@ impl Handler for OnDemandSnapshot {
     }
 
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
-        steward_operation::cancel(&*self.stewards, context, progress).await
+        work::operation::cancel(&*self.stewards, context, progress).await
     }
 }
 
@@ -99,7 +103,7 @@ impl OnDemandSnapshot {
         stewards: &[Location],
         progress: &TaskProgress,
     ) -> Result<Option<(Location, Operation)>, TaskError> {
-        let Some((steward, id)) = steward_operation::locate(etcd, progress) else {
+        let Some((steward, id)) = work::operation::locate(etcd, progress) else {
             return Ok(None);
         };
         match self.stewards.operation(&steward.target, &id).await {
@@ -195,7 +199,7 @@ pub(crate) fn snapshot_result(result: Option<operation::Result>) -> SnapshotResu
 fn snapshot_info(snapshot: proto::Snapshot) -> SnapshotInfo {
     let size = u64::try_from(snapshot.uncompressed_size_bytes).ok();
     SnapshotInfo {
-        timestamp: snapshot.create_time.and_then(steward_operation::time),
+        timestamp: snapshot.create_time.and_then(work::operation::time),
         name: snapshot.name,
         size: size.filter(|size| *size > 0).map(quantity::from_bytes),
         start_revision: snapshot.start_revision,

@@ -9,11 +9,11 @@ use operator::{
 };
 use tracing::info;
 
-use crate::{
-    handler::{TaskError, TaskProgress},
+use super::{
     lifecycle,
     transition::{STATUS_FIELDS, Transition, next_status},
 };
+use crate::task::{TaskError, TaskProgress};
 
 /// Writes the status after a transition, and returns the task with it.
 pub(crate) async fn write_status(

@@ -25,11 +25,12 @@ use self::{
     plan::{ERROR_CODE, QUORUM_NOT_LOST, Remains},
     survey::{Member, describe},
 };
+use super::snapshot;
 use crate::{
-    etcd_status::set_recovery,
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
-    lifecycle, on_demand_snapshot, preconditions,
-    steward_operation::{self, steward_error},
+    preconditions,
+    status::{etcd::set_recovery, lifecycle},
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    work::{self, operation::steward_error},
 };
 
 const INSPECT: &str = "Inspect";
@@ -225,10 +226,10 @@ impl QuorumLossRecovery {
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let code = on_demand_snapshot::ERROR_CODE;
+        let code = snapshot::ERROR_CODE;
         // If its steward doesn't answer, another one may own the backups by now.
         let (steward, operation) =
-            if let Ok(Some(found)) = steward_operation::find(&self.stewards, etcd, progress).await {
+            if let Ok(Some(found)) = work::operation::find(&self.stewards, etcd, progress).await {
                 found
             } else {
                 let request = CreateSnapshotRequest {
@@ -246,11 +247,9 @@ impl QuorumLossRecovery {
                 (started.steward, started.operation)
             };
         Ok(
-            match steward_operation::check(code, &steward, operation, progress)? {
+            match work::operation::check(code, &steward, operation, progress)? {
                 ControlFlow::Break(running) => running,
-                ControlFlow::Continue(result) => {
-                    progress.complete(on_demand_snapshot::snapshot_result(result).message)
-                }
+                ControlFlow::Continue(result) => progress.complete(snapshot::snapshot_result(result).message),
             },
         )
     }

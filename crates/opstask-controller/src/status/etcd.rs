@@ -11,7 +11,7 @@ use kube::{
 use operator::{RequestError, request_error};
 use serde_json::{Value, json};
 
-use crate::handler::TaskError;
+use crate::task::TaskError;
 
 /// Locks the Etcd for a recovery, or unlocks it.
 pub(crate) async fn set_recovery(

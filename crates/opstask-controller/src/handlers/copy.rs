@@ -18,9 +18,9 @@ use operator::{
 use service::job_report::{Copied, JobReport};
 
 use crate::{
-    handler::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     preconditions,
-    task_job::{TaskJobs, done_without_report, job_name},
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    work::job::{TaskJobs, done_without_report, job_name},
 };
 
 pub(crate) struct EtcdCopyBackups(pub(crate) TaskJobs);

@@ -15,7 +15,7 @@ use tokio::{sync::mpsc, task::AbortHandle};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tracing::debug;
 
-use crate::handler::OperationRef;
+use crate::task::OperationRef;
 
 /// Between two reconciles for the progress of one operation, and after a watch that broke.
 const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(2);

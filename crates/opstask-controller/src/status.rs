@@ -1,0 +1,6 @@
+//! Reads and writes the status of tasks, and the fields of an Etcd's status that tasks own.
+
+pub(crate) mod etcd;
+pub(crate) mod lifecycle;
+pub(crate) mod report;
+pub(crate) mod transition;

@@ -1,0 +1,5 @@
+//! The work that handlers delegate: Jobs, and operations of stewards.
+
+pub(crate) mod job;
+pub(crate) mod operation;
+pub(crate) mod watch;
