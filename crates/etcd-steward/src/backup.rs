@@ -4,31 +4,25 @@
 //! While this member leads, `owner` runs these tasks, which share a `BackupContext`:
 //!
 //! - `snapshotter` takes full snapshots and deltas, and `upload` stores them.
-//! - `verification` reads the newest chain back, and `key_counts` looks for lost keys.
+//! - `verification` reads the newest chain back, and looks for lost keys.
 //! - `retention` deletes old backups, as far as both found the newer ones good.
-//! - `prefix_watch` sees whether another cluster stores its backups in the same place.
+//! - `prefix::watch` sees whether another cluster stores its backups in the same place.
 //! - `secondary` copies all backups to a second store.
 //!
-//! The `fence` keeps a former leader from writing to the store.
+//! The `fence` keeps a former leader from writing to the store. `chain` checks whose history stored snapshots
+//! belong to, and `findings` keeps what the tasks have learned about them.
 
+mod chain;
 mod chunked_buffer;
 mod context;
 mod deduplicator;
 mod delta;
 mod fence;
 mod fenced_store;
-mod full_presence;
+mod findings;
 mod health;
-mod key_counts;
-mod lineage;
-mod origins;
-mod other_fulls;
-mod own_chain;
 mod owner;
-mod plausible_fulls;
-mod precedence;
 mod prefix;
-mod prefix_watch;
 mod retention;
 mod secondary;
 mod settings;
@@ -37,7 +31,6 @@ mod snapshotter;
 mod testing;
 mod upload;
 mod verification;
-mod verified;
 
 pub use self::{
     context::{BackupDependencies, SecondaryStore},

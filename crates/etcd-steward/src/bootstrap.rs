@@ -3,23 +3,13 @@
 
 pub mod backup_source;
 mod crash_backoff;
-mod data_dir_check;
-mod data_origin;
 pub mod decision;
 mod decision_record;
 mod error;
-mod founders;
 mod join;
 pub mod launcher_service;
-mod log_position;
-mod member_records;
 mod observation;
-mod peer_clusters;
-mod peer_volumes;
-pub mod recovery;
 mod restore;
-mod running_cluster;
-mod validation_cache;
 
 use std::time::Duration;
 
@@ -35,6 +25,7 @@ use service::error_chain;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+pub use self::observation::recovery::stop_lost_cluster;
 use self::{
     backup_source::BackupSource,
     decision::{
@@ -43,10 +34,10 @@ use self::{
     },
     decision_record::record_decision,
     error::{BootstrapError, MAX_PAUSE},
-    observation::{Observation, Setbacks, own_peer_urls},
-    recovery::RecoveryWatch,
+    observation::{
+        Observation, Setbacks, own_peer_urls, recovery::RecoveryWatch, validation_cache::ValidationCache,
+    },
     restore::Occasion,
-    validation_cache::ValidationCache,
 };
 use crate::{
     etcd::hex_id,

@@ -12,6 +12,6 @@ pub mod member;
 pub mod metrics;
 pub mod operations;
 pub mod rollout;
-pub mod serve;
 pub mod server;
+pub mod startup;
 pub mod volume;

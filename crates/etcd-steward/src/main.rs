@@ -12,7 +12,7 @@ use clap::{Parser, Subcommand};
 use etcd_backup::cli;
 use etcd_steward::{
     chown, config,
-    serve::{self, Stopped},
+    startup::{self, Stopped},
 };
 use service::error_chain;
 
@@ -61,7 +61,7 @@ async fn execute(command: Command) -> anyhow::Result<Option<ExitCode>> {
     match command {
         Command::Own(args) => chown::run(&args)?,
         Command::Serve(args) => {
-            if serve::run(*args).await? == Stopped::ByChangedConfig {
+            if startup::run(*args).await? == Stopped::ByChangedConfig {
                 return Ok(None);
             }
         }

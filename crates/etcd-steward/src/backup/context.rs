@@ -8,8 +8,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::info;
 
 use super::{
-    deduplicator::EventDeduplicator, origins::Origins, plausible_fulls::PlausibleFulls, precedence::Origin,
-    settings::BackupSettings, verified::VerifiedSnapshots,
+    deduplicator::EventDeduplicator,
+    findings::{
+        origins::Origins, plausible_fulls::PlausibleFulls, precedence::Origin, verified::VerifiedSnapshots,
+    },
+    settings::BackupSettings,
 };
 use crate::{
     backup_handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},

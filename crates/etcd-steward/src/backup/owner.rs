@@ -16,9 +16,9 @@ use tracing::{debug, info};
 
 use super::{
     context::{BackupContext, BackupDependencies},
-    key_counts, prefix_watch, retention, secondary,
+    prefix, retention, secondary,
     snapshotter::Snapshotter,
-    verification,
+    verification::{self, key_counts},
 };
 use crate::backup_handle::{BackupError, BackupHandle};
 
@@ -126,7 +126,7 @@ impl BackupOwner {
             never = Box::pin(retention::run(context, &fence)) => match never {},
             never = Box::pin(verification::run(context)) => match never {},
             never = Box::pin(key_counts::run(context)) => match never {},
-            error = Box::pin(prefix_watch::run(context, found)) => error,
+            error = Box::pin(prefix::watch::run(context, found)) => error,
             never = Box::pin(secondary::run(context, &fence)) => match never {},
         }
     }

@@ -1,5 +1,7 @@
 //! The clusters that store their backups below the store's prefix: this one, and others. See
-//! [`super::precedence`] for which of them has to leave.
+//! [`super::findings::precedence`] for which of them has to leave.
+
+pub(super) mod watch;
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,10 +9,12 @@ use jiff::{SignedDuration, Timestamp};
 use snapstore::{Error, ErrorKind, Listing, SnapshotKind, SnapshotStore, StoredSnapshot};
 
 use super::{
+    chain::lineage::{last_event_happened, usable},
     context::BackupContext,
-    lineage::{last_event_happened, usable},
-    origins::Origins,
-    precedence::{ClusterBackups, Origin, is_recent, must_yield_to, stored_at},
+    findings::{
+        origins::Origins,
+        precedence::{ClusterBackups, Origin, is_recent, must_yield_to, stored_at},
+    },
     settings::BackupSettings,
 };
 use crate::backup_handle::BackupError;

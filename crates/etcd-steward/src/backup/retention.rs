@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     context::BackupContext, deduplicator::EventDeduplicator, fence::Fence, fenced_store::FencedStore,
-    origins::Origins, prefix,
+    findings::origins::Origins, prefix,
 };
 
 /// The first run comes at the latest after this time, because another member may lead before a whole period

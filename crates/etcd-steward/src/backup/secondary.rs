@@ -26,10 +26,9 @@ use super::{
     deduplicator::EventDeduplicator,
     fence::Fence,
     fenced_store::FencedStore,
-    origins::Origins,
+    findings::{origins::Origins, verified::VerifiedSnapshots},
     prefix,
     retention::without_recent_predecessors,
-    verified::VerifiedSnapshots,
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);

@@ -5,6 +5,7 @@ mod backlog;
 mod collector;
 mod jobs;
 mod next_delta;
+mod own_chain;
 mod schedule;
 mod status;
 
@@ -20,13 +21,13 @@ use self::{
     backlog::Backlog,
     collector::Collector,
     jobs::{DeltaJobs, Finished, FullJobs, Jobs},
+    own_chain::OwnChain,
     schedule::{Due, Schedule},
     status::SnapshotStatus,
 };
 use super::{
     context::BackupContext,
     fence::Fence,
-    own_chain::OwnChain,
     settings::BackupSettings,
     upload::{UploadResult, store_delta, take_full},
 };

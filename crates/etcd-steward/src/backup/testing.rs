@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use snapstore::{Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, manifest::Signing};
 
-use super::precedence::{ClusterBackups, Origin};
+use super::findings::precedence::{ClusterBackups, Origin};
 
 pub(super) fn local_store(folder: &tempfile::TempDir) -> Arc<SnapshotStore> {
     let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");

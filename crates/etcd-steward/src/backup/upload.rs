@@ -20,7 +20,7 @@ use tokio::{
 };
 use tracing::{debug, instrument, warn};
 
-use super::{context::BackupContext, delta::Delta, fence::Fence, full_presence};
+use super::{chain::full_presence, context::BackupContext, delta::Delta, fence::Fence};
 use crate::backup_handle::{BackupError, SnapshotMarks};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);

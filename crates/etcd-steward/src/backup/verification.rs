@@ -1,6 +1,8 @@
 //! Reads the newest chain back, each snapshot once. Retention relies on it, and a damaged chain is followed
 //! by a new full snapshot.
 
+pub(super) mod key_counts;
+
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use api::{

@@ -7,7 +7,10 @@ use etcd_client::{Member, MemberAddOptions};
 use service::error_chain;
 use tracing::{info, warn};
 
-use super::{decision::Decision, founders::wanted_cluster, running_cluster::RunningCluster};
+use super::{
+    decision::Decision,
+    observation::{founders::wanted_cluster, running_cluster::RunningCluster},
+};
 use crate::{
     etcd::{
         CALL_TIMEOUT, Consistency, EtcdError, call, downgrade::cancel_downgrade, hex_id,

@@ -1,6 +1,17 @@
 //! Gathers the input of the decision: the volume first, then the records, the other members and the backup
 //! store at the same time.
 
+pub(super) mod data_dir_check;
+mod data_origin;
+pub(super) mod founders;
+mod log_position;
+mod member_records;
+mod peer_clusters;
+mod peer_volumes;
+pub(super) mod recovery;
+pub(super) mod running_cluster;
+pub(super) mod validation_cache;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use api::v1alpha1::Recovery;
@@ -9,10 +20,18 @@ use service::error_chain;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{
-    backup_source::BackupSource,
+use self::{
     data_dir_check::check_data_dir,
     data_origin::{DataOrigin, OriginInput},
+    log_position::compare_log,
+    member_records::{MemberRecords, UncoveredRevisions, recorded_cluster},
+    peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
+    peer_volumes::{PeerVolume, query_volumes},
+    running_cluster::RunningCluster,
+    validation_cache::ValidationCache,
+};
+use super::{
+    backup_source::BackupSource,
     decision::{
         Decision, decide,
         input::{
@@ -20,14 +39,6 @@ use super::{
             PeerData, RecoveryRole, StoredBackups,
         },
     },
-    founders,
-    log_position::compare_log,
-    member_records::{MemberRecords, UncoveredRevisions, recorded_cluster},
-    peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
-    peer_volumes::{self, PeerVolume, query_volumes},
-    recovery,
-    running_cluster::RunningCluster,
-    validation_cache::ValidationCache,
 };
 use crate::{
     etcd::{CALL_TIMEOUT, hex_id},

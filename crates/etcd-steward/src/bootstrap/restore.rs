@@ -360,7 +360,7 @@ async fn record_unless_aborted(
     let identity = context.identity().recorded(&context.volume)?;
     let before = context.status.read(Clone::clone);
     let error = match record.await {
-        Ok(()) if super::recovery::is_wanted(context, recovery).await => return Ok(()),
+        Ok(()) if super::observation::recovery::is_wanted(context, recovery).await => return Ok(()),
         Ok(()) => RestoreError::Superseded,
         Err(error) => error,
     };

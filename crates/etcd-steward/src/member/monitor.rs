@@ -22,8 +22,10 @@ use tracing::{debug, warn};
 use self::transition::{is_joining, transition_to_role};
 use super::{
     context::MemberContext,
-    learner_lag::{self, LearnerLag, rounded_lag},
-    learner_progress::LearnerProgress,
+    learner::{
+        lag::{self, LearnerLag, rounded_lag},
+        progress::LearnerProgress,
+    },
     quorum_probe::QuorumProbe,
     restored_keys,
     status::is_ready,
@@ -188,16 +190,16 @@ impl Monitor {
             return;
         }
         let interval = if own.is_learner() {
-            learner_lag::LEARNER_INTERVAL
+            lag::LEARNER_INTERVAL
         } else {
-            learner_lag::FOLLOWER_INTERVAL
+            lag::FOLLOWER_INTERVAL
         };
         self.lag.refresh(interval).await;
     }
 
     /// Reports a learner whose etcd doesn't answer yet, by what has arrived on disk.
     async fn report_joining(&mut self) {
-        self.lag.refresh(learner_lag::LEARNER_INTERVAL).await;
+        self.lag.refresh(lag::LEARNER_INTERVAL).await;
         let progress = LearnerProgress::from_files(&self.context.data_dir, self.lag.newest());
         self.context.metrics.set_learner(true);
         self.context
@@ -232,7 +234,7 @@ impl Monitor {
         let recent = run
             .missing_quorum
             .take()
-            .filter(|(at, _)| at.elapsed() < learner_lag::FOLLOWER_INTERVAL);
+            .filter(|(at, _)| at.elapsed() < lag::FOLLOWER_INTERVAL);
         let (at, missing) = if let Some(recent) = recent {
             recent
         } else {

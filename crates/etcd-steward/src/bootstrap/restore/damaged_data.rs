@@ -14,7 +14,8 @@ use super::{
     engine::{FirstRevision, NewDataDir, Source, write_data_dir},
 };
 use crate::{
-    bootstrap::data_dir_check::LOCK_TIMEOUT, etcd::hex_id, member::MemberContext, volume::VolumeError,
+    bootstrap::observation::data_dir_check::LOCK_TIMEOUT, etcd::hex_id, member::MemberContext,
+    volume::VolumeError,
 };
 
 /// A database that reaches beyond the backups.

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     etcd::{alarms, hex_id},
     etcd_config::{ConfigHash, ServedTls},
-    member::{learner_lag::rounded_lag, learner_progress::LearnerProgress},
+    member::learner::{lag::rounded_lag, progress::LearnerProgress},
 };
 
 impl Monitor {

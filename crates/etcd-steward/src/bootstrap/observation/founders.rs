@@ -4,14 +4,15 @@
 
 use etcd_storage::{cluster::NewCluster, validate::DataDir};
 
-use super::{
-    decision::input::{DataState, StoredBackups},
-    peer_volumes::PeerVolume,
+use super::peer_volumes::PeerVolume;
+use crate::{
+    bootstrap::decision::input::{DataState, StoredBackups},
+    member::MemberContext,
+    volume::contents::VolumeContents,
 };
-use crate::{member::MemberContext, volume::contents::VolumeContents};
 
 /// The cluster that the wanted members would form. `None` if etcd would refuse their list.
-pub(super) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
+pub(in crate::bootstrap) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
     let wanted = context.cluster.members.iter();
     let wanted = wanted.map(|member| (member.name.as_str(), member.peer_urls.clone()));
     NewCluster::new(&context.cluster.token, wanted).ok()

@@ -8,20 +8,19 @@ use snapstore::{ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::context::BackupContext;
-use crate::backup_handle::BackupError;
+use crate::{backup::context::BackupContext, backup_handle::BackupError};
 
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the store has to answer, and how long its answer counts. A delta may wait for two answers.
-pub(super) fn answer_timeout(context: &BackupContext) -> Duration {
+pub(in crate::backup) fn answer_timeout(context: &BackupContext) -> Duration {
     let period = context.settings.delta_period;
     period.map_or(MAX_TIMEOUT, |period| (period / 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
 }
 
 /// Fails if the newest full snapshot [`is_missing`], or if that fails.
-pub(super) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
+pub(in crate::backup) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
     let newest_full = || context.state().chain.full;
     let Some(full) = newest_full() else {
         return Ok(());
@@ -35,7 +34,10 @@ pub(super) async fn check_newest(context: &BackupContext) -> Result<(), BackupEr
 
 /// Whether the store says twice that it has no such object: a replica may be behind. Fails if it can't be listed in
 /// between: a proxy says 404 to everything while the store is away.
-pub(super) async fn is_missing(context: &BackupContext, full: &StoredSnapshot) -> Result<bool, BackupError> {
+pub(in crate::backup) async fn is_missing(
+    context: &BackupContext,
+    full: &StoredSnapshot,
+) -> Result<bool, BackupError> {
     if !is_not_found(context, full).await {
         return Ok(false);
     }
@@ -46,7 +48,7 @@ pub(super) async fn is_missing(context: &BackupContext, full: &StoredSnapshot) -
 
 /// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that names this
 /// cluster, or one of `unnamed`. Those were beside its chain when the owner started.
-pub(super) async fn lists_usable_full(
+pub(in crate::backup) async fn lists_usable_full(
     context: &BackupContext,
     unnamed: &[SnapshotName],
 ) -> Result<bool, snapstore::Error> {

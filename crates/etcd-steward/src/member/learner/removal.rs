@@ -14,8 +14,10 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::context::MemberContext;
-use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members};
+use crate::{
+    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members},
+    member::context::MemberContext,
+};
 
 /// Bounds for how often the member list is read; etcd has no watch for it.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -12,17 +12,17 @@ const MAX_RECENT_AGE: Duration = Duration::from_mins(10);
 
 /// The cluster that a snapshot was taken of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Origin {
+pub(in crate::backup) struct Origin {
     /// Cluster ID, in hexadecimal digits.
-    pub(super) cluster: String,
-    pub(super) etcd_uid: Option<String>,
+    pub(in crate::backup) cluster: String,
+    pub(in crate::backup) etcd_uid: Option<String>,
     /// Since when the cluster stores its backups below this prefix.
-    pub(super) since: Timestamp,
+    pub(in crate::backup) since: Timestamp,
 }
 
 /// What another cluster is to this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Relation {
+pub(in crate::backup) enum Relation {
     /// An earlier cluster of the same Etcd, from which this one was restored.
     Predecessor,
     /// A later cluster of the same Etcd.
@@ -35,7 +35,7 @@ pub(super) enum Relation {
 
 impl Origin {
     /// `None` if the manifest doesn't name the cluster.
-    pub(super) fn new(metadata: SnapshotMetadata, name: &SnapshotName) -> Option<Self> {
+    pub(in crate::backup) fn new(metadata: SnapshotMetadata, name: &SnapshotName) -> Option<Self> {
         Some(Self {
             cluster: metadata.cluster_id?,
             etcd_uid: metadata.etcd_uid,
@@ -44,7 +44,7 @@ impl Origin {
     }
 
     /// What `other` is to this cluster. For `other`, the answer is the opposite.
-    pub(super) fn relation(&self, other: &Self) -> Relation {
+    pub(in crate::backup) fn relation(&self, other: &Self) -> Relation {
         let came_before = (other.since, &other.cluster) < (self.since, &self.cluster);
         let is_same_etcd = self.etcd_uid.is_some() && self.etcd_uid == other.etcd_uid;
         match (is_same_etcd, came_before) {
@@ -58,18 +58,18 @@ impl Origin {
 
 /// The snapshots of one cluster below the prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ClusterBackups {
-    pub(super) origin: Origin,
+pub(in crate::backup) struct ClusterBackups {
+    pub(in crate::backup) origin: Origin,
     /// When the first and the newest snapshot were stored, by the store's clock.
-    pub(super) first_stored: Timestamp,
-    pub(super) newest_stored: Timestamp,
-    pub(super) newest_name: String,
+    pub(in crate::backup) first_stored: Timestamp,
+    pub(in crate::backup) newest_stored: Timestamp,
+    pub(in crate::backup) newest_name: String,
     /// When the newest snapshot was taken. A copy is stored later than that.
-    pub(super) newest_taken: Timestamp,
+    pub(in crate::backup) newest_taken: Timestamp,
 }
 
 impl ClusterBackups {
-    pub(super) fn new(origin: Origin, stored: &StoredSnapshot) -> Self {
+    pub(in crate::backup) fn new(origin: Origin, stored: &StoredSnapshot) -> Self {
         Self {
             origin,
             first_stored: stored_at(stored),
@@ -80,7 +80,7 @@ impl ClusterBackups {
     }
 
     /// Adds another snapshot of the same cluster.
-    pub(super) fn add(&mut self, origin: Origin, stored: &StoredSnapshot) {
+    pub(in crate::backup) fn add(&mut self, origin: Origin, stored: &StoredSnapshot) {
         let at = stored_at(stored);
         self.origin.since = self.origin.since.min(origin.since);
         // An Etcd that was created again goes on with the cluster of its volumes: the newest UID counts.
@@ -96,12 +96,12 @@ impl ClusterBackups {
 }
 
 /// When the store got a snapshot: by its own clock if it reports that.
-pub(super) fn stored_at(stored: &StoredSnapshot) -> Timestamp {
+pub(in crate::backup) fn stored_at(stored: &StoredSnapshot) -> Timestamp {
     stored.object.last_modified.unwrap_or(stored.name.created_on)
 }
 
 /// The cluster that this one has to leave the prefix to. `own`: this cluster's snapshots there.
-pub(super) fn must_yield_to<'a>(
+pub(in crate::backup) fn must_yield_to<'a>(
     origin: &Origin,
     own: Option<&ClusterBackups>,
     others: &'a [ClusterBackups],
@@ -120,13 +120,13 @@ pub(super) fn must_yield_to<'a>(
 }
 
 /// Whether a snapshot was taken so recently that its cluster must be assumed to exist.
-pub(super) fn is_recent(taken: Timestamp, delta_period: Duration, now: Timestamp) -> bool {
+pub(in crate::backup) fn is_recent(taken: Timestamp, delta_period: Duration, now: Timestamp) -> bool {
     let max_age = (2 * delta_period).min(MAX_RECENT_AGE);
     now.duration_since(taken) < SignedDuration::try_from(max_age).unwrap_or(SignedDuration::MAX)
 }
 
 /// A later cluster of another Etcd that can't know that this one exists: this one has stored nothing since.
-pub(super) fn find_unaware<'a>(
+pub(in crate::backup) fn find_unaware<'a>(
     origin: &Origin,
     own: Option<&ClusterBackups>,
     others: &'a [ClusterBackups],

@@ -7,21 +7,21 @@ use std::collections::HashSet;
 use snapstore::{Listing, SnapshotKind, SnapshotName, StoredSnapshot};
 use tracing::{info, warn};
 
-use super::{
-    context::BackupContext,
-    lineage::{self, Lineage},
+use super::lineage::{self, Lineage};
+use crate::{
+    backup::context::BackupContext,
+    backup_handle::{BackupError, BackupState},
 };
-use crate::backup_handle::{BackupError, BackupState};
 
 #[derive(Debug, Default)]
-pub(super) struct OtherFulls {
+pub(in crate::backup) struct OtherFulls {
     /// Those that were checked and can't be used.
     rejected: HashSet<SnapshotName>,
 }
 
 impl OtherFulls {
     /// A full snapshot that is newer than the owner's. The manifests of the listing must have been read.
-    pub(super) async fn newest(
+    pub(in crate::backup) async fn newest(
         &mut self,
         context: &BackupContext,
         listing: &Listing,

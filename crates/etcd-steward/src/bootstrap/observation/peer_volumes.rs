@@ -10,8 +10,7 @@ use tokio::time::timeout;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tracing::debug;
 
-use super::decision::input::PeerData;
-use crate::{member::MemberContext, volume::contents::VolumeContents};
+use crate::{bootstrap::decision::input::PeerData, member::MemberContext, volume::contents::VolumeContents};
 
 /// What the steward of one other member reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -17,11 +17,8 @@ use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use tracing::warn;
 
-use super::{
-    data_dir_check::LOCK_TIMEOUT, decision::input::DataState, peer_volumes::PeerVolume,
-    running_cluster::RunningCluster,
-};
-use crate::{etcd::hex_id, member::MemberContext};
+use super::{data_dir_check::LOCK_TIMEOUT, peer_volumes::PeerVolume, running_cluster::RunningCluster};
+use crate::{bootstrap::decision::input::DataState, etcd::hex_id, member::MemberContext};
 
 /// After so many panics in a row, each soon after a start, the log is compared with the other members.
 const MIN_PANICS: u32 = 2;

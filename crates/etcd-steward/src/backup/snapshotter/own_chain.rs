@@ -8,12 +8,14 @@ use etcd_storage::chain::{self, SnapshotKind, SnapshotRef};
 use snapstore::{SnapshotName, StoredSnapshot};
 use tracing::warn;
 
-use super::{
-    context::BackupContext,
-    lineage::{self, Lineage},
-    prefix::PrefixClusters,
+use crate::{
+    backup::{
+        chain::lineage::{self, Lineage},
+        context::BackupContext,
+        prefix::PrefixClusters,
+    },
+    backup_handle::{BackupError, NewestChain},
 };
-use crate::backup_handle::{BackupError, NewestChain};
 
 /// The newest chain is of another history.
 const HISTORY_DIFFERS: &str = "HistoryDiffers";

@@ -7,12 +7,12 @@ use api::steward::ClusterMember;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{context::MemberContext, status_client::StatusClient};
+use crate::member::{context::MemberContext, status_client::StatusClient};
 
 /// How often a learner asks the others.
-pub(super) const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
+pub(in crate::member) const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a follower does, which is rarely behind.
-pub(super) const FOLLOWER_INTERVAL: Duration = Duration::from_secs(10);
+pub(in crate::member) const FOLLOWER_INTERVAL: Duration = Duration::from_secs(10);
 /// The monitor waits for this. A later answer counts at the next refresh.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(750);
 /// In Raft entries. Members of a busy cluster are always a little behind.
@@ -20,7 +20,7 @@ const MIN_REPORTED_LAG: u64 = 1000;
 
 /// Asks the other members for their Raft index and keeps the highest.
 #[derive(Debug)]
-pub(super) struct LearnerLag {
+pub(in crate::member) struct LearnerLag {
     context: MemberContext,
     others: Vec<OtherMember>,
     newest: ClusterProgress,
@@ -29,10 +29,10 @@ pub(super) struct LearnerLag {
 
 /// The highest values among the other members that answered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct ClusterProgress {
-    pub(super) raft_index: u64,
+pub(in crate::member) struct ClusterProgress {
+    pub(in crate::member) raft_index: u64,
     /// In bytes.
-    pub(super) db_size: u64,
+    pub(in crate::member) db_size: u64,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ struct OtherMember {
 }
 
 impl LearnerLag {
-    pub(super) fn new(context: MemberContext) -> Self {
+    pub(in crate::member) fn new(context: MemberContext) -> Self {
         let others = context.other_members().map(|member| OtherMember {
             member: member.clone(),
             client: StatusClient::default(),
@@ -56,7 +56,7 @@ impl LearnerLag {
     }
 
     /// Asks the others, unless they were asked within `interval`.
-    pub(super) async fn refresh(&mut self, interval: Duration) {
+    pub(in crate::member) async fn refresh(&mut self, interval: Duration) {
         if self.queried_at.is_some_and(|at| at.elapsed() < interval) {
             return;
         }
@@ -71,12 +71,12 @@ impl LearnerLag {
     }
 
     /// What the others answered last.
-    pub(super) fn newest(&self) -> ClusterProgress {
+    pub(in crate::member) fn newest(&self) -> ClusterProgress {
         self.newest
     }
 
     /// How many of the known entries this member hasn't applied yet.
-    pub(super) fn entries_behind(&self, own_index: u64, applied_index: u64) -> u64 {
+    pub(in crate::member) fn entries_behind(&self, own_index: u64, applied_index: u64) -> u64 {
         own_index
             .max(self.newest.raft_index)
             .saturating_sub(applied_index)
@@ -97,7 +97,7 @@ impl OtherMember {
 
 /// Rounds a lag down so that the status isn't written for each entry: to 0 below 1000, else to eighths of the
 /// next power of two.
-pub(super) fn rounded_lag(entries: u64) -> u64 {
+pub(in crate::member) fn rounded_lag(entries: u64) -> u64 {
     if entries < MIN_REPORTED_LAG {
         return 0;
     }

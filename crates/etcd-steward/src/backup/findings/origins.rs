@@ -18,7 +18,7 @@ const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Reads each manifest once in the life of the process. Clones share what was read.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Origins {
+pub(in crate::backup) struct Origins {
     /// `None` if the snapshot has no manifest, or one that doesn't name the cluster.
     by_name: Arc<Mutex<HashMap<SnapshotName, Option<Origin>>>>,
     /// Since when this member's cluster stores its backups here, by its ID: after a restore, the same process is in another one.
@@ -31,13 +31,13 @@ impl Origins {
     }
 
     /// Since when a cluster stores its backups here. `None` before its [`Origins::claim`].
-    pub(super) fn since(&self, cluster: &str) -> Option<Timestamp> {
+    pub(in crate::backup) fn since(&self, cluster: &str) -> Option<Timestamp> {
         let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
         since.get(cluster).copied()
     }
 
     /// Sets since when this cluster stores its backups here: as its manifests say, or now.
-    pub(super) fn claim(
+    pub(in crate::backup) fn claim(
         &self,
         cluster: &str,
         own: Option<&ClusterBackups>,
@@ -51,24 +51,24 @@ impl Origins {
     }
 
     /// Adds a snapshot of this cluster, whose manifest needn't be read.
-    pub(super) fn insert_own(&self, name: &SnapshotName, own: &Origin) {
+    pub(in crate::backup) fn insert_own(&self, name: &SnapshotName, own: &Origin) {
         self.lock()
             .entry(name.clone())
             .or_insert_with(|| Some(own.clone()));
     }
 
     /// `None` if the manifest wasn't read, or doesn't name the cluster.
-    pub(super) fn get(&self, name: &SnapshotName) -> Option<Origin> {
+    pub(in crate::backup) fn get(&self, name: &SnapshotName) -> Option<Origin> {
         self.lock().get(name).cloned().flatten()
     }
 
     /// Whether the snapshot has no manifest that names its cluster. False if that wasn't looked up yet.
-    pub(super) fn is_unnamed(&self, name: &SnapshotName) -> bool {
+    pub(in crate::backup) fn is_unnamed(&self, name: &SnapshotName) -> bool {
         matches!(self.lock().get(name), Some(None))
     }
 
     /// Reads the manifests of those snapshots that weren't looked up yet.
-    pub(super) async fn read<'a>(
+    pub(in crate::backup) async fn read<'a>(
         &self,
         store: &Arc<SnapshotStore>,
         snapshots: impl Iterator<Item = &'a StoredSnapshot>,
@@ -105,7 +105,7 @@ impl Origins {
 
     /// Reads as many manifests as needed to tell this cluster's snapshots from others: those of the full
     /// snapshots, and those of deltas only if there are several clusters.
-    pub(super) async fn read_listing(
+    pub(in crate::backup) async fn read_listing(
         &self,
         store: &Arc<SnapshotStore>,
         listing: &Listing,
@@ -135,7 +135,7 @@ impl Origins {
     }
 
     /// The clusters that the listed snapshots are of.
-    pub(super) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
+    pub(in crate::backup) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
         let mut clusters = Vec::<ClusterBackups>::new();
         for stored in &listing.snapshots {
             let Some(origin) = self.get(&stored.name) else {
@@ -153,7 +153,7 @@ impl Origins {
     }
 
     /// Removes the snapshots of other clusters from a listing, except those for which `keep` returns true.
-    pub(super) fn without_others(
+    pub(in crate::backup) fn without_others(
         &self,
         listing: Listing,
         own_cluster: &str,
@@ -185,7 +185,7 @@ fn new_since(others: &[ClusterBackups], etcd_uid: Option<&str>, now: Timestamp) 
 mod tests {
     use super::*;
     use crate::backup::{
-        precedence::Relation,
+        findings::precedence::Relation,
         testing::{cluster_backups, origin, second},
     };
 

@@ -14,13 +14,13 @@ use etcd_storage::validate::Verdict;
 const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub(super) struct ValidationCache {
+pub(in crate::bootstrap) struct ValidationCache {
     last: Option<(DataDirState, Verdict)>,
 }
 
 /// What a check depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DataDirState {
+pub(in crate::bootstrap) struct DataDirState {
     /// Whether etcd had ended cleanly, which decides how thorough the check is.
     clean_exit: bool,
     files: BTreeMap<PathBuf, FileState>,
@@ -36,7 +36,7 @@ struct FileState {
 
 impl DataDirState {
     /// `None` if the directory can't be read.
-    pub(super) fn read(data_dir: &Path, clean_exit: bool) -> Option<Self> {
+    pub(in crate::bootstrap) fn read(data_dir: &Path, clean_exit: bool) -> Option<Self> {
         let mut files = BTreeMap::new();
         if !fs::symlink_metadata(data_dir).ok()?.is_dir() {
             return None;
@@ -68,14 +68,14 @@ fn add_files(folder: &Path, files: &mut BTreeMap<PathBuf, FileState>) -> io::Res
 
 impl ValidationCache {
     /// The result of the last check, if it was made in the same state.
-    pub(super) fn get(&self, state: Option<&DataDirState>) -> Option<Verdict> {
+    pub(in crate::bootstrap) fn get(&self, state: Option<&DataDirState>) -> Option<Verdict> {
         let (checked, verdict) = self.last.as_ref()?;
         (state == Some(checked)).then(|| verdict.clone())
     }
 
     /// Stores a result with the state from before the check. Results that don't depend on the files aren't
     /// stored.
-    pub(super) fn set(&mut self, state: Option<DataDirState>, verdict: &Verdict) {
+    pub(in crate::bootstrap) fn set(&mut self, state: Option<DataDirState>, verdict: &Verdict) {
         let depends_on_files = match verdict {
             Verdict::Valid(_) | Verdict::Invalid { .. } | Verdict::Uninitialized => true,
             Verdict::Missing | Verdict::Locked | Verdict::Unknown { .. } => false,

@@ -18,15 +18,16 @@ use snapstore::{
     manifest::{LastEvent, SnapshotMetadata},
 };
 
-use super::{context::BackupContext, full_presence};
+use super::full_presence;
 use crate::{
+    backup::context::BackupContext,
     backup_handle::BackupError,
     etcd::{CALL_TIMEOUT, EtcdError, call},
 };
 
 /// Whose history a chain belongs to. The texts say how that shows.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Lineage {
+pub(in crate::backup) enum Lineage {
     Own,
     Other(String),
     /// Nothing shows that the history is this cluster's.
@@ -35,7 +36,7 @@ pub(super) enum Lineage {
 
 /// Why a snapshot wasn't read.
 #[derive(Debug)]
-pub(super) enum ReadError {
+pub(in crate::backup) enum ReadError {
     /// The snapshot can't be used, now or later. Says which one, and why.
     Unusable(String),
     /// Another try may succeed.
@@ -59,7 +60,7 @@ impl From<EtcdError> for ReadError {
 }
 
 /// `None` if the snapshot can't be used.
-pub(super) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupError> {
+pub(in crate::backup) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupError> {
     match read {
         Ok(read) => Ok(Some(read)),
         Err(ReadError::Unusable(_)) => Ok(None),
@@ -68,7 +69,7 @@ pub(super) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupE
 }
 
 /// Whose history the chain belongs to that begins with `full` and ends with `newest`.
-pub(super) async fn check(
+pub(in crate::backup) async fn check(
     context: &BackupContext,
     full: &StoredSnapshot,
     newest: &StoredSnapshot,
@@ -183,7 +184,7 @@ fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Lineage {
 }
 
 /// Whether the last event of a delta happened in this cluster; `None` if etcd has compacted it.
-pub(super) async fn last_event_happened(
+pub(in crate::backup) async fn last_event_happened(
     context: &BackupContext,
     delta: &StoredSnapshot,
 ) -> Result<Option<bool>, ReadError> {
@@ -204,7 +205,7 @@ async fn read_last_event(context: &BackupContext, delta: &StoredSnapshot) -> Res
 
 /// Whether a full snapshot ends with the same event as another snapshot of that revision. If the other one is
 /// this cluster's, so is the full one, even after etcd has compacted the revision.
-pub(super) async fn ends_like(
+pub(in crate::backup) async fn ends_like(
     context: &BackupContext,
     full: &StoredSnapshot,
     other: &StoredSnapshot,

@@ -11,13 +11,13 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{
-    context::BackupContext,
-    other_fulls::OtherFulls,
-    precedence::find_unaware,
-    prefix::{MAX_LISTING_INTERVAL, PrefixClusters, UNNAMED_CLUSTER, describe},
+use super::{MAX_LISTING_INTERVAL, PrefixClusters, UNNAMED_CLUSTER, describe};
+use crate::{
+    backup::{
+        chain::external_snapshots::OtherFulls, context::BackupContext, findings::precedence::find_unaware,
+    },
+    backup_handle::{BackupError, NewestChain},
 };
-use crate::backup_handle::{BackupError, NewestChain};
 
 /// Another cluster stores its backups below the same prefix, and has to leave.
 const PREFIX_SHARED: &str = "PrefixShared";
@@ -29,7 +29,10 @@ const MAX_LISTINGS_WITHOUT: u32 = 2;
 
 /// Watches until the backup owner has to start again, and returns why. `found` gets newer full snapshots of
 /// this cluster.
-pub(super) async fn run(context: &BackupContext, found: mpsc::Sender<StoredSnapshot>) -> BackupError {
+pub(in crate::backup) async fn run(
+    context: &BackupContext,
+    found: mpsc::Sender<StoredSnapshot>,
+) -> BackupError {
     let interval = context
         .settings
         .delta_period

@@ -12,15 +12,12 @@ use kube::ResourceExt as _;
 use service::error_chain;
 use tracing::warn;
 
-use super::{
-    data_origin::majority_of_others,
-    decision::{
+use super::{data_origin::majority_of_others, peer_volumes::PeerVolume};
+use crate::{
+    bootstrap::decision::{
         WaitReason,
         input::{ClusterFormation, ConfiguredMembers},
     },
-    peer_volumes::PeerVolume,
-};
-use crate::{
     member::{MemberContext, kubernetes::Kubernetes},
     volume::{VolumeError, contents::VolumeContents},
 };
@@ -53,7 +50,7 @@ pub(super) struct MemberRecords {
 
 /// Revisions that no snapshot had when the backup owner last reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UncoveredRevisions {
+pub(in crate::bootstrap) struct UncoveredRevisions {
     count: Option<i64>,
     covered_until: String,
 }

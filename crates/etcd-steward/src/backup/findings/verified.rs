@@ -11,42 +11,42 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 /// Kept for the life of the process: a steward that becomes the backup owner again doesn't read the same
 /// snapshots again. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct VerifiedSnapshots {
+pub(in crate::backup) struct VerifiedSnapshots {
     names: Arc<Mutex<BTreeSet<SnapshotName>>>,
     reading: Arc<tokio::sync::Mutex<()>>,
     recheck: Arc<Notify>,
 }
 
 impl VerifiedSnapshots {
-    pub(super) fn names(&self) -> BTreeSet<SnapshotName> {
+    pub(in crate::backup) fn names(&self) -> BTreeSet<SnapshotName> {
         self.lock().clone()
     }
 
-    pub(super) fn contains(&self, name: &SnapshotName) -> bool {
+    pub(in crate::backup) fn contains(&self, name: &SnapshotName) -> bool {
         self.lock().contains(name)
     }
 
-    pub(super) fn insert(&self, name: SnapshotName) {
+    pub(in crate::backup) fn insert(&self, name: SnapshotName) {
         self.lock().insert(name);
     }
 
     /// Forgets snapshots that aren't in the store any more.
-    pub(super) fn retain_listed(&self, listing: &Listing) {
+    pub(in crate::backup) fn retain_listed(&self, listing: &Listing) {
         let listed: BTreeSet<_> = listing.snapshots.iter().map(|stored| &stored.name).collect();
         self.lock().retain(|name| listed.contains(name));
     }
 
     /// Has the newest chain verified soon, because something in the store isn't what was sent.
-    pub(super) fn request_recheck(&self) {
+    pub(in crate::backup) fn request_recheck(&self) {
         self.recheck.notify_one();
     }
 
-    pub(super) async fn recheck_requested(&self) {
+    pub(in crate::backup) async fn recheck_requested(&self) {
         self.recheck.notified().await;
     }
 
     /// Waits for the right to read a snapshot: one is read at a time.
-    pub(super) async fn lock_reading(&self) -> OwnedMutexGuard<()> {
+    pub(in crate::backup) async fn lock_reading(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.reading).lock_owned().await
     }
 

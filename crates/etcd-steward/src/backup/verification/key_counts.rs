@@ -17,7 +17,7 @@ use snapstore::SnapshotName;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use super::{context::BackupContext, plausible_fulls::Plausibility, prefix};
+use crate::backup::{context::BackupContext, findings::plausible_fulls::Plausibility, prefix};
 
 /// Time until the next comparison: while deltas that may explain a loss are still being stored, while the
 /// result may change, and when it is final. A new full snapshot is compared at once.
@@ -30,7 +30,7 @@ const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
 const ACCOUNTED_FOR: &str = "the newest full snapshot has at least half of the keys that the one before it or the deltas in \
                              between let expect, or fewer were accepted";
 
-pub(super) async fn run(context: &BackupContext) -> Infallible {
+pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
     let mut state = context.watch_state();
     let mut reader = KeyCountReader::default();
     loop {

@@ -5,20 +5,20 @@ use std::{io, path::Path};
 
 use etcd_storage::safe_path::SafePath;
 
-use super::learner_lag::ClusterProgress;
+use super::lag::ClusterProgress;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LearnerProgress {
+pub(in crate::member) struct LearnerProgress {
     /// Raft entries that it lacks.
-    pub(super) entries_behind: u64,
+    pub(in crate::member) entries_behind: u64,
     /// 0 to 99: only a voter has caught up.
-    pub(super) percent: i32,
-    pub(super) message: String,
+    pub(in crate::member) percent: i32,
+    pub(in crate::member) message: String,
 }
 
 impl LearnerProgress {
     /// Estimates the progress of an etcd that doesn't answer yet, and so has applied nothing that counts.
-    pub(super) fn from_files(data_dir: &Path, newest: ClusterProgress) -> Self {
+    pub(in crate::member) fn from_files(data_dir: &Path, newest: ClusterProgress) -> Self {
         let received = received_bytes(data_dir).unwrap_or(0).min(newest.db_size);
         let message = if newest.raft_index == 0 {
             "learner, catching up: no other member answers".to_owned()
@@ -38,7 +38,7 @@ impl LearnerProgress {
     }
 
     /// Takes the progress from what etcd itself reports.
-    pub(super) fn from_raft_index(applied_index: u64, entries_behind: u64) -> Self {
+    pub(in crate::member) fn from_raft_index(applied_index: u64, entries_behind: u64) -> Self {
         Self {
             entries_behind,
             percent: percent(applied_index, applied_index + entries_behind),

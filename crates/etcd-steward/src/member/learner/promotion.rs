@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::confirmation::{ReportedRole, confirm_voter};
-use super::context::MemberContext;
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, list_members},
+    member::context::MemberContext,
     metrics::MembershipChange,
     volume,
 };

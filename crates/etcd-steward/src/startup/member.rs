@@ -4,11 +4,14 @@ use anyhow::Context as _;
 
 use super::{Setup, tasks::Tasks};
 use crate::{
-    bootstrap::recovery::stop_lost_cluster,
+    bootstrap::stop_lost_cluster,
     config,
     member::{
-        MemberContext, cluster_record::keep_cluster_recorded, learner_removal::LearnerRemoval,
-        monitor::Monitor, peer_urls::PeerUrls, promotion::Promotion,
+        MemberContext,
+        cluster_record::keep_cluster_recorded,
+        learner::{promotion::Promotion, removal::LearnerRemoval},
+        monitor::Monitor,
+        peer_urls::PeerUrls,
     },
     rollout::Rollout,
 };

@@ -14,11 +14,11 @@ use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 
 use super::{
-    decision::input::RecoveryRole,
     member_records::MemberRecords,
     peer_clusters::{PeerClusters, query_peers, select_cluster},
 };
 use crate::{
+    bootstrap::decision::input::RecoveryRole,
     etcd::CALL_TIMEOUT,
     member::{MemberContext, is_ready, kubernetes::Kubernetes},
     volume::recovery_mark,
@@ -62,7 +62,7 @@ pub(super) fn observe(
 }
 
 /// Whether the API server confirms that this member still has this recovery.
-pub(super) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
+pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
     let Some(kubernetes) = &context.kubernetes else {
         return false;
     };
@@ -86,15 +86,15 @@ fn is_restoring_member(context: &MemberContext, recovery: &Recovery) -> bool {
 }
 
 /// Notices when a recovery begins, goes on or ends.
-pub(super) struct RecoveryWatch(Option<watch::Receiver<Option<String>>>);
+pub(in crate::bootstrap) struct RecoveryWatch(Option<watch::Receiver<Option<String>>>);
 
 impl RecoveryWatch {
-    pub(super) fn new(context: &MemberContext) -> Self {
+    pub(in crate::bootstrap) fn new(context: &MemberContext) -> Self {
         Self(context.kubernetes.as_ref().map(Kubernetes::watch_recovery))
     }
 
     /// Sleeps, but not beyond the next change. Returns whether there was one.
-    pub(super) async fn sleep(&mut self, time: Duration) -> bool {
+    pub(in crate::bootstrap) async fn sleep(&mut self, time: Duration) -> bool {
         let changed = async {
             match &mut self.0 {
                 Some(annotation) => annotation.changed().await,

@@ -16,22 +16,20 @@ use etcd_storage::{
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{
-    decision::input::DataState,
-    validation_cache::{DataDirState, ValidationCache},
-};
+use super::validation_cache::{DataDirState, ValidationCache};
 use crate::{
+    bootstrap::decision::input::DataState,
     member::{MemberContext, status::now},
     volume::{exit_record, identity::ClaimedBy},
 };
 
 /// Allows for a process that is just ending.
-pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(in crate::bootstrap) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the progress of a long check is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks to whom the volume belongs, then the data. What users should know about it is added to `notes`.
-pub(super) async fn check_data_dir(
+pub(in crate::bootstrap) async fn check_data_dir(
     context: &MemberContext,
     cache: &mut ValidationCache,
     notes: &mut Vec<String>,

@@ -6,8 +6,8 @@ use etcd_client::{Client, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
 use service::error_chain;
 
-use super::decision::input::ListedAs;
 use crate::{
+    bootstrap::decision::input::ListedAs,
     etcd::{
         CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, is_unstarted_learner,
         list_members,
@@ -15,17 +15,17 @@ use crate::{
     member::{MemberContext, quorum::Voters},
 };
 
-pub(super) struct RunningCluster {
+pub(in crate::bootstrap) struct RunningCluster {
     /// The cluster's ID.
-    pub(super) id: u64,
+    pub(in crate::bootstrap) id: u64,
     /// All members that it lists.
-    pub(super) members: Vec<Member>,
+    pub(in crate::bootstrap) members: Vec<Member>,
     /// A connection to the member that answered.
-    pub(super) client: Client,
+    pub(in crate::bootstrap) client: Client,
     /// Client URL of that member.
-    pub(super) url: String,
+    pub(in crate::bootstrap) url: String,
     /// ID of that member.
-    pub(super) answered_by: u64,
+    pub(in crate::bootstrap) answered_by: u64,
 }
 
 impl fmt::Debug for RunningCluster {
@@ -45,7 +45,7 @@ impl fmt::Display for RunningCluster {
 
 impl RunningCluster {
     /// Asks the member at a client URL. It only answers if it has a quorum.
-    pub(super) async fn query(connector: &Connector, url: &str) -> Result<Self, EtcdError> {
+    pub(in crate::bootstrap) async fn query(connector: &Connector, url: &str) -> Result<Self, EtcdError> {
         let mut client = connector.remote(&[url]).await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
         Ok(Self {
@@ -59,7 +59,7 @@ impl RunningCluster {
 
     /// The cluster's entry for this member. A member that has never started has no name there, only peer
     /// URLs.
-    pub(super) fn own_entry(&self, context: &MemberContext) -> Option<&Member> {
+    pub(in crate::bootstrap) fn own_entry(&self, context: &MemberContext) -> Option<&Member> {
         let own = &context.member;
         let by_name = self.members.iter().find(|member| member.name() == own.name);
         by_name.or_else(|| {
@@ -71,7 +71,10 @@ impl RunningCluster {
     }
 
     /// A learner that this member added before peer TLS was switched. It has never started, and can't any more.
-    pub(super) fn own_learner_with_other_scheme(&self, context: &MemberContext) -> Option<&Member> {
+    pub(in crate::bootstrap) fn own_learner_with_other_scheme(
+        &self,
+        context: &MemberContext,
+    ) -> Option<&Member> {
         let own_urls = &context.member.peer_urls;
         let addresses: Vec<_> = own_urls.iter().filter_map(|url| host_port(url)).collect();
         let has_own_address =
@@ -84,7 +87,7 @@ impl RunningCluster {
         })
     }
 
-    pub(super) fn listed_as(&self, context: &MemberContext) -> ListedAs {
+    pub(in crate::bootstrap) fn listed_as(&self, context: &MemberContext) -> ListedAs {
         match self.own_entry(context) {
             None => ListedAs::NotListed,
             Some(member) if !member.client_urls().is_empty() => ListedAs::Started,
@@ -98,7 +101,10 @@ impl RunningCluster {
     ///
     /// With such a quorum the member can be removed however many other voters are down: removing a voter that
     /// doesn't run never costs the quorum, and etcd applies one membership change at a time.
-    pub(super) async fn confirm_quorum_without(&mut self, context: &MemberContext) -> Result<(), String> {
+    pub(in crate::bootstrap) async fn confirm_quorum_without(
+        &mut self,
+        context: &MemberContext,
+    ) -> Result<(), String> {
         let listed = list_members(&mut self.client.clone(), Consistency::Quorum).await;
         if let Ok(listed) = &listed {
             self.members = listed.members().to_vec();
@@ -118,7 +124,10 @@ impl RunningCluster {
     }
 
     /// The statuses of the other voters that answer and know a leader.
-    pub(super) async fn other_voter_statuses(&self, context: &MemberContext) -> Vec<StatusResponse> {
+    pub(in crate::bootstrap) async fn other_voter_statuses(
+        &self,
+        context: &MemberContext,
+    ) -> Vec<StatusResponse> {
         let queries = self.other_voters(context).map(|voter| async {
             let mut client = context.connector.remote(voter.client_urls()).await.ok()?;
             let status = call("status", CALL_TIMEOUT, client.status()).await.ok()?;

@@ -1,0 +1,5 @@
+//! Checks whether snapshots in the store still exist, and belong to this cluster's history.
+
+pub(super) mod external_snapshots;
+pub(super) mod full_presence;
+pub(super) mod lineage;
