@@ -174,7 +174,7 @@ impl Bootstrap {
                 self.publish_stale_data(&observation).await;
             }
         }
-        let initial_cluster = self.carry_out(decision, &observation, attempts).await?;
+        let initial_cluster = self.execute(decision, &observation, attempts).await?;
         let context = &self.context;
         let file = context.config_file();
         let config =
@@ -250,7 +250,7 @@ impl Bootstrap {
         Ok(scheme.map(str::to_owned))
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         decision: Decision,
         observation: &Observation,

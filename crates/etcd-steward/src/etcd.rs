@@ -33,7 +33,7 @@ pub enum Consistency {
 /// Connects to the members of one cluster, with TLS if the scheme of their URLs is `https`.
 #[derive(Debug, Clone)]
 pub struct Connector {
-    /// Folder with the authority of etcd's certificates.
+    /// Folder with the CA of etcd's certificates.
     pub tls: PathBuf,
     /// Folder with the client certificate.
     pub client_tls: PathBuf,
@@ -147,9 +147,9 @@ impl Connector {
     async fn tls_options(&self, name: Option<&str>) -> Result<TlsOptions, EtcdError> {
         let client = |file: &str| read(self.client_tls.join(file));
         let identity = Identity::from_pem(client(tls::CLIENT_CERT).await?, client(tls::CLIENT_KEY).await?);
-        let authority = read(self.tls.join(tls::CLIENT_CA)).await?;
+        let ca = read(self.tls.join(tls::CLIENT_CA)).await?;
         let options = TlsOptions::new()
-            .ca_certificate(Certificate::from_pem(authority))
+            .ca_certificate(Certificate::from_pem(ca))
             .identity(identity);
         Ok(match name {
             Some(name) => options.domain_name(name),

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 /// Why there is no usable configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The configuration, or the certificate of an authority that it names, can't be read.
+    /// The configuration, or the certificate of a CA that it names, can't be read.
     #[error("read {path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
     /// The file isn't a YAML mapping.
@@ -39,35 +39,35 @@ pub struct StartConfig {
 pub struct ConfigHash {
     /// Hash of the options.
     pub options: String,
-    /// Hash of the trusted certificate authorities. Empty without TLS.
-    pub authorities: String,
+    /// Hash of the trusted CAs. Empty without TLS.
+    pub trusted_cas: String,
 }
 
 impl ConfigHash {
-    /// The hash of a configuration and of the authorities in the files that it names.
+    /// The hash of a configuration and of the CAs in the files that it names.
     pub fn of(config: &Map<String, Value>) -> Result<Self, ConfigError> {
         let read = |path: PathBuf| std::fs::read(&path).map_err(|source| ConfigError::Read { path, source });
-        let authorities = tls_files(config, &["trusted-ca-file"]).map(read);
+        let trusted_cas = tls_files(config, &["trusted-ca-file"]).map(read);
         Ok(Self {
             options: etcd_config_hash(config),
-            authorities: certificates_hash(authorities.collect::<Result<Vec<_>, _>>()?),
+            trusted_cas: certificates_hash(trusted_cas.collect::<Result<Vec<_>, _>>()?),
         })
     }
 }
 
-/// `options.authorities`, as the launcher stores it.
+/// `options.trusted_cas`, as the launcher stores it.
 impl fmt::Display for ConfigHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.options, self.authorities)
+        write!(f, "{}.{}", self.options, self.trusted_cas)
     }
 }
 
 impl From<&str> for ConfigHash {
     fn from(text: &str) -> Self {
-        let (options, authorities) = text.split_once('.').unwrap_or((text, ""));
+        let (options, trusted_cas) = text.split_once('.').unwrap_or((text, ""));
         Self {
             options: options.to_owned(),
-            authorities: authorities.to_owned(),
+            trusted_cas: trusted_cas.to_owned(),
         }
     }
 }
@@ -232,10 +232,10 @@ mod tests {
         let first = hash(1);
         assert_eq!(ConfigHash::from(first.to_string().as_str()), first);
         let other = hash(2);
-        assert!(other.options != first.options && other.authorities == first.authorities);
+        assert!(other.options != first.options && other.trusted_cas == first.trusted_cas);
         std::fs::write(&ca, "old and new").unwrap();
         let rotated = hash(1);
-        assert!(rotated.options == first.options && rotated.authorities != first.authorities);
+        assert!(rotated.options == first.options && rotated.trusted_cas != first.trusted_cas);
         let plain = ConfigHash::of(&Map::new()).unwrap();
         assert_eq!(ConfigHash::from(plain.to_string().as_str()), plain);
     }

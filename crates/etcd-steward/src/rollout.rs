@@ -1,4 +1,4 @@
-//! Rolls out a changed etcd configuration, or a changed certificate authority, by restarting the etcd
+//! Rolls out a changed etcd configuration, or a changed CA, by restarting the etcd
 //! process. One member restarts at a time, and only while all others serve: the followers in the order of
 //! their ordinals, then the leader, after it has handed over the leadership.
 //!
@@ -131,7 +131,7 @@ impl Rollout {
         let limit = RESTART_ALONE_AFTER + RESTART_ALONE_STAGGER * ordinal;
         // An etcd that refuses the new certificate of its steward refuses those of all clients.
         let serves = context.status.read(votes)
-            && (running.authorities == configured.authorities || self.accepts_connections().await);
+            && (running.trusted_cas == configured.trusted_cas || self.accepts_connections().await);
         let may_restart = if has_no_vote_for(limit, without_vote_since, serves) {
             self.may_restart_alone(&running, config, old_scheme)?
         } else if old_scheme.is_some() {

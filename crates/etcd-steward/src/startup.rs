@@ -1,4 +1,4 @@
-//! `serve`: starts all tasks of the steward, and runs until it has to stop.
+//! The command `serve`: starts all tasks of the steward, and runs until the steward has to stop.
 
 mod api;
 mod cluster;
@@ -46,7 +46,7 @@ impl Setup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stopped {
     BySignal,
-    /// It has to start again, with the new configuration.
+    /// The steward has to start again, with its new configuration.
     ByChangedConfig,
 }
 
@@ -111,7 +111,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// etcd keeps running meanwhile.
+/// Cancels `shutdown` when the steward's configuration differs from `text`. etcd keeps running.
 fn stop_when_config_changes(args: &Args, text: String, shutdown: CancellationToken) {
     let folder = args.config.clone();
     // Not a task: it blocks until the process ends, and the runtime would wait for it.

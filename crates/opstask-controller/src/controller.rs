@@ -279,7 +279,7 @@ impl TaskController {
                 &self.context,
                 task,
                 context.etcd.as_deref(),
-                handler.aftermath(&progress),
+                handler.recovery_hint(&progress),
             )
             .await;
         }
@@ -321,8 +321,8 @@ async fn execute_unless_preempted(
 }
 
 fn failure(handler: &dyn Handler, mut progress: TaskProgress, mut error: TaskError) -> Transition {
-    if let Some(aftermath) = handler.aftermath(&progress) {
-        error.message = format!("{}. {aftermath}", error.message);
+    if let Some(recovery_hint) = handler.recovery_hint(&progress) {
+        error.message = format!("{}. {recovery_hint}", error.message);
     }
     progress.message.clone_from(&error.reason);
     Transition::Fail(progress, error)

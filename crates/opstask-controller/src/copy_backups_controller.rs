@@ -1,4 +1,5 @@
-//! The kind EtcdCopyBackupsTask. Each gets an EtcdOpsTask of its name, which does the work, and shows the status of that.
+//! The controller of EtcdCopyBackupsTasks. Each gets an EtcdOpsTask of the same name, which does the work,
+//! and mirrors that task's status.
 
 use std::sync::Arc;
 
@@ -50,7 +51,7 @@ impl Reconciler for CopyBackupsController {
     async fn reconcile(&self, copy: Arc<EtcdCopyBackupsTask>) -> Result<Action, ReconcileError> {
         let client = &self.context.client;
         if copy.metadata.deletion_timestamp.is_some() {
-            // etcd-druid has added it. Kubernetes deletes the EtcdOpsTask, which stops the Job.
+            // etcd-druid has added the finalizer. Kubernetes deletes the EtcdOpsTask, which stops the Job.
             let removed = finalizers::remove(client, &*copy, finalizer::DRUID).await;
             removed.map_err(request_error("remove the finalizer"))?;
         } else if !copy
@@ -91,14 +92,15 @@ impl Reconciler for CopyBackupsController {
     }
 }
 
-/// By its conditions: one that etcd-druid has carried out has no state.
+/// Whether a copy has ended. Its conditions decide, because a copy that etcd-druid has run has no state.
 fn has_ended(conditions: &[Condition]) -> bool {
     conditions.iter().any(|found| {
         found.is_true() && [condition::SUCCEEDED, condition::FAILED].contains(&found.type_.as_str())
     })
 }
 
-/// As with etcd-druid, there is no time limit, and the snapshots are copied even if no final one has come.
+/// The EtcdOpsTask for a copy. As with etcd-druid, it has no time limit, and by default copies even if no
+/// final snapshot comes.
 fn ops_task(copy: &EtcdCopyBackupsTask) -> EtcdOpsTask {
     let mut config = copy.spec.copy.clone();
     if let Some(wait) = &mut config.wait_for_final_snapshot {
@@ -120,7 +122,7 @@ fn ops_task(copy: &EtcdCopyBackupsTask) -> EtcdOpsTask {
     task
 }
 
-/// `task` is `None` if the EtcdOpsTask of that name is somebody else's.
+/// The status of a copy, from its EtcdOpsTask. `task` is `None` if the task of that name has another owner.
 fn status(copy: &EtcdCopyBackupsTask, task: Option<&EtcdOpsTask>) -> EtcdCopyBackupsTaskStatus {
     let mut of_task = task.and_then(|task| task.status.clone()).unwrap_or_default();
     let failed = find_condition(&of_task.conditions, condition::SUCCEEDED).filter(|found| found.is_false());

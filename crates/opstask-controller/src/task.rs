@@ -1,4 +1,4 @@
-//! What a type of task implements.
+//! The [`Handler`] that each type of task implements, and the context, progress and errors of a task.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,8 +35,9 @@ pub(crate) trait Handler: Send + Sync {
     /// Stops what still runs, because the task has failed or is being deleted. The next task of the Etcd waits for it.
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError>;
 
-    /// For users: the state in which a task leaves the cluster if it ends now, and what to do. `None` if that is as before.
-    fn aftermath(&self, _progress: &TaskProgress) -> Option<&'static str> {
+    /// Tells users in which state the cluster is if the task ends now, and what to do. `None` if the cluster
+    /// is unchanged.
+    fn recovery_hint(&self, _progress: &TaskProgress) -> Option<&'static str> {
         None
     }
 }
@@ -47,7 +48,7 @@ pub(crate) struct TaskContext {
     pub(crate) task: EtcdOpsTask,
     /// The Etcd that the task names. `None`: the API server has none of that name.
     pub(crate) etcd: Option<Arc<Etcd>>,
-    /// The members of that Etcd.
+    /// The members of the task's Etcd.
     pub(crate) members: Vec<Arc<EtcdMember>>,
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct TaskProgress {
     pub(crate) steps: Vec<TaskStep>,
     /// `status.progress`: a short text for users.
     pub(crate) message: String,
-    /// As far as it is known.
+    /// The task's result so far.
     pub(crate) result: Box<TaskResult>,
 }
 
@@ -85,7 +86,7 @@ impl TaskProgress {
         })
     }
 
-    /// Whether a step is still to be done. If so, it is recorded as started.
+    /// Records a step as started, and returns whether it still has to be completed.
     pub(crate) fn enter(&mut self, step: &str) -> bool {
         if !self.has_started(step) {
             self.steps.push(TaskStep {
@@ -99,7 +100,7 @@ impl TaskProgress {
         !self.has_completed(step)
     }
 
-    /// Completes the step that was entered last. The next one begins when that is in the status.
+    /// Completes the step that was entered last. The next step begins after the status is written.
     pub(crate) fn complete(&mut self, message: String) -> Execution {
         if let Some(step) = self.steps.last_mut() {
             (step.completed_at, step.message) = (Some(Time(Timestamp::now())), Some(message));
@@ -122,10 +123,11 @@ impl TaskProgress {
 /// What [`Handler::execute`] achieved.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Execution {
-    /// A steward works on it. The next call comes when the operation changes, and at least every 30 seconds.
+    /// A steward runs an operation for the task. The handler is called again when the operation changes, and
+    /// at least every 30 seconds.
     Running(OperationRef),
-    /// A Job, another controller or the members work on it. The next call comes when the task's Job or the state of a
-    /// member changes, and after this time at the latest.
+    /// A Job, another controller or the members do the work. The handler is called again when the task's Job
+    /// or the state of a member changes, and after this time at the latest.
     Waiting(Duration),
     /// The task has succeeded. The text is a sentence about the result, for conditions and Events.
     Done(String),
@@ -135,7 +137,7 @@ pub(crate) enum Execution {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OperationRef {
     pub(crate) steward: Target,
-    /// The operation's id at that steward.
+    /// The operation's ID at its steward.
     pub(crate) id: String,
 }
 

@@ -107,7 +107,7 @@ impl BackupOwner {
     async fn own_backups(&self) -> BackupError {
         let context = &self.context;
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let (found, other_fulls) = mpsc::channel(1);
+        let (found, external_snapshots) = mpsc::channel(1);
         let snapshotter = match Box::pin(Snapshotter::start(context)).await {
             Ok(snapshotter) => snapshotter,
             Err(error) => return error,
@@ -119,7 +119,7 @@ impl BackupOwner {
         let fence = snapshotter.fence().clone();
         // Boxed: together the futures are too large for the stack of a thread.
         tokio::select! {
-            ended = Box::pin(snapshotter.run(requests, other_fulls)) => match ended {
+            ended = Box::pin(snapshotter.run(requests, external_snapshots)) => match ended {
                 Ok(never) => match never {},
                 Err(error) => error,
             },

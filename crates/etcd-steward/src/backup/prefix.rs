@@ -97,8 +97,8 @@ impl PrefixClusters {
         })
     }
 
-    /// The same for the newest delta without a manifest, if it is so recent that its cluster must be assumed
-    /// to exist.
+    /// Runs [`Self::check_unnamed`] on the newest delta without a manifest, if the delta is so recent that
+    /// its cluster must be assumed to exist.
     pub(super) async fn check_recent_unnamed(
         &self,
         context: &BackupContext,
@@ -130,7 +130,7 @@ fn delta_period(settings: &BackupSettings) -> Duration {
     settings.delta_period.unwrap_or(MAX_LISTING_INTERVAL)
 }
 
-/// For messages.
+/// Describes a cluster for messages to users.
 pub(super) fn describe(origin: &Origin) -> String {
     let Origin {
         cluster,

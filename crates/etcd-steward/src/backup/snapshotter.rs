@@ -119,12 +119,12 @@ impl Snapshotter {
         &self.fence
     }
 
-    /// Runs until an error after which the backup owner has to start again. `other_fulls` are full snapshots
+    /// Runs until an error after which the backup owner has to start again. `external_snapshots` are full snapshots
     /// of this cluster that something else has stored.
     pub(super) async fn run(
         mut self,
         mut requests: mpsc::Receiver<SnapshotRequest>,
-        mut other_fulls: mpsc::Receiver<StoredSnapshot>,
+        mut external_snapshots: mpsc::Receiver<StoredSnapshot>,
     ) -> Result<Infallible, BackupError> {
         loop {
             self.start_full();
@@ -137,7 +137,7 @@ impl Snapshotter {
                 finished = self.jobs.finished() => self.finish(finished).await?,
                 request = requests.recv() => self.accept(request.ok_or(BackupError::NotLeader)?).await?,
                 due = self.schedule.next_due() => self.handle_due(due).await?,
-                Some(full) = other_fulls.recv() => self.adopt(&full),
+                Some(full) = external_snapshots.recv() => self.adopt(&full),
             }
         }
     }

@@ -25,7 +25,7 @@ use tracing::{debug, warn};
 use super::{context::BackupContext, prefix::PrefixClusters};
 use crate::backup_handle::NewestChain;
 
-/// At the start, the owner has more urgent work.
+/// The delay of the first verification: a new backup owner has more urgent work.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
 /// How often new deltas are verified. A new full snapshot is verified at once.
 const INTERVAL: Duration = Duration::from_hours(1);

@@ -65,7 +65,7 @@ pub(super) struct Observation {
     pub(super) data_dir: Option<DataDir>,
     /// The recovery that this member takes part in.
     pub(super) recovery: Option<Recovery>,
-    /// What a restore can't bring back, as far as it was reported.
+    /// The revisions that a restore can't bring back, as far as they were reported.
     pub(super) uncovered: Option<UncoveredRevisions>,
     /// Details for users, about everything that isn't as it should be.
     pub(super) notes: Vec<String>,
@@ -76,14 +76,15 @@ pub(super) struct Observation {
 pub(super) struct Setbacks {
     /// How often in a row etcd has ended soon after its start.
     pub(super) crashes: u32,
-    /// How often in a row it has panicked just before.
+    /// How often in a row etcd has just panicked.
     pub(super) panics: u32,
     /// Whether an earlier attempt hasn't led to a start.
     pub(super) was_blocked: bool,
 }
 
 impl Setbacks {
-    /// Whether only the others can say why the member doesn't start. After one crash they may need its vote instead.
+    /// Whether to wait for the other members, because only they can say why this one doesn't start. After a
+    /// single crash they may need its vote instead.
     fn need_answers(self) -> bool {
         self.was_blocked || self.crashes.max(self.panics) > 1
     }

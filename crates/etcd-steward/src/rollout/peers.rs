@@ -74,7 +74,7 @@ async fn query_peer(
     let status = record.and_then(|record| record.status);
     let is_updated = status.as_ref().map(|status| {
         status.observed_config_hash.as_deref() == Some(configured.options.as_str())
-            && status.observed_tls_hash.as_deref().unwrap_or_default() == configured.authorities
+            && status.observed_tls_hash.as_deref().unwrap_or_default() == configured.trusted_cas
     });
     let is_restarting = is_replaced
         || status.is_some_and(|status| {

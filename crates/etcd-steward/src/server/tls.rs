@@ -36,7 +36,7 @@ pub enum TlsError {
 pub enum Caller {
     /// It has no certificate that this steward accepts.
     Anonymous,
-    /// It has a client certificate for this Etcd, or one of the user's own authority. Holds the URI or the
+    /// It has a client certificate for this Etcd, or one of the user's own CA. Holds the URI or the
     /// subject.
     Client(String),
     /// A controller of Druid. Holds its name.
@@ -58,8 +58,8 @@ type Fingerprint = BTreeMap<&'static str, (Option<SystemTime>, u64)>;
 #[derive(Debug)]
 pub struct LoadedCertificates {
     pub server: Arc<ServerConfig>,
-    /// Of the authorities that the etcd-controller has issued.
-    pub authorities_hash: String,
+    /// Of the CAs that the etcd-controller has issued.
+    pub ca_hash: String,
     custom: Option<CustomCertificates>,
 }
 
@@ -67,8 +67,8 @@ pub struct LoadedCertificates {
 #[derive(Debug, Clone)]
 struct CustomCertificates {
     server: Arc<CertifiedKey>,
-    /// Authorities of the clients.
-    authorities: RootCertStore,
+    /// CAs of the clients.
+    trusted_cas: RootCertStore,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -155,7 +155,7 @@ impl Certificates {
 fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<LoadedCertificates, TlsError> {
     let [ca, cert, key] = MANAGED.map(|file| folder.join(file));
     let managed = Arc::new(certified(&cert, &key)?);
-    let authorities_hash = certificates_hash([content(&ca)?]);
+    let ca_hash = certificates_hash([content(&ca)?]);
     let mut roots = RootCertStore::empty();
     add_roots(&mut roots, &ca)?;
     let custom = read_custom(folder).unwrap_or_else(|error| {
@@ -168,7 +168,7 @@ fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<L
         previous_custom.cloned()
     });
     if let Some(custom) = &custom {
-        roots.roots.extend_from_slice(&custom.authorities.roots);
+        roots.roots.extend_from_slice(&custom.trusted_cas.roots);
     }
     // A caller without a certificate is refused by the API, with a reason, and not by the handshake.
     let mut server = ServerConfig::builder()
@@ -180,7 +180,7 @@ fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<L
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(LoadedCertificates {
         server: Arc::new(server),
-        authorities_hash,
+        ca_hash,
         custom,
     })
 }
@@ -191,12 +191,12 @@ fn read_custom(folder: &Path) -> Result<Option<CustomCertificates>, TlsError> {
     if !cert.exists() {
         return Ok(None);
     }
-    let mut authorities = RootCertStore::empty();
-    add_roots(&mut authorities, &ca)?;
+    let mut trusted_cas = RootCertStore::empty();
+    add_roots(&mut trusted_cas, &ca)?;
     Ok(Some(CustomCertificates {
         server: Arc::new(certified(&cert, &key)?),
-        verifier: verifier(authorities.clone(), &ca)?,
-        authorities,
+        verifier: verifier(trusted_cas.clone(), &ca)?,
+        trusted_cas,
     }))
 }
 
@@ -297,7 +297,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes a new certificate that is its own authority, and its key.
+    /// Writes a new certificate that is its own CA, and its key.
     fn write_certificate(folder: &Path, [ca, cert, key]: [&str; 3]) {
         let pair = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();

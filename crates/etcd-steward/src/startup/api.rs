@@ -24,7 +24,7 @@ pub(super) fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
     } else {
         let folder = args.steward_tls.clone();
         let certificates = Arc::new(Certificates::new(folder, &cluster.namespace, &cluster.name));
-        let report = report_authorities(Arc::clone(&certificates), api.context.status.clone());
+        let report = report_trusted_cas(Arc::clone(&certificates), api.context.status.clone());
         let shutdown = tasks.shutdown.clone();
         tasks.spawn("certificates", async move {
             tokio::select! {
@@ -42,11 +42,11 @@ pub(super) fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
     });
 }
 
-/// Reports whom this steward trusts, so that the etcd-controller can replace the authority.
-async fn report_authorities(certificates: Arc<Certificates>, status: Status) {
+/// Reports whom this steward trusts, so that the etcd-controller can replace the CA.
+async fn report_trusted_cas(certificates: Arc<Certificates>, status: Status) {
     loop {
         if let Ok(loaded) = certificates.load() {
-            let hash = loaded.authorities_hash.clone();
+            let hash = loaded.ca_hash.clone();
             status.update(|status| status.observed_steward_tls_hash = Some(hash));
         }
         sleep(RECHECK_INTERVAL).await;

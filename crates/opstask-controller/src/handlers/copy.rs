@@ -105,7 +105,8 @@ impl EtcdCopyBackups {
         Ok(job)
     }
 
-    /// The one that the task names, or one of its own: the namespace's default one may have an identity in the cloud.
+    /// The ServiceAccount of the Job: the one that the task names, or a new one. The namespace's default
+    /// account may have an identity in the cloud.
     async fn service_account(
         &self,
         task: &EtcdOpsTask,
@@ -120,7 +121,7 @@ impl EtcdCopyBackups {
         }
         let account = ServiceAccount {
             metadata: ObjectMeta {
-                // That of an earlier task of this name may be about to be deleted.
+                // With the UID: the account of an earlier task of this name may be about to be deleted.
                 name: Some(format!(
                     "{}-{:.8}",
                     job_name(task),

@@ -35,7 +35,7 @@ impl Handler for OnDemandMaintenance {
         Duration::from_hours(1)
     }
 
-    /// The steward checks the members again before each one.
+    /// Requires healthy members. The steward checks them again before it defragments each member.
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
         preconditions::of_etcd(context, |etcd| {
             [
@@ -85,8 +85,9 @@ impl Handler for OnDemandMaintenance {
 }
 
 impl OnDemandMaintenance {
-    /// The steward is recorded before it is asked. The leadership moves during a defragmentation, and if the new leader's
-    /// steward were asked after a lost answer, two members could be defragmented at once.
+    /// Starts or follows the operation of one step. The steward is recorded before it is asked: the
+    /// leadership moves during a defragmentation, and if the new leader's steward were asked after a lost
+    /// answer, two members could be defragmented at once.
     async fn run(
         &self,
         context: &TaskContext,
@@ -139,7 +140,8 @@ impl OnDemandMaintenance {
     }
 }
 
-/// Each attempt begins with the first member again, and may move the leadership.
+/// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]: each attempt
+/// begins with the first member again, and may move the leadership.
 fn count_failure(mut error: TaskError, progress: &mut TaskProgress) -> TaskError {
     if let Some(step) = progress.steps.last_mut() {
         let failures = step.failures.get_or_insert(0);
@@ -193,7 +195,7 @@ fn defragment_request(
     })
 }
 
-/// Returns a few words about what was done.
+/// Adds the outcome of an operation to `result`, and returns a short summary.
 fn add_result(result: &mut MaintenanceResult, done: Option<operation::Result>) -> String {
     match done {
         Some(operation::Result::Compact(compacted)) => {

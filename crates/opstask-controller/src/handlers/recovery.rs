@@ -39,11 +39,13 @@ const RESTORE: &str = "Restore";
 const JOIN: &str = "Join";
 const SNAPSHOT: &str = "Snapshot";
 
-/// For this time, all members have to answer. A pod that only restarts may have the newest data.
+/// How long a recovery waits for all members to answer. A pod that only restarts may have the newest data.
 const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
-/// A member that takes longer may need what the lock holds back: a new spec, or a new volume.
+/// How long members have to join. A slower member may need what the lock holds back: a new spec, or a new
+/// volume.
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
-/// Changes of EtcdMembers trigger a reconcile. This is for members that report in Leases, and for the progress.
+/// Polls for progress, and for members that report in Leases. Changes of EtcdMembers trigger a reconcile at
+/// once.
 const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from_secs(5));
 
 pub(crate) struct QuorumLossRecovery {
@@ -57,7 +59,7 @@ impl Handler for QuorumLossRecovery {
         Duration::from_hours(3)
     }
 
-    /// The first step asks the members themselves.
+    /// Checks only the Etcd object. The step `Inspect` asks the members themselves.
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
         let needs_store =
             config(&context.task).is_ok_and(|config| config.source == Some(RecoverySource::Backup));
@@ -118,7 +120,7 @@ impl Handler for QuorumLossRecovery {
         }
     }
 
-    fn aftermath(&self, progress: &TaskProgress) -> Option<&'static str> {
+    fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
             "The recovered cluster serves: the other members join it, and its backups begin, by themselves"
         } else if progress.has_completed(STOP) {
@@ -131,14 +133,14 @@ impl Handler for QuorumLossRecovery {
 }
 
 impl QuorumLossRecovery {
-    /// Ends with the sources in the status, before anything is done.
+    /// The step `Inspect`: lists the possible sources in the status, before any member is changed.
     async fn inspect(
         &self,
         context: &TaskContext,
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        // Recoveries run one at a time, so a lock is left of one whose finalizer was removed.
+        // Recoveries run one at a time, so any lock is left over from a task whose finalizer was removed.
         set_recovery(&self.client, etcd, None).await?;
         let members = self.survey(context, etcd, progress).await;
         if config(&context.task)?.source.is_some() {
@@ -227,7 +229,7 @@ impl QuorumLossRecovery {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let code = snapshot::ERROR_CODE;
-        // If its steward doesn't answer, another one may own the backups by now.
+        // If the operation's steward doesn't answer, another steward may own the backups by now.
         let (steward, operation) =
             if let Ok(Some(found)) = work::operation::find(&self.stewards, etcd, progress).await {
                 found
@@ -259,7 +261,7 @@ fn config(task: &EtcdOpsTask) -> Result<&QuorumLossRecoveryConfig, TaskError> {
     own_config(task.spec.config.quorum_loss_recovery.as_ref())
 }
 
-/// A lock that was left behind is removed by the first step, whatever the state of the cluster.
+/// Fails if the Etcd is ready, unless it has a leftover lock of a recovery, which the first step removes.
 fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.recovery().is_none() && etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
         let message = format!(
@@ -293,7 +295,7 @@ fn plan(context: &TaskContext, members: &[Member]) -> Result<Recovery, TaskError
     remains.plan(task, config(task)?)
 }
 
-/// Nothing is known of a member that the Etcd doesn't list any more.
+/// The member with this name. Its state is unknown if the Etcd doesn't list it any more.
 fn find(members: &[Member], name: &str) -> Member {
     let found = members.iter().find(|member| member.name == name).cloned();
     found.unwrap_or_else(|| Member {

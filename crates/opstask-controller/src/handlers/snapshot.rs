@@ -4,7 +4,7 @@
 //! controller, or a lost answer, the same request finds the operation that runs instead of starting another
 //! one.
 
-pub(crate) mod attempt;
+mod attempt;
 
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -177,7 +177,7 @@ fn request(task: &EtcdOpsTask, attempt: u32) -> Result<CreateSnapshotRequest, Ta
     })
 }
 
-/// What a steward has stored.
+/// The task's result for a steward's finished snapshot operation.
 pub(crate) fn snapshot_result(result: Option<operation::Result>) -> SnapshotResult {
     let snapshot = match result {
         Some(operation::Result::Snapshot(result)) => result.snapshot,

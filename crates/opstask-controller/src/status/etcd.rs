@@ -1,4 +1,5 @@
-//! The fields of an Etcd's status that tasks write: the lock of a recovery, and the intents that have had their turn.
+//! The fields of an Etcd's status that tasks write: the lock of a recovery, and the intent generations
+//! already run.
 
 use api::{
     conditions::task as condition,
@@ -25,7 +26,7 @@ pub(crate) async fn set_recovery(
     patch(client, etcd, json!({"recovery": recovery})).await
 }
 
-/// An error if another task has had the turn of this one's name and generation.
+/// Fails if an earlier task of the same name had this intent generation, or a higher one.
 pub(crate) fn check_intent(etcd: &Etcd, task: &EtcdOpsTask) -> Result<(), TaskError> {
     let earlier = intent_of(task).and_then(|own| {
         let mut recorded = recorded_intents(etcd).iter();
@@ -46,7 +47,7 @@ pub(crate) fn check_intent(etcd: &Etcd, task: &EtcdOpsTask) -> Result<(), TaskEr
     ))
 }
 
-/// To be called for one task at a time, with the Etcd as the API server has it.
+/// Records the task's intent generation in the Etcd. Call it for one task at a time, with an uncached Etcd.
 pub(crate) async fn record_intent(
     client: &Client,
     etcd: &Etcd,
@@ -74,7 +75,8 @@ fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
     etcd.status.as_ref().map_or(&[], |status| &status.task_intents)
 }
 
-/// A merge patch, because different tasks write the two fields. With the UID, it fails for another Etcd of the same name.
+/// Writes status fields with a merge patch, because different tasks write them. The UID makes the patch fail
+/// for another Etcd of the same name.
 async fn patch(client: &Client, etcd: &Etcd, status: Value) -> Result<(), RequestError> {
     let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
     let patch = Patch::Merge(json!({"metadata": {"uid": etcd.uid()}, "status": status}));

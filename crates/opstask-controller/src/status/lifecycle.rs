@@ -27,7 +27,7 @@ pub(crate) fn is_running(task: &EtcdOpsTask) -> bool {
     state(task) == Some(&TaskState::InProgress)
 }
 
-/// Whether something of the task may still have to be stopped.
+/// Whether the task has its finalizer, which means that its work may still have to be stopped.
 pub(crate) fn has_finalizer(task: &EtcdOpsTask) -> bool {
     task.finalizers().iter().any(|name| name == OPS_TASK)
 }
@@ -46,7 +46,7 @@ pub(crate) fn expires_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     is_finished(task).then(|| add(finished_at, ttl))
 }
 
-/// How long the task may run. `of_type` counts unless the spec has a timeout.
+/// How long the task may run: the timeout in its spec, or else `of_type`, the default of its type.
 pub(crate) fn timeout(task: &EtcdOpsTask, of_type: Duration) -> Duration {
     let seconds = task
         .spec

@@ -66,7 +66,7 @@ pub(crate) async fn publish_end(context: &Context, task: &EtcdOpsTask, etcd: Opt
     }
 }
 
-/// Publishes the steps that a task has completed since it was as `before`.
+/// Publishes an Event for each step that is completed in `task`, but not in `before`.
 pub(crate) async fn publish_steps(context: &Context, before: &EtcdOpsTask, task: &EtcdOpsTask) {
     let before = TaskProgress::of(before);
     for step in TaskProgress::of(task).steps {
@@ -80,15 +80,19 @@ pub(crate) async fn publish_steps(context: &Context, before: &EtcdOpsTask, task:
     }
 }
 
-/// Also on the Etcd, since the task is gone.
+/// Publishes that a task was deleted before its end. The Etcd gets the Event too, because the task
+/// disappears.
 pub(crate) async fn publish_cancelled(
     context: &Context,
     task: &EtcdOpsTask,
     etcd: Option<&Etcd>,
-    aftermath: Option<&str>,
+    recovery_hint: Option<&str>,
 ) {
-    let aftermath = aftermath.unwrap_or("What ran for it was stopped");
-    let note = format!("task {} was deleted before its end. {aftermath}", task.name_any());
+    let recovery_hint = recovery_hint.unwrap_or("What ran for it was stopped");
+    let note = format!(
+        "task {} was deleted before its end. {recovery_hint}",
+        task.name_any()
+    );
     if let Some(etcd) = etcd {
         context
             .events

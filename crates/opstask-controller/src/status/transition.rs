@@ -55,7 +55,7 @@ pub(crate) enum Transition {
     Progress(TaskProgress),
     /// Something failed, and is tried again.
     Retry(TaskProgress, TaskError),
-    /// With a sentence about the result.
+    /// The task has succeeded. The text is a sentence about the result.
     Succeed(TaskProgress, String),
     Fail(TaskProgress, TaskError),
 }
@@ -89,7 +89,7 @@ struct NextStatus {
 impl NextStatus {
     fn wait(&mut self, blocked_by: &str) {
         self.set_state(TaskState::Pending);
-        // It has one if it couldn't be decoded before.
+        // A waiting task has the condition `Progressing` only if it couldn't be decoded before.
         let conditions = &mut self.status.conditions;
         conditions.retain(|old| old.type_ != condition::PROGRESSING);
         let message = format!("waits for task {blocked_by} to end");
@@ -217,7 +217,7 @@ impl NextStatus {
         self.status.conditions.push(new);
     }
 
-    /// An operation that is only repeated keeps its time: an unchanged status isn't written.
+    /// Sets `lastOperation`. An unchanged operation keeps its time, so that the status isn't written again.
     fn set_last_operation(&mut self, type_: LastOperationType, state: LastOperationState, description: &str) {
         let description = truncate(description, MAX_DESCRIPTION_BYTES);
         let same = self.status.last_operation.as_ref().is_some_and(|last| {
@@ -234,7 +234,7 @@ impl NextStatus {
         }
     }
 
-    /// An error that occurs again replaces the earlier one.
+    /// Adds an error to `lastErrors`, in place of an identical earlier entry.
     fn add_error(&mut self, error: &TaskError) {
         let error = LastError {
             code: error.code.to_owned(),

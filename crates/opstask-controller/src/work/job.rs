@@ -24,12 +24,14 @@ use crate::{
 };
 
 const ERROR_CODE: &str = "ERR_JOB";
-/// Pods after the first one. Kubernetes waits 10 seconds before the next one, and twice as long each time.
+/// How often a Job's failed pod is replaced. Kubernetes waits 10 seconds at first, and twice as long each
+/// time.
 const RETRIES: i32 = 6;
-/// A change of the Job triggers a reconcile. This is for an event that the watch missed.
+/// How often a running Job is checked, in case the watch has missed a change.
 const RUNNING_RESYNC: Duration = Duration::from_mins(5);
 
-/// `Break` while a Job runs, `Continue` with its report when it has succeeded. Without its pod, there is none.
+/// `Break` while a Job runs, `Continue` with its report when it has succeeded. The report is lost with the
+/// pod.
 pub(crate) type JobFlow = ControlFlow<Execution, Option<JobReport>>;
 
 #[derive(Clone)]
@@ -44,7 +46,8 @@ pub(crate) fn job_name(task: &EtcdOpsTask) -> String {
 }
 
 impl TaskJobs {
-    /// Checks how far the Job is. `wanted` is only awaited if it has to be created. `activity` is what it does, for users.
+    /// Creates the task's Job from `wanted` if it is missing, and checks its progress. `activity` tells users
+    /// what the Job does.
     pub(crate) async fn run(
         &self,
         task: &EtcdOpsTask,
@@ -79,7 +82,7 @@ impl TaskJobs {
         }
     }
 
-    /// Deletes a Job that would go on. One that has ended stays, with its logs.
+    /// Deletes the task's Job if it still runs. A finished Job stays, with its logs.
     pub(crate) async fn cancel(&self, task: &EtcdOpsTask) -> Result<(), TaskError> {
         if let Some(job) = self.own_job(task).await?.filter(is_running) {
             delete(&self.client, &job).await?;

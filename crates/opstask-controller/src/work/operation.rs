@@ -65,7 +65,8 @@ pub(crate) async fn cancel(
     }
 }
 
-/// Records the operation in `progress`, unless it has failed. `code` is that of the error then.
+/// Records a running or successful operation in `progress`. A failed or cancelled one becomes an error with
+/// `code`.
 pub(crate) fn check(
     code: &'static str,
     steward: &Location,
@@ -107,7 +108,7 @@ fn failure(code: &'static str, steward: &Location, operation: &Operation) -> Tas
     }
 }
 
-/// A time of the steward's API as one of Kubernetes.
+/// Converts a timestamp of the steward's API to a Kubernetes time.
 pub(crate) fn time(time: impl TryInto<std::time::SystemTime>) -> Option<Time> {
     Timestamp::try_from(time.try_into().ok()?).ok().map(Time)
 }
@@ -131,7 +132,8 @@ pub(crate) fn is_not_found(error: &StewardError) -> bool {
     matches!(error, StewardError::Call { status, .. } if status.code() == Code::NotFound)
 }
 
-/// A refusal is permanent if only another request or another spec of the Etcd can change the answer.
+/// Converts a steward's error. It is permanent if only another request or another spec of the Etcd can change
+/// the answer.
 pub(crate) fn steward_error(code: &'static str, error: &StewardError) -> TaskError {
     let given_reason = error.given_reason();
     let permanent = match error {

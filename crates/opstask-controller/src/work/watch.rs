@@ -17,7 +17,7 @@ use tracing::debug;
 
 use crate::task::OperationRef;
 
-/// Between two reconciles for the progress of one operation, and after a watch that broke.
+/// The pause between two reconciles for an operation's progress, and after its watch broke.
 const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The key of a task in the controller's queue.
@@ -94,7 +94,7 @@ impl OperationWatcher {
     }
 }
 
-/// Ends with a reconcile of the task: the operation is done, or has to be looked up.
+/// Follows an operation until it ends or the watch breaks, and then triggers a reconcile of the task.
 async fn watch(stewards: Arc<dyn StewardApi>, trigger: Trigger, task: TaskRef, operation: OperationRef) {
     if let Err(error) = trigger_on_progress(&*stewards, &trigger, &task, &operation).await {
         debug!(%task, %error, "the watch of an operation broke");
@@ -103,7 +103,7 @@ async fn watch(stewards: Arc<dyn StewardApi>, trigger: Trigger, task: TaskRef, o
     trigger.reconcile(task);
 }
 
-/// Returns when the operation is done or the stream ends.
+/// Triggers a reconcile at each change of the operation, until the operation or the stream ends.
 async fn trigger_on_progress(
     stewards: &dyn StewardApi,
     trigger: &Trigger,

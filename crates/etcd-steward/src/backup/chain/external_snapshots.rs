@@ -14,12 +14,12 @@ use crate::{
 };
 
 #[derive(Debug, Default)]
-pub(in crate::backup) struct OtherFulls {
-    /// Those that were checked and can't be used.
+pub(in crate::backup) struct ExternalSnapshots {
+    /// Full snapshots that were checked and can't be used.
     rejected: HashSet<SnapshotName>,
 }
 
-impl OtherFulls {
+impl ExternalSnapshots {
     /// A full snapshot that is newer than the owner's. The manifests of the listing must have been read.
     pub(in crate::backup) async fn newest(
         &mut self,

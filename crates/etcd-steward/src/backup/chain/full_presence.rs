@@ -19,13 +19,13 @@ pub(in crate::backup) fn answer_timeout(context: &BackupContext) -> Duration {
     period.map_or(MAX_TIMEOUT, |period| (period / 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
 }
 
-/// Fails if the newest full snapshot [`is_missing`], or if that fails.
+/// Fails if the newest full snapshot [`is_missing`], or if the store can't be listed to confirm its absence.
 pub(in crate::backup) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
     let newest_full = || context.state().chain.full;
     let Some(full) = newest_full() else {
         return Ok(());
     };
-    // Retention may delete it meanwhile, after a newer one was stored.
+    // Retention may delete the snapshot meanwhile, after a newer one was stored.
     if is_missing(context, &full).await? && newest_full().is_some_and(|newest| newest.name == full.name) {
         return Err(BackupError::SnapshotMissing(full.name.to_string()));
     }
@@ -46,8 +46,9 @@ pub(in crate::backup) async fn is_missing(
     Ok(is_not_found(context, full).await)
 }
 
-/// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that names this
-/// cluster, or one of `unnamed`. Those were beside its chain when the owner started.
+/// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that
+/// names this cluster, or one of `unnamed`, the full snapshots of no known cluster that were there when the
+/// owner started.
 pub(in crate::backup) async fn lists_usable_full(
     context: &BackupContext,
     unnamed: &[SnapshotName],

@@ -25,7 +25,7 @@ use crate::{
     etcd::{CALL_TIMEOUT, EtcdError, call},
 };
 
-/// Whose history a chain belongs to. The texts say how that shows.
+/// Whose history a chain belongs to. The texts give the evidence.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::backup) enum Lineage {
     Own,
@@ -59,7 +59,7 @@ impl From<EtcdError> for ReadError {
     }
 }
 
-/// `None` if the snapshot can't be used.
+/// Turns the error of an unusable snapshot into `None`, and passes other errors on.
 pub(in crate::backup) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupError> {
     match read {
         Ok(read) => Ok(Some(read)),
@@ -250,7 +250,7 @@ async fn event_happened(
     }
 }
 
-/// `None` if etcd has compacted the revision that was read.
+/// Turns the error that etcd has compacted the requested revision into `None`.
 fn unless_compacted<T>(read: Result<T, EtcdError>) -> Result<Option<T>, EtcdError> {
     match read {
         Ok(read) => Ok(Some(read)),

@@ -16,12 +16,13 @@ const MAX_CONCURRENT_READS: usize = 16;
 /// A manifest is written within this time after its snapshot, or never.
 const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
-/// Reads each manifest once in the life of the process. Clones share what was read.
+/// A cache of each snapshot's origin, so that the process reads each manifest once. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct Origins {
-    /// `None` if the snapshot has no manifest, or one that doesn't name the cluster.
+    /// The origin of each snapshot that was looked up. `None` if no manifest names its cluster.
     by_name: Arc<Mutex<HashMap<SnapshotName, Option<Origin>>>>,
-    /// Since when this member's cluster stores its backups here, by its ID: after a restore, the same process is in another one.
+    /// Since when this member's cluster stores backups here. Keyed by cluster ID, which a restore changes
+    /// while the process runs.
     since: Arc<Mutex<HashMap<String, Timestamp>>>,
 }
 
@@ -57,7 +58,7 @@ impl Origins {
             .or_insert_with(|| Some(own.clone()));
     }
 
-    /// `None` if the manifest wasn't read, or doesn't name the cluster.
+    /// The origin of a snapshot. `None` if its manifest wasn't read, or doesn't name the cluster.
     pub(in crate::backup) fn get(&self, name: &SnapshotName) -> Option<Origin> {
         self.lock().get(name).cloned().flatten()
     }

@@ -7,11 +7,11 @@ use std::{
 
 use snapstore::SnapshotName;
 
-/// Clones share it.
+/// The result of the latest comparison of key counts. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct PlausibleFulls(Arc<Mutex<Plausibility>>);
 
-/// Names without `.final`.
+/// The names of the compared full snapshots, without `.final`, by their verdict.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct Plausibility {
     pub(in crate::backup) plausible: BTreeSet<SnapshotName>,

@@ -34,7 +34,7 @@ pub(in crate::backup) enum Relation {
 }
 
 impl Origin {
-    /// `None` if the manifest doesn't name the cluster.
+    /// The origin that a manifest records. `None` if it doesn't name the cluster.
     pub(in crate::backup) fn new(metadata: SnapshotMetadata, name: &SnapshotName) -> Option<Self> {
         Some(Self {
             cluster: metadata.cluster_id?,

@@ -8,8 +8,8 @@ use std::{
 use snapstore::{Listing, SnapshotName};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-/// Kept for the life of the process: a steward that becomes the backup owner again doesn't read the same
-/// snapshots again. Clones share it.
+/// The snapshots that were found intact. Kept for the life of the process, so that a steward that becomes the
+/// backup owner again doesn't read them again. Clones share the set.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct VerifiedSnapshots {
     names: Arc<Mutex<BTreeSet<SnapshotName>>>,
@@ -36,7 +36,8 @@ impl VerifiedSnapshots {
         self.lock().retain(|name| listed.contains(name));
     }
 
-    /// Has the newest chain verified soon, because something in the store isn't what was sent.
+    /// Requests an early verification of the newest chain, because an object in the store isn't what was
+    /// sent.
     pub(in crate::backup) fn request_recheck(&self) {
         self.recheck.notify_one();
     }

@@ -14,7 +14,8 @@ use tracing::{debug, info};
 use super::{MAX_LISTING_INTERVAL, PrefixClusters, UNNAMED_CLUSTER, describe};
 use crate::{
     backup::{
-        chain::external_snapshots::OtherFulls, context::BackupContext, findings::precedence::find_unaware,
+        chain::external_snapshots::ExternalSnapshots, context::BackupContext,
+        findings::precedence::find_unaware,
     },
     backup_handle::{BackupError, NewestChain},
 };
@@ -54,7 +55,7 @@ struct PrefixWatch {
     seen_deltas: Option<HashSet<SnapshotName>>,
     /// Consecutive listings without the newest snapshot.
     listings_without: u32,
-    other_fulls: OtherFulls,
+    external_snapshots: ExternalSnapshots,
 }
 
 impl PrefixWatch {
@@ -83,8 +84,8 @@ impl PrefixWatch {
             .await?;
         notify_unaware(context, &clusters).await;
         let cluster = &clusters.origin.cluster;
-        if let Some(full) = self.other_fulls.newest(context, &listing, cluster).await? {
-            // If the last one is still in the channel, the next listing finds this one again.
+        if let Some(full) = self.external_snapshots.newest(context, &listing, cluster).await? {
+            // If the channel is full, the next listing finds this snapshot again.
             let _ = found.try_send(full);
         }
         Ok(())

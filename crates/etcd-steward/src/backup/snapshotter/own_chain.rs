@@ -25,7 +25,7 @@ const HISTORY_UNPROVEN: &str = "HistoryUnproven";
 /// The newest chain, if it belongs to this cluster's history.
 #[derive(Debug)]
 pub(super) struct OwnChain {
-    /// Empty if the cluster has to begin a new chain.
+    /// The chain to continue. Empty if the cluster has to begin a new chain.
     pub(super) chain: NewestChain,
     /// Up to this revision the store has all of the cluster's history.
     pub(super) last_revision: i64,
@@ -37,8 +37,8 @@ pub(super) struct OwnChain {
 }
 
 impl OwnChain {
-    /// `current`: revision of the cluster. Fails if the prefix is another cluster's, or if the store is ahead
-    /// of the cluster.
+    /// Finds the chain to continue for a cluster at revision `current`. Fails if the prefix is another
+    /// cluster's, or if the store is ahead of the cluster.
     pub(super) async fn read(context: &BackupContext, current: i64) -> Result<Self, BackupError> {
         let listing = context.store.list().await;
         let listing = listing.map_err(|source| context.store_error(source))?;
@@ -153,8 +153,8 @@ fn restored_at(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     last.raised_to.or(last.revision).filter(|_| is_newest)
 }
 
-/// The same if the cluster was restored from a member's database, which had later revisions than the backups. As many
-/// revisions before the first one aren't stored.
+/// The revision that counts as stored if the cluster was restored from a member's database that was ahead of
+/// the backups: the cluster's first revision, minus the number of revisions that the backups lack.
 fn restored_beyond(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     let last = completed_restoration(status).filter(|last| last.snapshot.is_none())?;
     let revision = last.revision?;

@@ -51,7 +51,8 @@ pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
     }
 }
 
-/// Returns the time until the next comparison.
+/// Compares the key counts of the full snapshots, reports the result, and returns the time until the next
+/// comparison.
 async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapstore::Result<Duration> {
     let listing = prefix::collectable(context, &context.store, &context.origins).await?;
     let compared = reader.compare(&context.store, listing).await?;
@@ -84,8 +85,8 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
     })
 }
 
-/// A full snapshot whose manifest names no cluster, such as one taken by hand, replaces no older ones either:
-/// a member's restore doesn't use it.
+/// Sorts full snapshots into those that may replace older ones, and the rest. A snapshot whose manifest names
+/// no cluster, such as one taken by hand, replaces none: a member's restore doesn't use it.
 fn plausibility(
     compared: &[(CountedFull, KeyCountVerdict)],
     names_cluster: impl Fn(&SnapshotName) -> bool,
@@ -111,7 +112,7 @@ fn may_be_explained(context: &BackupContext, loss: &KeyLoss) -> bool {
     !loss.has_all_deltas && age < max_age.saturating_add(DELTA_SLACK)
 }
 
-/// Sets the condition; a change is logged, and published as an Event.
+/// Sets the condition `BackupPlausible`. A change is logged, and published as an Event.
 async fn report(context: &BackupContext, status: ConditionStatus, reason: &'static str, message: &str) {
     let before = context.status.read(|member| {
         find_condition(&member.conditions, condition::BACKUP_PLAUSIBLE)

@@ -23,13 +23,13 @@ use crate::{
     volume::{exit_record, identity::ClaimedBy},
 };
 
-/// Allows for a process that is just ending.
+/// How long to wait for the lock of the database, which an exiting process may still hold.
 pub(in crate::bootstrap) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the progress of a long check is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks to whom the volume belongs, then the data. What users should know about it is added to `notes`.
-pub(in crate::bootstrap) async fn check_data_dir(
+pub(super) async fn check_data_dir(
     context: &MemberContext,
     cache: &mut ValidationCache,
     notes: &mut Vec<String>,

@@ -14,7 +14,7 @@ pub(super) enum DataOrigin {
     /// This Etcd's cluster, or at least nothing contradicts that.
     ThisEtcd,
     OtherCluster,
-    /// It can't be decided yet.
+    /// The origin of the data can't be decided yet.
     Unconfirmed,
 }
 
@@ -85,7 +85,7 @@ impl OriginInput<'_> {
         }
     }
 
-    /// No cluster is recorded, or only on this volume.
+    /// Decides by the other members' volumes, if no cluster is recorded, or only on this volume.
     fn decide_by_volumes(&self) -> DataOrigin {
         let majority_of_wanted = majority(self.peer_volumes.len() + 1);
         let clusters = || {

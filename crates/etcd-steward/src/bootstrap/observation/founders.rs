@@ -18,8 +18,9 @@ pub(in crate::bootstrap) fn wanted_cluster(context: &MemberContext) -> Option<Ne
     NewCluster::new(&context.cluster.token, wanted).ok()
 }
 
-/// For data that has only the founders of a cluster that nobody knows of: what it counts as, and why, unless etcd may
-/// start on it. Starting on it forms an empty cluster, so the same must hold as for a member without data.
+/// Checks data that has only the founders of a cluster that nobody knows of. Returns `None` if etcd may start
+/// on it, or else its state and the reason. A start forms an empty cluster, so the rules for a member without
+/// data apply.
 pub(super) fn objection(
     context: &MemberContext,
     data_dir: &DataDir,
@@ -48,7 +49,8 @@ pub(super) fn objection(
     })
 }
 
-/// Whether the data is of a first start with another list, and has nothing that the member has acknowledged.
+/// Whether the data is from a first start with another list of founders, and has nothing that the member has
+/// acknowledged.
 fn are_outdated(context: &MemberContext, data_dir: &DataDir) -> bool {
     let is_other = |wanted: NewCluster| data_dir.cluster_id != Some(wanted.id());
     data_dir.has_only_founders && wanted_cluster(context).is_some_and(is_other)

@@ -39,10 +39,10 @@ struct LogPosition {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogComparison {
-    /// It lacks committed entries, like the log of any member that was down for a while.
+    /// The log lacks committed entries, like that of any member that was down for a while.
     Behind,
     Current,
-    /// It has committed entries that the others don't have.
+    /// The log has committed entries that the other members don't have.
     Ahead,
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn compare_log(
 /// An entry that this member's log must have.
 struct RequiredEntry {
     index: u64,
-    /// Says to users how that is known.
+    /// Tells users why the log must have the entry.
     evidence: String,
 }
 
@@ -111,8 +111,8 @@ async fn entry_in_lease(context: &MemberContext, data_dir: &DataDir) -> Option<R
     })
 }
 
-/// Nothing is committed without the only voter, so it has every entry that another member has reached: by that member's
-/// etcd, steward, record or Lease.
+/// The entry that the log must have if it lists this member as the only voter. Nothing is committed without
+/// that voter, so it has the highest index that another member's etcd, steward, record or Lease shows.
 async fn entry_for_only_voter(
     context: &MemberContext,
     data_dir: &DataDir,
@@ -171,7 +171,7 @@ async fn lacks_entries(
     Some(true)
 }
 
-/// Reads the whole log if the check after a clean exit has skipped that.
+/// The last index in the Raft log. Reads the whole log if the quick check after a clean exit has skipped it.
 async fn last_log_index(path: &Path, data_dir: &DataDir, notes: &mut Vec<String>) -> Option<u64> {
     if data_dir.last_log_index.is_some() {
         return data_dir.last_log_index;
@@ -179,7 +179,7 @@ async fn last_log_index(path: &Path, data_dir: &DataDir, notes: &mut Vec<String>
     let path = path.to_owned();
     match tokio::task::spawn_blocking(move || validate::full(&path, LOCK_TIMEOUT)).await {
         Ok(Verdict::Valid(data_dir)) => data_dir.last_log_index,
-        // Nothing shows that it has more than the database.
+        // Nothing shows that the log has more than the database.
         Ok(Verdict::Invalid { reason }) => {
             notes.push(format!("the data directory is damaged: {reason}"));
             Some(data_dir.consistent_index)
@@ -214,7 +214,7 @@ async fn check_replaceable(
     }
 }
 
-/// The error says why the log can't be compared.
+/// Compares the log with the leader's after [`MIN_PANICS`] panics. The error says why they can't be compared.
 async fn compare_after_panics(
     context: &MemberContext,
     data_dir: &DataDir,

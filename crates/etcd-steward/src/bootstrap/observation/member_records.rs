@@ -105,8 +105,8 @@ impl MemberRecords {
         }
     }
 
-    /// Without a Kubernetes API there is no other record. If the volume is lost too, it depends on the other
-    /// members and the backups.
+    /// Reads the record on this member's volume, the only one without a Kubernetes API. If the volume is lost
+    /// too, the other members and the backups decide.
     fn read_from_volume(context: &MemberContext) -> Self {
         match recorded_cluster(context) {
             Ok(cluster) => Self {
@@ -199,7 +199,8 @@ pub(super) fn recorded_cluster(context: &MemberContext) -> Result<Option<String>
     recorded.inspect_err(|error| warn!(%error, "failed to read this member's record on the volume"))
 }
 
-/// Wherever a member records a cluster, it records its index in that cluster too.
+/// A member's volume according to its status. A member always records its Raft index together with its
+/// cluster.
 fn recorded_volume(member: &str, status: &EtcdMemberStatus) -> Option<PeerVolume> {
     Some(PeerVolume {
         member: member.to_owned(),
@@ -235,7 +236,7 @@ fn current_clusters(statuses: &[EtcdMemberStatus]) -> BTreeSet<String> {
     }
 }
 
-/// From the member that was the last to report on backups.
+/// The uncovered revisions according to the member that last reported on backups.
 fn uncovered_revisions(statuses: &[EtcdMemberStatus]) -> Option<UncoveredRevisions> {
     let snapshots = statuses.iter().map(|status| &status.snapshots);
     let newest = snapshots.max_by_key(|snapshots| snapshots.covered_until.as_ref().map(|until| until.0))?;

@@ -73,7 +73,7 @@ pub(super) fn select_cluster(
 struct Candidate {
     cluster_id: String,
     url: String,
-    /// Those of the member that answered, as its cluster lists them.
+    /// The peer URLs of the member that answered, as its cluster lists them.
     peer_urls: Vec<String>,
 }
 
@@ -158,7 +158,7 @@ fn describe_other_clusters(candidates: &[Candidate], recorded: &BTreeSet<String>
 /// The running cluster that a data directory belongs to.
 pub(super) enum ClusterOfData {
     ListsMember(RunningCluster),
-    /// A majority of its voters answers, and none of them lists the member any more.
+    /// A majority of the cluster's voters answers, and none of them lists the member any more.
     MemberRemoved(RunningCluster),
 }
 

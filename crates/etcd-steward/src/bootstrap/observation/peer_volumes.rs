@@ -18,7 +18,7 @@ pub(super) struct PeerVolume {
     /// Name of the member.
     pub(super) member: String,
     pub(super) contents: VolumeContents,
-    /// A Raft index that it has applied in the cluster of `contents`.
+    /// A Raft index that the member has applied in the cluster of `contents`.
     pub(super) applied_index: u64,
 }
 
@@ -55,7 +55,7 @@ async fn query_volume(context: &MemberContext, member: &ClusterMember) -> anyhow
     Ok(answer.into_inner().volume.unwrap_or_default())
 }
 
-/// Uses the steward's own certificate as client certificate.
+/// Connects to another member's steward, with this steward's own certificate as client certificate.
 async fn connect(context: &MemberContext, member: &ClusterMember) -> anyhow::Result<Channel> {
     let mut endpoint = Endpoint::from_shared(member.steward_url.clone())?;
     if member.steward_url.starts_with("https://") {
@@ -69,7 +69,8 @@ async fn connect(context: &MemberContext, member: &ClusterMember) -> anyhow::Res
     Ok(endpoint.connect().await?)
 }
 
-/// Ignores the answer of any other steward than the one of the expected member: an address may lead anywhere.
+/// The contents that a steward reports. Unknown unless it is the expected member's steward: an address may
+/// lead anywhere.
 fn contents_of(volume: &Volume, etcd_uid: &str, member: &str) -> VolumeContents {
     if volume.etcd_uid != etcd_uid || volume.member != member {
         return VolumeContents::Unknown;
@@ -99,7 +100,7 @@ pub(super) fn summarize(volumes: &[PeerVolume]) -> PeerData {
     }
 }
 
-/// Whether one of them has data of the cluster with this ID.
+/// Whether one of the volumes has data of the cluster with this ID.
 pub(super) fn have_data_of(volumes: &[PeerVolume], cluster: &str) -> bool {
     let mut volumes = volumes.iter();
     volumes.any(|volume| volume.contents.cluster_id() == Some(cluster))

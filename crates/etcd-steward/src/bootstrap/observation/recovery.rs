@@ -24,11 +24,12 @@ use crate::{
     volume::recovery_mark,
 };
 
-/// While etcd runs without serving, it is checked after these times whether it is still wanted.
+/// The first delay between checks whether an etcd that runs without serving is still wanted.
 const FIRST_CHECK: Duration = Duration::from_secs(5);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The recovery that the records have, and what it wants from this member. `data_cluster`: that of its intact data.
+/// This member's role in the recorded recovery, and the recovery itself. `data_cluster`: the cluster of the
+/// member's intact data.
 pub(super) fn observe(
     context: &MemberContext,
     records: &MemberRecords,
@@ -115,8 +116,8 @@ impl RecoveryWatch {
     }
 }
 
-/// Has etcd stopped, so that the bootstrap decides again, if it runs without serving and a recovery wants that, or has
-/// replaced its cluster while this member was cut off. An etcd that serves is never stopped.
+/// Stops an etcd that runs without serving if a recovery demands it, or has replaced its cluster while this
+/// member was cut off. The bootstrap then decides again. An etcd that serves is never stopped.
 pub async fn stop_lost_cluster(context: MemberContext) {
     let (mut status, mut recovery) = (context.status.subscribe(), RecoveryWatch::new(&context));
     while status.wait_for(|status| !is_ready(status)).await.is_ok() {

@@ -18,13 +18,13 @@ use crate::{
 pub(in crate::bootstrap) struct RunningCluster {
     /// The cluster's ID.
     pub(in crate::bootstrap) id: u64,
-    /// All members that it lists.
+    /// All members that the cluster lists.
     pub(in crate::bootstrap) members: Vec<Member>,
     /// A connection to the member that answered.
     pub(in crate::bootstrap) client: Client,
-    /// Client URL of that member.
+    /// Client URL of the member that answered.
     pub(in crate::bootstrap) url: String,
-    /// ID of that member.
+    /// ID of the member that answered.
     pub(in crate::bootstrap) answered_by: u64,
 }
 

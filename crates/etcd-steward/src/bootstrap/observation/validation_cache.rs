@@ -10,7 +10,7 @@ use std::{
 
 use etcd_storage::validate::Verdict;
 
-/// etcd never has as many files; more aren't remembered.
+/// The most files of a data directory whose check is cached. etcd never creates as many.
 const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(in crate::bootstrap) struct ValidationCache {
     last: Option<(DataDirState, Verdict)>,
 }
 
-/// What a check depends on.
+/// Everything that the check of a data directory depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::bootstrap) struct DataDirState {
     /// Whether etcd had ended cleanly, which decides how thorough the check is.
@@ -35,7 +35,7 @@ struct FileState {
 }
 
 impl DataDirState {
-    /// `None` if the directory can't be read.
+    /// Reads the state of all files in a data directory. `None` if the directory can't be read.
     pub(in crate::bootstrap) fn read(data_dir: &Path, clean_exit: bool) -> Option<Self> {
         let mut files = BTreeMap::new();
         if !fs::symlink_metadata(data_dir).ok()?.is_dir() {

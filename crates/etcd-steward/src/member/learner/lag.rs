@@ -9,13 +9,13 @@ use tokio::time::Instant;
 
 use crate::member::{context::MemberContext, status_client::StatusClient};
 
-/// How often a learner asks the others.
+/// How often a learner asks the other members for their Raft index.
 pub(in crate::member) const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a follower does, which is rarely behind.
+/// How often a follower, which is rarely behind, asks the other members for their Raft index.
 pub(in crate::member) const FOLLOWER_INTERVAL: Duration = Duration::from_secs(10);
-/// The monitor waits for this. A later answer counts at the next refresh.
+/// How long the monitor waits for another member's status. A later answer counts at the next refresh.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(750);
-/// In Raft entries. Members of a busy cluster are always a little behind.
+/// The smallest lag that is reported, in Raft entries. Members of a busy cluster are always a little behind.
 const MIN_REPORTED_LAG: u64 = 1000;
 
 /// Asks the other members for their Raft index and keeps the highest.
@@ -31,7 +31,7 @@ pub(in crate::member) struct LearnerLag {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::member) struct ClusterProgress {
     pub(in crate::member) raft_index: u64,
-    /// In bytes.
+    /// The size of the largest database, in bytes.
     pub(in crate::member) db_size: u64,
 }
 
@@ -55,7 +55,7 @@ impl LearnerLag {
         }
     }
 
-    /// Asks the others, unless they were asked within `interval`.
+    /// Asks the other members for their progress, unless they were asked within `interval`.
     pub(in crate::member) async fn refresh(&mut self, interval: Duration) {
         if self.queried_at.is_some_and(|at| at.elapsed() < interval) {
             return;
@@ -70,7 +70,7 @@ impl LearnerLag {
         };
     }
 
-    /// What the others answered last.
+    /// The progress of the other members at the last refresh.
     pub(in crate::member) fn newest(&self) -> ClusterProgress {
         self.newest
     }

@@ -9,9 +9,9 @@ use super::lag::ClusterProgress;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::member) struct LearnerProgress {
-    /// Raft entries that it lacks.
+    /// How many Raft entries the learner lacks.
     pub(in crate::member) entries_behind: u64,
-    /// 0 to 99: only a voter has caught up.
+    /// The progress, from 0 to 99: only a voter has caught up.
     pub(in crate::member) percent: i32,
     pub(in crate::member) message: String,
 }

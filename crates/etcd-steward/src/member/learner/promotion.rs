@@ -28,7 +28,8 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// In Raft entries. With more to apply, etcd refuses requests.
+/// The largest lag, in Raft entries, at which a learner is promoted. With more to apply, etcd refuses
+/// requests.
 const MAX_ENTRIES_BEHIND: u64 = 5000;
 /// etcd's message, on a learner, for calls that only voters answer.
 const LEARNER_MESSAGE: &str = "rpc not supported for learner";
@@ -113,8 +114,8 @@ impl Promotion {
         }
     }
 
-    /// Returns false if the voter has applied many more entries. With an unknown `applied_index` the decision
-    /// is left to etcd.
+    /// Asks one voter to promote this member. Returns false if the voter has applied many more entries. With
+    /// an unknown `applied_index` the decision is left to etcd.
     async fn request_promotion_from(
         &self,
         voter: &ClusterMember,
@@ -137,8 +138,8 @@ impl Promotion {
         call("status of etcd", CALL_TIMEOUT, client.status()).await
     }
 
-    /// The promotion is an entry in the Raft log that each member applies in its own time, so a single member
-    /// list doesn't prove that this member's vote counts everywhere.
+    /// Waits until a majority lists this member as a voter, and nobody contradicts. Each member applies the
+    /// promotion in its own time, so a single member list doesn't prove that the vote counts everywhere.
     async fn wait_for_confirmation(&self) {
         loop {
             match self.reported_roles().await {
@@ -185,7 +186,7 @@ impl Promotion {
         })
     }
 
-    /// The role in another member's own list.
+    /// The role of member `id` in the local member list of the etcd at `urls`.
     async fn role_listed_by(&self, urls: &[String], id: u64) -> Result<ReportedRole, EtcdError> {
         let mut client = self.context.connector.remote(urls).await?;
         let listed = list_members(&mut client, Consistency::Local).await?;
@@ -197,8 +198,8 @@ impl Promotion {
         })
     }
 
-    /// Tries until it succeeds: with the annotation, a member that loses its data would wait for a cluster to
-    /// join.
+    /// Removes the learner annotation, and retries until that succeeds: with the annotation, a member that
+    /// loses its data would wait for a cluster to join.
     async fn remove_learner_annotation(&self) {
         let Some(kubernetes) = &self.context.kubernetes else {
             return;

@@ -23,7 +23,7 @@ use crate::{
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Works while this member is the leader.
+/// Removes unreachable learners while this member is the leader.
 #[derive(Debug)]
 pub struct LearnerRemoval {
     pub context: MemberContext,
@@ -31,7 +31,7 @@ pub struct LearnerRemoval {
     pub timeout: Duration,
 }
 
-/// When each unreachable learner, by ID, was first seen to be so.
+/// Since when each learner, by ID, has been unreachable.
 type UnreachableSince = HashMap<u64, Instant>;
 
 impl LearnerRemoval {

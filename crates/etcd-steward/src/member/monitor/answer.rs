@@ -56,7 +56,7 @@ impl Monitor {
             }
             status.alarms = alarms_of(answer, own_id);
             status.observed_config_hash = Some(config.options.clone());
-            status.observed_tls_hash = Some(config.authorities.clone()).filter(|hash| !hash.is_empty());
+            status.observed_tls_hash = Some(config.trusted_cas.clone()).filter(|hash| !hash.is_empty());
             status.initialization.take_if(|_| !is_learner);
             update_db_sizes(status, answer);
             if let Some(done) = &defragmentation {

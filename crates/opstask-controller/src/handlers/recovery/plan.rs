@@ -180,7 +180,8 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// The one with this name, or else the one with the newest data of the current cluster.
+    /// The survivor to recover from: the named member, or else the member with the newest data of the current
+    /// cluster.
     fn survivor(self, name: Option<&str>) -> Result<(&'a Member, &'a Database), TaskError> {
         let is_candidate = |(member, data): &(&Member, &Database)| {
             name.map_or_else(|| self.is_current(data), |name| member.name == name)

@@ -1,4 +1,4 @@
-//! Asks the stewards of all members what is left.
+//! Asks the stewards of all members which data and backups are left.
 
 use api::{conditions::member::VALIDATING, names, v1alpha1::Etcd};
 use futures::future::join_all;
@@ -12,13 +12,13 @@ use steward_proto::v1::{
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// Whether the spec keeps it. Others are about to be removed by scaling in.
+    /// Whether the spec keeps the member. False if scaling in is about to remove it.
     pub(crate) is_wanted: bool,
-    /// Empty if its steward hasn't answered.
+    /// The answer of the member's steward. Empty without an answer.
     pub(crate) state: GetRecoveryStateResponse,
-    /// Why it hasn't.
+    /// Why the member's steward hasn't answered.
     pub(crate) error: Option<String>,
-    /// What it finds in the store, if it was asked. A Local store may be another one on each node.
+    /// The backups that the member finds, if it was asked. A Local store may differ from node to node.
     pub(crate) backups: Option<Result<GetLatestSnapshotsResponse, String>>,
 }
 
@@ -32,7 +32,7 @@ impl Member {
         self.is(Availability::Unspecified) || (self.is(Availability::Intact) && self.database().is_none())
     }
 
-    /// Whether it will soon know what it has.
+    /// Whether the member is still checking its data directory.
     pub(crate) fn is_validating(&self) -> bool {
         self.state
             .waiting
@@ -51,7 +51,7 @@ impl Member {
         Some((full, latest.deltas.last().unwrap_or(full)))
     }
 
-    /// Its name and its state, for users.
+    /// The member's name and state, for users.
     pub(crate) fn describe(&self) -> String {
         let state = match (&self.error, self.state.availability()) {
             (Some(_), _) => "doesn't answer",

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What one member reports.
+/// The role of the promoted member, as one member reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReportedRole {
     Voter,
