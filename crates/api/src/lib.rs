@@ -14,6 +14,7 @@ pub mod member_record;
 pub mod names;
 pub mod port;
 pub mod quantity;
+pub mod quorum;
 pub mod schedule;
 pub mod steward;
 pub mod v1alpha1;

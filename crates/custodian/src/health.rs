@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use api::{
     conditions::{all_members_ready, all_members_updated, cluster_id_mismatch, member_summary, ready},
     labels::{self, annotation},
+    quorum::majority,
     v1alpha1::{Condition, ConditionStatus, LastError, MemberStatus},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -25,7 +26,7 @@ pub fn quorum(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Cond
         return condition(ConditionStatus::Unknown, reason, message);
     }
     let voters = voters(cluster, members);
-    let quorum = voters / 2 + 1;
+    let quorum = majority(voters);
     let serving = members.iter().filter(|member| member.is_ready()).count();
     let unknown = members
         .iter()

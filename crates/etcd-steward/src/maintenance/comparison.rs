@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::quorum::majority;
 use futures::future::join_all;
 
 use super::{Maintenance, MaintenanceError};
@@ -81,7 +82,9 @@ fn compare_hashes(hashes: &[(MemberId, DataHash)], members: usize) -> Option<Com
     for (_, hash) in hashes {
         *counts.entry(hash).or_insert(0_usize) += 1;
     }
-    let (majority, _) = counts.into_iter().find(|(_, count)| *count > members / 2)?;
+    let (majority, _) = counts
+        .into_iter()
+        .find(|(_, count)| *count >= majority(members))?;
     let differs =
         |hash: &DataHash| hash.compact_revision == majority.compact_revision && hash.hash != majority.hash;
     let differing = hashes.iter().filter(|(_, hash)| differs(hash));

@@ -1,6 +1,8 @@
-//! Raft's majority rule.
+//! Whether enough voters serve for a quorum.
 
 use std::fmt;
+
+use api::quorum::majority;
 
 /// The voters of a cluster, and how many of them work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +19,7 @@ impl Voters {
     }
 
     fn quorum(self) -> usize {
-        self.total / 2 + 1
+        majority(self.total)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Everything that the decision depends on.
 
+use api::quorum::majority;
+
 /// What the member has observed before it decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecisionInput {
@@ -78,7 +80,7 @@ impl ClusterFormation {
     /// have no data.
     pub fn without_record(members: usize, others_without_data: usize) -> Self {
         let may_have_data = members.saturating_sub(1 + others_without_data);
-        if may_have_data < members / 2 + 1 {
+        if may_have_data < majority(members) {
             Self::Never
         } else {
             Self::Unconfirmed

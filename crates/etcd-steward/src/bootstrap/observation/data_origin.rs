@@ -7,6 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use api::quorum::majority;
+
 use crate::volume::contents::VolumeContents;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,10 +131,6 @@ impl OriginInput<'_> {
             DataOrigin::Unconfirmed
         }
     }
-}
-
-fn majority(members: usize) -> usize {
-    members / 2 + 1
 }
 
 /// Like [`majority`], but 0 if there are no others.

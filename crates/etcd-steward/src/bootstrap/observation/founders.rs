@@ -2,6 +2,7 @@
 //! start with the same list. Until the cluster has formed, the spec may still get another one, for example because
 //! the members couldn't reach each other.
 
+use api::quorum::majority;
 use etcd_storage::{cluster::NewCluster, validate::DataDir};
 
 use super::peer_volumes::PeerVolume;
@@ -39,7 +40,7 @@ pub(super) fn objection(
         .iter()
         .filter(|peer| peer.contents == VolumeContents::Unknown);
     let founders = data_dir.voters.unwrap_or(peers.len() + 1);
-    Some(if silent.count() > founders / 2 {
+    Some(if silent.count() >= majority(founders) {
         (
             DataState::Unconfirmed,
             "the members that don't answer may have formed its cluster",

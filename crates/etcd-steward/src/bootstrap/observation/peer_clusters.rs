@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use api::steward::ClusterConfig;
+use api::{quorum::majority, steward::ClusterConfig};
 use etcd_storage::{cluster::Id, validate::DataDir};
 use futures::future::join_all;
 use service::error_chain;
@@ -178,13 +178,13 @@ pub(super) fn find_cluster_of_data(
         let members = cluster.members.iter();
         members.filter(|member| !member.is_learner()).count()
     };
-    let majority = answers.iter().map(voters).max().unwrap_or(0) / 2 + 1;
+    let quorum = majority(answers.iter().map(voters).max().unwrap_or(0));
     let lists_member =
         |cluster: &RunningCluster| cluster.members.iter().any(|listed| listed.id() == member_id);
     if let Some(index) = answers.iter().position(lists_member) {
         return Some(ClusterOfData::ListsMember(answers.swap_remove(index)));
     }
-    if answers.len() < majority {
+    if answers.len() < quorum {
         return None;
     }
     answers.pop().map(ClusterOfData::MemberRemoved)

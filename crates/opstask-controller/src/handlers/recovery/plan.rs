@@ -2,8 +2,11 @@
 
 use std::cmp::Reverse;
 
-use api::v1alpha1::{
-    EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption, RecoveryPhase, RecoverySource,
+use api::{
+    quorum::majority,
+    v1alpha1::{
+        EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption, RecoveryPhase, RecoverySource,
+    },
 };
 use kube::ResourceExt as _;
 use steward_proto::v1::{Availability, Database};
@@ -39,7 +42,11 @@ impl<'a> Remains<'a> {
                 .unwrap_or(all)
         };
         let voters: Vec<_> = self.intact().map(voters).collect();
-        if voters.iter().max().is_some_and(|most| voters.len() > most / 2) {
+        if voters
+            .iter()
+            .max()
+            .is_some_and(|most| voters.len() >= majority(*most))
+        {
             let message = format!(
                 "a majority has its data, and nothing has to be given up: {states}. See why they don't reach each other"
             );

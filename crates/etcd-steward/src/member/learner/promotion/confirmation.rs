@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use api::quorum::majority;
+
 /// The role of the promoted member, as one member reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReportedRole {
@@ -45,7 +47,7 @@ pub(super) fn confirm_voter(reports: &[(String, ReportedRole)]) -> Result<(), Un
         }
     }
     let members = reports.len();
-    if confirmed > members / 2 {
+    if confirmed >= majority(members) {
         Ok(())
     } else {
         Err(Unconfirmed::TooFew { confirmed, members })
