@@ -43,7 +43,7 @@ for name in "${names[@]}"; do
   build_mutant "$name"
 done
 cargo build --workspace
-cargo test --workspace --test steward --no-run
+cargo test --workspace --test shaker --no-run
 
 # The runs mostly wait, so they share the time.
 pids=() found=0

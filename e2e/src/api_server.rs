@@ -19,13 +19,13 @@ use kube::{
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
-
-use crate::{
+use testkit::{
     machine::{free_port, tool},
-    namespace::{TestNamespace, reach_condition},
     pki::Authority,
 };
+use tokio::time::{sleep, timeout};
+
+use crate::namespace::{TestNamespace, reach_condition};
 
 /// The user that [`ApiServer::client`] connects as.
 pub const ADMIN: &str = "admin";

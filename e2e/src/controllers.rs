@@ -12,13 +12,10 @@ use nix::{
     unistd::{Pid, SysconfVar, sysconf},
 };
 use tempfile::TempDir;
+use testkit::machine::{built_binary, free_port};
 use tokio::time::sleep;
 
-use crate::{
-    api_server::ApiServer,
-    audit::NAMESPACE,
-    machine::{built_binary, free_port},
-};
+use crate::{api_server::ApiServer, audit::NAMESPACE};
 
 /// They are also the users that they connect as.
 pub const CONTROLLERS: [&str; 4] = [
@@ -67,7 +64,7 @@ impl Controllers {
             .stdin(Stdio::null())
             .stdout(File::create(self.folder.path().join(format!("{name}.log")))?)
             .spawn()
-            .with_context(|| format!("{}: `just build` builds it", program.display()))?;
+            .with_context(|| format!("{}: `cargo build` builds it", program.display()))?;
         self.processes.push(process);
         Ok(())
     }

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use testkit::machine::execute;
 use tokio::time::sleep;
 
-use crate::{TestNamespace, machine::execute};
+use crate::TestNamespace;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -1,23 +1,28 @@
 //! Shared code of the scenarios: namespaces, manifests, waiting for conditions, etcdctl in pods, stores,
 //! certificates, a client that writes all the time, and an API server without a cluster.
 
+#![allow(missing_debug_implementations, reason = "only tests use this crate")]
+
 pub mod api_server;
 pub mod audit;
+pub mod authority;
 pub mod controllers;
+pub mod edits;
 pub mod etcdctl;
-pub mod machine;
+pub mod interruptions;
 pub mod namespace;
 pub mod node;
-pub mod pki;
 pub mod probe;
 pub mod quorum_loss;
 pub mod simulation;
+pub mod slow_store;
 pub mod store;
+pub mod store_gate;
+pub mod task_flows;
 pub mod tasks;
 pub mod tls;
 
 mod diagnosis;
-mod ports;
 
 pub use namespace::TestNamespace;
 pub use probe::WriteProbe;

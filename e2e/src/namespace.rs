@@ -54,7 +54,7 @@ where
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let client = Client::try_default()
         .await
-        .context("KUBECONFIG must name a cluster with Druid: ./run e2e")?;
+        .context("KUBECONFIG must name a cluster")?;
     let namespace = format!("e2e-{name}-{:04x}", rand::random::<u16>());
     let api = Api::<Namespace>::all(client.clone());
     let ns = TestNamespace::create(&client, &namespace).await?;

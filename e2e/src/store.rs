@@ -6,11 +6,9 @@ use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Map, Value, json};
 use snapstore::{Environment, Listing, Provider, StoreConfig};
+use testkit::machine::{built_binary, execute};
 
-use crate::{
-    TestNamespace,
-    machine::{built_binary, execute},
-};
+use crate::TestNamespace;
 
 /// A kind of store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,14 +5,20 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, TaskState};
 use etcd_client::{Client, Txn, TxnOp};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::{Api, api::DeleteParams};
+use k8s_openapi::api::{
+    batch::v1::Job,
+    core::v1::{PersistentVolume, PersistentVolumeClaim, Pod},
+};
+use kube::{
+    Api, ResourceExt as _,
+    api::{DeleteParams, ListParams},
+};
 use serde_json::{Value, json};
+use testkit::machine::execute;
 
 use crate::{
     TestNamespace,
-    machine::execute,
-    namespace::{etcd, has},
+    namespace::{etcd, example, has},
     probe::{client_address, connect_when_served},
     store::state_dir,
 };
@@ -186,4 +192,26 @@ impl TestNamespace {
             .path
             .into())
     }
+}
+
+/// Waits until a pod of a Job runs, and returns its name.
+pub async fn running_pod(ns: &TestNamespace, job: &str) -> anyhow::Result<String> {
+    ns.wait_until(job, "run", |job: &Job| operator::job::is_ready(job))
+        .await?;
+    let running = ListParams::default()
+        .labels(&format!("job-name={job}"))
+        .fields("status.phase=Running");
+    Ok(ns
+        .api::<Pod>()
+        .list(&running)
+        .await?
+        .items
+        .first()
+        .context("no pod runs")?
+        .name_any())
+}
+
+/// `spec.config` of the task in a file of `examples/`.
+pub fn config_of(file: &str) -> anyhow::Result<Value> {
+    Ok(example(file, "EtcdOpsTask")?["spec"]["config"].take())
 }

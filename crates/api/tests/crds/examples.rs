@@ -1,32 +1,9 @@
-//! The types and the API server know every field of the manifests in `examples/`.
+//! The types know every field of the manifests in `examples/`.
 
-use std::{fs, path::Path};
-
-use anyhow::{Context, Result};
 use api::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask};
-use kube::api::Patch;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-
-use crate::support;
-
-/// All manifests, each with the name of its file.
-fn examples() -> Result<Vec<(String, Value)>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
-    let mut manifests = Vec::new();
-    for entry in fs::read_dir(&folder).with_context(|| format!("list {}", folder.display()))? {
-        let path = entry?.path();
-        let file = path
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
-        let documents: Vec<Value> = serde_saphyr::from_multiple(&fs::read_to_string(&path)?)
-            .with_context(|| format!("parse {file}"))?;
-        manifests.extend(documents.into_iter().map(|manifest| (file.clone(), manifest)));
-    }
-    Ok(manifests)
-}
+use testkit::manifests::{contains, examples};
 
 /// The controllers' types keep every field of an example.
 #[test]
@@ -44,7 +21,7 @@ fn examples_survive_the_types() {
             _ => continue,
         };
         assert!(
-            support::contains(&read, &manifest),
+            contains(&read, &manifest),
             "{file}: {manifest:#}\nis read as {read:#}"
         );
         kinds.push(kind);
@@ -54,19 +31,4 @@ fn examples_survive_the_types() {
         "an example per type of task"
     );
     assert!(kinds.contains(&"Etcd".to_owned()) && kinds.contains(&"EtcdCopyBackupsTask".to_owned()));
-}
-
-/// The API server accepts each example, with strict field validation.
-#[tokio::test]
-#[ignore = "needs the API server of the dev cluster: just test-cluster"]
-async fn cluster_accepts_every_example() -> Result<()> {
-    let client = support::client().await?;
-    for (file, manifest) in examples()? {
-        let api = support::api_of(&client, "default", &manifest).await?;
-        let name = manifest["metadata"]["name"].as_str().context("no name")?;
-        api.patch(name, &support::apply(true), &Patch::Apply(&manifest))
-            .await
-            .with_context(|| file)?;
-    }
-    Ok(())
 }

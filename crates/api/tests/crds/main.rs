@@ -1,9 +1,5 @@
-//! The CRDs: as they are generated, as their objects are decoded, and in a real API server.
+//! The CRDs: as they are generated, and as their objects are decoded.
 
 mod examples;
 mod generated;
-mod server;
-mod stored;
-mod support;
 mod tolerance;
-mod validation;

@@ -5,8 +5,7 @@
 
 use api::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask};
 use serde_json::{Map, Value, json};
-
-use crate::support;
+use testkit::manifests::contains;
 
 /// Reads an object as its kind, and writes it again.
 fn round_trip(kind: &str, object: &Value) -> serde_json::Result<Value> {
@@ -90,7 +89,7 @@ fn every_field_survives() {
     for (kind, _, object) in samples() {
         let written = round_trip(&kind, &object).unwrap();
         assert!(
-            support::contains(&written, &object),
+            contains(&written, &object),
             "{kind}: {object:#}\nis written as {written:#}"
         );
     }

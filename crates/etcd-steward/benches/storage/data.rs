@@ -20,8 +20,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use snapstore::SnapshotName;
-
-use crate::server::Etcd;
+use testkit::etcd_server::Etcd;
 
 /// Revisions and bytes of a value, before the full snapshot and after it; number of keys that are written in
 /// turn.

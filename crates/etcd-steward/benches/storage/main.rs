@@ -11,16 +11,13 @@
 mod data;
 mod measure;
 mod report;
-#[path = "../../../etcd-storage/tests/common/server.rs"]
-#[allow(dead_code, reason = "shared with the tests of the engine")]
-mod server;
 mod steward;
 
 use std::{env, fs, path::Path};
 
 use anyhow::Result;
 use etcd_storage::schema::MinorVersion;
-use server::{Etcd, MemberAddress, binaries};
+use testkit::etcd_server::{Etcd, MemberAddress, binaries};
 
 use self::{
     data::Data,

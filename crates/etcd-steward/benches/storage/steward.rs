@@ -7,11 +7,9 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_storage::{bolt::Db, dump};
+use testkit::etcd_server::Etcd;
 
-use crate::{
-    measure::{Usage, measure},
-    server::Etcd,
-};
+use crate::measure::{Usage, measure};
 
 /// A build of `etcd-steward`.
 pub(crate) struct Steward<'a> {

@@ -15,9 +15,11 @@ use etcd_storage::{
 };
 
 use crate::{
-    generated::{self, files},
+    common::{
+        generated::{self, files},
+        program::{dump, on, steward},
+    },
     image::{Image, REVISION},
-    program::{dump, on, steward},
 };
 
 const MAX_MEMORY_BYTES: u64 = 128 << 20;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use serde_json::Value;
 
-use crate::{
+use crate::common::{
     cases, generated,
     program::{dump, on, restore, run},
 };
@@ -219,13 +219,13 @@ fn plain_http_needs_a_flag() {
         "--store-container=b",
         "--store-endpoint=http://127.0.0.1:1",
     ];
-    let mut command = crate::program::steward(s3);
+    let mut command = crate::common::program::steward(s3);
     command.envs([
         ("AWS_ACCESS_KEY_ID", "key"),
         ("AWS_SECRET_ACCESS_KEY", "secret"),
         ("AWS_REGION", "r"),
     ]);
-    let refused = crate::program::finish(command)
+    let refused = crate::common::program::finish(command)
         .exits(2)
         .prints(&["plain http", "--allow-http"]);
     assert!(!refused.err.contains("secret"));
@@ -405,7 +405,7 @@ fn compaction_keeps_the_newest_record_of_every_key() {
     let data_dir = dir.path().join("restored");
     let restored = restore(&store, &data_dir, &["-o", "json"]).ok().json();
     assert_eq!(restored["snapshots"], serde_json::json!([name]));
-    let live = |dump: &str| crate::fixtures::live_keys(dump);
+    let live = |dump: &str| crate::contents::live_keys(dump);
     assert_eq!(live(&dump(&data_dir)), live(&case.expected()));
     assert!(
         fs::read_dir(&temp).unwrap().next().is_none(),

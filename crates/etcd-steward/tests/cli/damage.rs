@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use crate::{
+use testkit::rng::{Rng, damage};
+
+use crate::common::{
     cases,
     generated::{copy_of, files},
     program::{dump, restore},
-    rng::{Rng, damage},
 };
 
 /// Per compression: 500 in all.

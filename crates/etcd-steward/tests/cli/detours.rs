@@ -3,8 +3,8 @@
 use std::fs;
 
 use crate::{
+    common::program::{CommandOutput, on, restore},
     image::snapshot,
-    program::{CommandOutput, on, restore},
 };
 
 const F10: &str = "Full-00000000-00000010-100";

@@ -1,69 +1,12 @@
 //! Real etcds start from restored data directories.
 
-use std::{collections::BTreeMap, path::Path};
-
-use base64_simd::STANDARD;
 use etcd_storage::schema::MinorVersion;
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use testkit::etcd_server::{Etcd, MemberAddress};
 
 use crate::{
-    cases::{self, Case},
-    fixtures::live_keys,
-    program::{CommandOutput, on},
-    server::{Etcd, MemberAddress, number},
+    common::cases::{self, Case},
+    contents::{keys, keys_of, restore_for},
 };
-
-/// Restores a cluster of one member.
-pub(crate) fn restore_for(
-    minor: MinorVersion,
-    address: &MemberAddress,
-    store: &Path,
-    data_dir: &Path,
-    args: &[&str],
-) -> CommandOutput {
-    let (minor, url) = (minor.to_string(), address.peer_url());
-    let member = format!("{}={url}", address.name);
-    let own = [
-        ["--data-dir", data_dir.to_str().unwrap()],
-        ["--etcd-version", &minor],
-        ["--name", &address.name],
-        ["--initial-cluster", &member],
-        ["--initial-cluster-token", "test-token"],
-        ["--initial-advertise-peer-urls", &url],
-    ];
-    on(store, "restore", &[own.as_flattened(), args].concat())
-}
-
-/// Every key that exists, as etcd returns it, in the form of a dump.
-pub(crate) fn keys(etcd: &mut Etcd) -> BTreeMap<String, Value> {
-    let answer = etcd.post("/v3/kv/range", &json!({"key": "AA==", "range_end": "AA=="}));
-    let pairs = answer["kvs"].as_array().into_iter().flatten();
-    let record = |pair: &Value| {
-        let key = pair["key"].as_str().unwrap().to_owned();
-        let value = pair["value"].as_str().unwrap_or_default();
-        let record = json!({
-            "key": key,
-            "create_revision": number(&pair["create_revision"]),
-            "mod_revision": number(&pair["mod_revision"]),
-            "version": number(&pair["version"]),
-            "lease": number(&pair["lease"]),
-            "value_sha256": hex::encode(Sha256::digest(STANDARD.decode_to_vec(value).unwrap())),
-        });
-        (key, record)
-    };
-    pairs.map(record).collect()
-}
-
-/// The same from a dump, without the fields that etcd doesn't return.
-pub(crate) fn keys_of(dump: &str) -> BTreeMap<String, Value> {
-    let mut keys = live_keys(dump);
-    for record in keys.values_mut() {
-        let fields = record.as_object_mut().unwrap();
-        fields.retain(|name, _| !matches!(name.as_str(), "rev" | "sub" | "tombstone"));
-    }
-    keys
-}
 
 /// The minor version of the etcd that was backed up.
 fn source_of(case: &Case) -> MinorVersion {

@@ -1,10 +1,10 @@
 //! Real backups: intact ones are restored exactly, damaged ones are rejected by name.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::{
+use crate::common::{
     cases::{self, Case},
     program::{dump, on, restore},
 };
@@ -124,21 +124,6 @@ fn del_10_res_10_damage_is_reported_and_needs_the_fallback_flag() {
     }
 }
 
-/// The newest record of every key that exists, by key. Records have a hash instead of the value.
-pub(crate) fn live_keys(dump: &str) -> BTreeMap<String, Value> {
-    let mut live = BTreeMap::new();
-    for line in dump.lines() {
-        let record: Value = serde_json::from_str(line).unwrap();
-        let key = record["key"].as_str().unwrap().to_owned();
-        if record["tombstone"] == true {
-            live.remove(&key);
-        } else {
-            live.insert(key, record);
-        }
-    }
-    live
-}
-
 /// DEL-01: two backup owners have stored deltas that begin at the same revision.
 #[test]
 fn del_01_deltas_that_overlap_are_applied_once() {
@@ -150,7 +135,7 @@ fn del_01_deltas_that_overlap_are_applied_once() {
     assert_restored(&case, &data_dir);
     // The result is the same without one of them, because the other one has its revisions.
     let store = dir.path().join("store");
-    crate::generated::copy_of(&case.store(), &store);
+    crate::common::generated::copy_of(&case.store(), &store);
     fs::remove_file(store.join("v2/Incr-00000009-00000012-1796004712.gz")).unwrap();
     fs::remove_dir_all(&data_dir).unwrap();
     restore(&store, &data_dir, &[]).ok();

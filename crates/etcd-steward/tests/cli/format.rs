@@ -14,12 +14,11 @@ use flate2::read::MultiGzDecoder;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
+use testkit::etcd_server::{Etcd, MemberAddress, binaries};
 
 use crate::{
-    generated::files,
-    live::history,
-    program::on,
-    server::{Etcd, MemberAddress, binaries},
+    common::{generated::files, program::on},
+    contents::history,
     source::snapshot,
 };
 

@@ -9,11 +9,11 @@ use std::{
 
 use etcd_storage::schema::MinorVersion;
 use serde_json::Value;
+use testkit::etcd_server::{Etcd, MemberAddress};
 
-use crate::{
+use crate::common::{
     cases,
     program::{CommandOutput, on},
-    server::{Etcd, MemberAddress},
 };
 
 /// Restores a member of a cluster with these members.

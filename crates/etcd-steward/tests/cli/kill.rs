@@ -9,10 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
+use testkit::rng::Rng;
+
+use crate::common::{
     generated::{self, files},
     program::{CommandOutput, dump, finish, on, restore, steward},
-    rng::Rng,
 };
 
 /// Number of runs that are killed, per command.

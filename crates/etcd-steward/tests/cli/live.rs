@@ -6,62 +6,23 @@ use std::{
     io::{Read as _, Write as _},
     path::{Path, PathBuf},
     process::Command,
-    thread,
-    time::{Duration, Instant},
 };
 
 use etcd_storage::schema::MinorVersion;
 use flate2::{read::MultiGzDecoder, write::GzEncoder};
 use serde_json::{Value, json};
 use snapstore::SnapshotKind;
+use testkit::etcd_server::{Etcd, MemberAddress, binaries};
 
 use crate::{
-    cases,
-    etcd::{keys, keys_of, restore_for},
-    generated::copy_of,
-    program::{dump, on, restore},
-    server::{Etcd, MemberAddress, binaries, put_request},
+    common::{
+        cases,
+        generated::copy_of,
+        program::{dump, on, restore},
+    },
+    contents::{NEW, OLD, history, keys, keys_of, restore_for},
     source::{Source, snapshot},
 };
-
-/// Leases of [`history`]: granted before all deltas, granted later, revoked, and expired.
-const OLD: i64 = i64::MAX - 1;
-const NEW: i64 = 22;
-const REVOKED: i64 = 23;
-const EXPIRED: i64 = 24;
-
-/// Takes a full snapshot and deltas with all kinds of changes. Returns their names.
-pub(crate) fn history(etcd: &mut Etcd, store: &Path) -> Vec<String> {
-    etcd.grant(OLD, 1000);
-    let source = Source::of(etcd, store);
-    etcd.put("/lease/old", b"1", OLD);
-    let mut names = vec![source.take(SnapshotKind::Full)];
-    for n in 0..40 {
-        etcd.put(&format!("/k/{}", n % 7), vec![b'v'; n * 70].as_slice(), 0);
-    }
-    etcd.grant(NEW, 2000);
-    etcd.grant(REVOKED, 3000);
-    etcd.grant(EXPIRED, 5);
-    etcd.put("/lease/new", b"1", NEW);
-    etcd.put("/lease/revoked", b"1", REVOKED);
-    etcd.put("/lease/expired", b"1", EXPIRED);
-    etcd.put("/lease/moved", b"1", EXPIRED);
-    etcd.put("/lease/moved", b"2", NEW);
-    names.push(source.take(SnapshotKind::Delta));
-    let put = |n: usize| json!({"request_put": put_request(&format!("/k/{n}"), &[b'w'; 3000], 0)});
-    etcd.txn(&(5..90).map(put).collect::<Vec<_>>());
-    etcd.delete("/k/2", "/k/4");
-    etcd.revoke(REVOKED);
-    let start = Instant::now();
-    while etcd.value("/lease/expired").is_some() {
-        assert!(start.elapsed() < Duration::from_mins(1), "a lease doesn't expire");
-        thread::sleep(Duration::from_millis(100));
-    }
-    names.push(source.take(SnapshotKind::Delta));
-    etcd.put("/k/2", b"", OLD);
-    names.push(source.take(SnapshotKind::Delta));
-    names
-}
 
 /// DEL-11: keys keep their leases, and keys of revoked or expired leases stay deleted.
 #[test]

@@ -12,9 +12,11 @@ use snapstore::{
 };
 
 use crate::{
-    generated,
+    common::{
+        generated,
+        program::{CommandOutput, on, restore},
+    },
     image::snapshot,
-    program::{CommandOutput, on, restore},
 };
 
 const EARLIER: [&str; 2] = ["Full-00000000-00000020-100", "Incr-00000021-00000030-110"];

@@ -3,11 +3,11 @@
 use std::fs;
 
 use etcd_storage::schema::MinorVersion;
+use testkit::etcd_server::{Etcd, MemberAddress};
 
 use crate::{
+    common::program::{on, restore},
     image,
-    program::{on, restore},
-    server::{Etcd, MemberAddress},
     source::snapshot,
 };
 

@@ -19,13 +19,11 @@ use etcd_steward::{
     metrics::Metrics,
 };
 use snapstore::{Provider, SnapshotKind, StoreConfig};
+use testkit::etcd_server::Etcd;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    program::{CommandOutput, finish, steward},
-    server::Etcd,
-};
+use crate::common::program::{CommandOutput, finish, steward};
 
 /// Fields are dropped in order: the runtime last.
 pub(crate) struct Source {

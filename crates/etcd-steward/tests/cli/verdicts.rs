@@ -11,8 +11,8 @@ use etcd_storage::{
 };
 
 use crate::{
+    common::program::{CommandOutput, on, restore},
     image::{Image, PAGE, REVISION, delta, record, with_hash},
-    program::{CommandOutput, on, restore},
 };
 
 const DOCS_PAGE: &str = "../../docs/reference/damage.md";

@@ -3,8 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
 
 pub(crate) mod from_etcd;
-pub(crate) mod rng;
-pub(crate) mod server;
 
 use std::{
     collections::HashMap,

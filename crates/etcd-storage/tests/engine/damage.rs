@@ -13,11 +13,9 @@ use etcd_storage::{
     compact, dump,
     object::{Chain, Object},
 };
+use testkit::rng::{Rng, damage};
 
-use crate::common::{
-    self, Case, Stored, cases, plan, restore_to,
-    rng::{Rng, damage},
-};
+use crate::common::{self, Case, Stored, cases, plan, restore_to};
 
 /// Attempts for each chain.
 const ATTEMPTS: u64 = 500;

@@ -7,8 +7,7 @@ use etcd_storage::{
     schema::MinorVersion,
     validate::{Verdict, full},
 };
-
-use crate::common::server::{Etcd, MemberAddress};
+use testkit::etcd_server::{Etcd, MemberAddress};
 
 fn newest_snap_file(data_dir: &std::path::Path) -> PathBuf {
     let files = fs::read_dir(data_dir.join("member/snap")).unwrap();

@@ -25,11 +25,11 @@ use etcd_storage::{
     validate::{Verdict, full, sanity},
 };
 use serde_json::json;
+use testkit::etcd_server::{Etcd, MemberAddress, binaries, cluster, put_request};
 
 use crate::common::{
     self,
     from_etcd::{deltas_after, dumped_lines, full_object},
-    server::{Etcd, MemberAddress, binaries, cluster, put_request},
 };
 
 fn options_for(data_dir: &Path, addresses: &[MemberAddress], name: &str, minor: MinorVersion) -> Options {

@@ -19,7 +19,7 @@ use object_store::{
     client::{HttpClient, HttpConnector as _, HttpRequest, ReqwestConnector},
 };
 
-use crate::server::Server;
+use crate::common::server::Server;
 
 /// How the proxy handles a request.
 #[derive(Debug, Clone)]

@@ -1,0 +1,39 @@
+//! The tests that every provider must pass, and an HTTP server.
+
+#![allow(dead_code, reason = "each test program uses a part")]
+
+pub(crate) mod contract;
+pub(crate) mod server;
+
+/// Runs all tests of [`contract`], each with a store of its own. `$open` returns a value to keep alive and
+/// the configuration. `$needs` says what isn't on every machine: the tests are ignored by default then.
+macro_rules! contract {
+    ($needs:literal; $open:expr) => {
+        contract!(@all [#[ignore = $needs]] $open);
+    };
+    ($open:expr) => {
+        contract!(@all [] $open);
+    };
+    (@all $attributes:tt $open:expr) => {
+        contract!(@tests $attributes $open; store =>
+            lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
+            failed_uploads_leave_nothing);
+        contract!(@tests $attributes $open; config =>
+            lists_its_own_prefix_only, reports_a_missing_container, one_of_two_uploads_wins);
+    };
+    (@tests $attributes:tt $open:expr; $what:ident => $($name:ident),*) => {
+        $(contract!(@test $attributes $open; $what $name);)*
+    };
+    (@test [$($attribute:tt)*] $open:expr; $what:ident $name:ident) => {
+        #[tokio::test]
+        $($attribute)*
+        async fn $name() {
+            let (_held, config) = $open;
+            contract!(@$what config, $name);
+        }
+    };
+    (@store $config:ident, $name:ident) => {
+        crate::common::contract::$name(&$config.open_without_manifests().unwrap()).await
+    };
+    (@config $config:ident, $name:ident) => { crate::common::contract::$name(&$config).await };
+}

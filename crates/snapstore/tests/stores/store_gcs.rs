@@ -1,5 +1,0 @@
-//! Google's API.
-
-use crate::test_server::TestServer;
-
-contract!("needs an object store: just test-stores"; ((), TestServer::gcs().config()));

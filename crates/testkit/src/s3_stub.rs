@@ -1,0 +1,479 @@
+//! A stub of S3 over a folder, for faults that can't be provoked on a real server: partial uploads, errors
+//! and incomplete listings. It supports the requests that a steward makes, and doesn't check signatures.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context as _, ensure};
+use axum::{
+    Router,
+    body::{Body, Bytes, to_bytes},
+    extract::{Request, State},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, response::Builder},
+    response::{IntoResponse as _, Redirect, Response},
+};
+use futures::stream;
+use jiff::Timestamp;
+use md5::{Digest as _, Md5};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::{task::JoinHandle, time::sleep};
+
+use crate::rig::{Rig, Setup};
+
+pub const BUCKET: &str = "backups";
+const TOKEN: HeaderName = HeaderName::from_static("x-amz-meta-upload-token");
+
+/// How the server fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum S3Fault {
+    /// It doesn't.
+    None,
+    /// Half of an upload is stored, and the response is 500.
+    PartialUploadError,
+    /// The same by a server without conditional writes: each attempt overwrites the object.
+    PartialUploadOverwrite,
+    /// Half of an upload is stored, and the response is 200.
+    PartialUploadSuccess,
+    /// The same, and `HEAD` reports the size and the ETag of the complete object.
+    PartialUploadHidden,
+    /// Half of an upload is stored, the response is 200, and the object can't be deleted.
+    PartialUploadUndeletable,
+    /// All responses are 503.
+    Unavailable,
+    /// All responses are 404, without a document, as from a proxy that has no route to the store.
+    NotFound,
+    /// All requests are redirected to another port.
+    Redirect,
+    /// All requests are refused for the time at which they were signed.
+    ClockSkew,
+    /// Connections are closed in the middle of a body.
+    TruncatedBody,
+    /// Objects are listed, and downloads are denied.
+    DeniedDownload,
+    /// Objects arrive at one byte per 5 s.
+    SlowBody,
+    /// Listings have half of the objects, and are marked as truncated, but have no continuation token.
+    TruncatedListing,
+    /// The same, with a continuation token that leads to the same page.
+    EndlessListing,
+    /// Listings don't have the objects that were stored since the fault began.
+    StaleListing,
+    /// Uploads of full snapshots don't end before the fault does.
+    StalledFullUpload,
+    /// The same for deltas.
+    StalledDeltaUpload,
+    /// Downloads of full snapshots get no response before the fault ends.
+    StalledFullDownload,
+    /// The full snapshots from before the fault are listed, but not found.
+    ListedFullMissing,
+}
+
+impl S3Fault {
+    /// Whether only a part of an upload is stored.
+    pub fn stores_partial_uploads(self) -> bool {
+        matches!(
+            self,
+            Self::PartialUploadError
+                | Self::PartialUploadOverwrite
+                | Self::PartialUploadSuccess
+                | Self::PartialUploadHidden
+                | Self::PartialUploadUndeletable
+        )
+    }
+}
+
+/// The server, which stops when it is dropped.
+pub struct S3Stub {
+    shared: Arc<Shared>,
+    pub port: u16,
+    credentials: TempDir,
+    task: JoinHandle<()>,
+}
+
+struct Shared {
+    /// Objects are files in it, with their keys as paths.
+    folder: PathBuf,
+    state: Mutex<StubState>,
+}
+
+struct StubState {
+    fault: S3Fault,
+    since: SystemTime,
+    /// Number of uploads that the fault has affected.
+    affected_uploads: usize,
+    metadata: BTreeMap<String, Metadata>,
+}
+
+/// Metadata of an object.
+#[derive(Clone, Default)]
+struct Metadata {
+    /// The header with which it was uploaded.
+    token: Option<HeaderValue>,
+    /// Size and ETag in responses to `HEAD`, if these aren't the true ones.
+    reported: Option<(usize, String)>,
+    is_partial: bool,
+}
+
+impl S3Stub {
+    /// Starts a server with a bucket of which the objects are in a folder.
+    pub async fn start(folder: &Path) -> anyhow::Result<Self> {
+        let shared = Arc::new(Shared {
+            folder: folder.to_owned(),
+            state: Mutex::new(StubState {
+                fault: S3Fault::None,
+                since: SystemTime::now(),
+                affected_uploads: 0,
+                metadata: BTreeMap::new(),
+            }),
+        });
+        let credentials = tempfile::tempdir()?;
+        for (name, value) in [
+            ("accessKeyID", "some-id"),
+            ("secretAccessKey", "some-key"),
+            ("region", "us-east-1"),
+            ("s3ForcePathStyle", "true"),
+        ] {
+            fs::write(credentials.path().join(name), value)?;
+        }
+        let router = Router::new().fallback(handle).with_state(Arc::clone(&shared));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let port = listener.local_addr()?.port();
+        let task = tokio::spawn(async move {
+            let _ = axum::serve(listener, router).await;
+        });
+        Ok(Self {
+            shared,
+            port,
+            credentials,
+            task,
+        })
+    }
+
+    /// Starts a server over the store's folder of a rig, and configures the rig to use it.
+    pub async fn start_for(rig: &mut Rig, mut backup: Value) -> anyhow::Result<Self> {
+        let stub = Self::start(&rig.store()).await?;
+        backup["store"] = stub.store();
+        rig.change_backup(backup)?;
+        for member in &mut rig.members {
+            member.set_env("AWS_APPLICATION_CREDENTIALS", stub.credentials());
+        }
+        Ok(stub)
+    }
+
+    /// `spec.backup.store` for this server.
+    pub fn store(&self) -> Value {
+        Self::store_at(self.port)
+    }
+
+    /// The same with the port of a proxy.
+    pub fn store_at(port: u16) -> Value {
+        let endpoint = format!("http://127.0.0.1:{port}");
+        json!({"provider": "S3", "container": BUCKET, "prefix": "", "endpointOverride": endpoint})
+    }
+
+    pub fn credentials(&self) -> String {
+        self.credentials.path().to_string_lossy().into_owned()
+    }
+
+    /// Sets a fault from now on.
+    pub fn set(&self, fault: S3Fault) {
+        if let Ok(mut state) = self.shared.state.lock() {
+            (state.fault, state.since, state.affected_uploads) = (fault, SystemTime::now(), 0);
+        }
+    }
+
+    /// Number of uploads that the present fault has affected.
+    pub fn affected_uploads(&self) -> usize {
+        self.shared.state.lock().map_or(0, |state| state.affected_uploads)
+    }
+
+    /// Whether only a part was stored of the last upload of a snapshot.
+    pub fn is_partial(&self, snapshot: &str) -> bool {
+        self.shared.state().is_ok_and(|state| {
+            let metadata = state.metadata.get(&format!("v2/{snapshot}"));
+            metadata.is_some_and(|metadata| metadata.is_partial)
+        })
+    }
+}
+
+impl Drop for S3Stub {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    // An interrupted upload leaves nothing.
+    let Ok(body) = to_bytes(body, usize::MAX).await else {
+        return StatusCode::BAD_REQUEST.into_response();
+    };
+    let path = parts.uri.path();
+    match parts.method {
+        Method::PUT if path.contains("/Full-") => shared.stall_during(S3Fault::StalledFullUpload).await,
+        Method::PUT if path.contains("/Incr-") => shared.stall_during(S3Fault::StalledDeltaUpload).await,
+        Method::GET if path.contains("/Full-") => shared.stall_during(S3Fault::StalledFullDownload).await,
+        _ => {}
+    }
+    let response = shared.respond(&parts.method, &parts.uri, &parts.headers, &body);
+    response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
+}
+
+impl Shared {
+    async fn stall_during(&self, fault: S3Fault) {
+        let stalled = || self.state().ok().filter(|state| state.fault == fault);
+        if let Some(mut state) = stalled() {
+            state.affected_uploads += 1;
+        }
+        while stalled().is_some() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    fn respond(
+        self: &Arc<Self>,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> anyhow::Result<Response> {
+        let key = uri.path().trim_start_matches('/');
+        let key = key
+            .strip_prefix(BUCKET)
+            .context("another bucket")?
+            .trim_start_matches('/');
+        let query = uri.query().unwrap_or_default();
+        match self.state()?.fault {
+            S3Fault::Unavailable => return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown")),
+            S3Fault::NotFound => return Ok(StatusCode::NOT_FOUND.into_response()),
+            S3Fault::ClockSkew => return Ok(refusal(StatusCode::FORBIDDEN, "RequestTimeTooSkewed")),
+            S3Fault::Redirect => return Ok(Redirect::temporary("http://127.0.0.1:1/").into_response()),
+            _ => {}
+        }
+        if key.is_empty() {
+            return self.respond_for_bucket(query);
+        }
+        match *method {
+            Method::PUT => self.put(key, headers, body),
+            Method::DELETE => self.delete(key),
+            _ => self.read(key, headers, *method == Method::HEAD),
+        }
+    }
+
+    fn respond_for_bucket(&self, query: &str) -> anyhow::Result<Response> {
+        let has = |name: &str| query.split('&').any(|part| part.split('=').next() == Some(name));
+        if has("list-type") {
+            let prefix = query.split('&').find_map(|part| part.strip_prefix("prefix="));
+            return Ok(self
+                .list(&prefix.unwrap_or_default().replace("%2F", "/"))?
+                .into_response());
+        }
+        let document = if has("uploads") {
+            "<ListMultipartUploadsResult><IsTruncated>false</IsTruncated></ListMultipartUploadsResult>"
+        } else {
+            "<VersioningConfiguration/>"
+        };
+        Ok(document.into_response())
+    }
+
+    fn state(&self) -> anyhow::Result<MutexGuard<'_, StubState>> {
+        self.state.lock().ok().context("the state")
+    }
+
+    fn list(&self, prefix: &str) -> anyhow::Result<String> {
+        let folder = self.folder.join(prefix);
+        let state = self.state()?;
+        let mut objects = Vec::new();
+        if folder.exists() {
+            for entry in fs::read_dir(folder)? {
+                let entry = entry?;
+                let meta = entry.metadata()?;
+                let name = entry.file_name().to_string_lossy().into_owned();
+                objects.push((name, meta.len(), meta.modified()?));
+            }
+        }
+        objects.sort();
+        if state.fault == S3Fault::StaleListing {
+            objects.retain(|(_, _, modified)| *modified < state.since);
+        }
+        let is_truncated = matches!(state.fault, S3Fault::TruncatedListing | S3Fault::EndlessListing);
+        if is_truncated {
+            objects.truncate(objects.len() / 2);
+        }
+        let mut text = format!("<ListBucketResult><IsTruncated>{is_truncated}</IsTruncated>");
+        if state.fault == S3Fault::EndlessListing {
+            text += "<NextContinuationToken>again</NextContinuationToken>";
+        }
+        for (name, size, modified) in objects {
+            let modified = Timestamp::try_from(modified)?;
+            write!(
+                text,
+                "<Contents><Key>{prefix}{name}</Key><Size>{size}</Size><LastModified>{modified}</LastModified></Contents>",
+            )?;
+        }
+        Ok(text + "</ListBucketResult>")
+    }
+
+    fn put(&self, key: &str, headers: &HeaderMap, body: &Bytes) -> anyhow::Result<Response> {
+        let path = self.folder.join(key);
+        let mut state = self.state()?;
+        // Manifests are always complete: without its manifest a snapshot would be ignored.
+        let is_partial = state.fault.stores_partial_uploads() && !key.contains("Manifest-");
+        let fault = if is_partial { state.fault } else { S3Fault::None };
+        if path.exists() && headers.contains_key("if-none-match") && fault != S3Fault::PartialUploadOverwrite
+        {
+            return Ok(StatusCode::PRECONDITION_FAILED.into_response());
+        }
+        state.affected_uploads += usize::from(is_partial);
+        let kept = match fault {
+            S3Fault::None => &body[..],
+            _ => &body[..body.len() / 2],
+        };
+        fs::create_dir_all(path.parent().context("a folder")?)?;
+        fs::write(&path, kept)?;
+        let reported = (fault == S3Fault::PartialUploadHidden).then(|| (body.len(), etag(body)));
+        let token = headers.get(TOKEN).cloned();
+        state.metadata.insert(
+            key.to_owned(),
+            Metadata {
+                token,
+                reported,
+                is_partial,
+            },
+        );
+        Ok(match fault {
+            S3Fault::PartialUploadError | S3Fault::PartialUploadOverwrite => {
+                StatusCode::INTERNAL_SERVER_ERROR.into_response()
+            }
+            _ => StatusCode::OK.into_response(),
+        })
+    }
+
+    fn delete(&self, key: &str) -> anyhow::Result<Response> {
+        let state = self.state()?;
+        if state.fault == S3Fault::PartialUploadUndeletable {
+            return Ok(access_denied());
+        }
+        let path = self.folder.join(key);
+        if path.exists() {
+            fs::remove_file(path)?;
+        }
+        Ok(StatusCode::NO_CONTENT.into_response())
+    }
+
+    fn read(self: &Arc<Self>, key: &str, headers: &HeaderMap, is_head: bool) -> anyhow::Result<Response> {
+        let path = self.folder.join(key);
+        if !path.exists() || self.is_only_listed(key)? {
+            return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchKey"));
+        }
+        let content = fs::read(&path)?;
+        let modified = Timestamp::try_from(fs::metadata(&path)?.modified()?)?;
+        let Metadata { token, reported, .. } = self.state()?.metadata.get(key).cloned().unwrap_or_default();
+        let (size, tag) = match reported {
+            Some(reported) if is_head => reported,
+            _ => (content.len(), etag(&content)),
+        };
+        let range = headers.get("range").and_then(|range| range.to_str().ok());
+        let range = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
+        let mut response = Response::builder().header("etag", tag).header(
+            "last-modified",
+            jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&modified)?,
+        );
+        if let Some(token) = token {
+            response = response.header(TOKEN, token);
+        }
+        if is_head {
+            return Ok(response.header("content-length", size).body(Body::empty())?);
+        }
+        let Some((from, to)) = range else {
+            return self.body(response, content);
+        };
+        let from: usize = from.parse()?;
+        let end = to
+            .parse::<usize>()
+            .map_or(content.len(), |to| (to + 1).min(content.len()));
+        let response = response.status(StatusCode::PARTIAL_CONTENT).header(
+            "content-range",
+            format!("bytes {from}-{}/{}", end - 1, content.len()),
+        );
+        self.body(response, content[from..end].to_vec())
+    }
+
+    fn is_only_listed(&self, key: &str) -> anyhow::Result<bool> {
+        let state = self.state()?;
+        Ok(state.fault == S3Fault::ListedFullMissing
+            && key.contains("/Full-")
+            && fs::metadata(self.folder.join(key))?.modified()? < state.since)
+    }
+
+    /// A response with an object, as the fault lets it arrive.
+    fn body(self: &Arc<Self>, response: Builder, content: Vec<u8>) -> anyhow::Result<Response> {
+        let response = response.header("content-length", content.len());
+        let body = match self.state()?.fault {
+            S3Fault::DeniedDownload => return Ok(access_denied()),
+            S3Fault::TruncatedBody => {
+                let half = Bytes::copy_from_slice(&content[..content.len() / 2]);
+                Body::from_stream(stream::iter([
+                    Ok(half),
+                    Err(io::Error::from(io::ErrorKind::ConnectionReset)),
+                ]))
+            }
+            S3Fault::SlowBody => Arc::clone(self).slow_body(content.into()),
+            _ => Body::from(content),
+        };
+        Ok(response.body(body)?)
+    }
+
+    /// The rest arrives at once when the fault has ended.
+    fn slow_body(self: Arc<Self>, content: Bytes) -> Body {
+        Body::from_stream(stream::unfold((self, content), async |(shared, mut rest)| {
+            if rest.is_empty() {
+                return None;
+            }
+            sleep(Duration::from_secs(5)).await;
+            let is_slow = shared.state().is_ok_and(|state| state.fault == S3Fault::SlowBody);
+            let next = rest.split_to(if is_slow { 1 } else { rest.len() });
+            Some((io::Result::Ok(next), (shared, rest)))
+        }))
+    }
+}
+
+fn access_denied() -> Response {
+    refusal(StatusCode::FORBIDDEN, "AccessDenied")
+}
+
+fn refusal(status: StatusCode, code: &str) -> Response {
+    (status, format!("<Error><Code>{code}</Code></Error>")).into_response()
+}
+
+fn etag(content: &[u8]) -> String {
+    format!("\"{}\"", hex::encode(Md5::digest(content)))
+}
+
+pub const CHAIN_VERIFIED: &str = "etcdbr_backup_chain_verified";
+
+/// Starts one member with its backups in a stub of S3, and waits until some keys are stored and verified.
+pub async fn with_stub() -> anyhow::Result<(Rig, S3Stub)> {
+    let mut rig = Rig::new(Setup::single())?;
+    let stub = S3Stub::start_for(&mut rig, Setup::default().backup).await?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let revision = rig.put("/kept/", 5).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.wait_until("all of it is verified", async || {
+        let reported = rig.members[0].backup_status().await?;
+        ensure!(reported.uncovered_revisions == 0, "{reported:?}");
+        let verified = rig.members[0].metric(CHAIN_VERIFIED).await?;
+        ensure!(verified > 0.0, "{verified}");
+        Ok(())
+    })
+    .await?;
+    Ok((rig, stub))
+}

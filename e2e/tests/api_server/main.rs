@@ -1,0 +1,8 @@
+//! Scenarios of the controllers. Each starts an API server of its own, without nodes.
+
+mod authority;
+mod kept_pods;
+mod lost_volumes;
+mod other_controllers;
+mod rollouts;
+mod stand_ins;

@@ -1,0 +1,29 @@
+//! A node is lost with the volume of a member. In a program of its own: other scenarios may need the node.
+
+use std::env;
+
+use e2e::{
+    WriteProbe,
+    namespace::{etcd, run},
+    node,
+};
+use serde_json::json;
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster, and no other test there"]
+async fn a_member_moves_to_another_node_with_a_new_volume() -> anyhow::Result<()> {
+    if env::var_os("DRUID_KUBECONFIG").is_some() {
+        eprintln!("left out: the nodes of another cluster can't be stopped");
+        return Ok(());
+    }
+    run("lost-node", |ns| async move {
+        let mut manifest = etcd("t1", 3, &json!({}));
+        node::tolerate_loss(&mut manifest);
+        ns.start_etcd(&manifest).await?;
+        ns.put_keys("t1-0", "/kept/", 5).await?;
+        let probe = WriteProbe::start(&ns, "t1").await?;
+        node::lose_node_of_follower(&ns).await?;
+        probe.stop().await
+    })
+    .await
+}

@@ -1,0 +1,13 @@
+//! The long scenarios with Druid in the dev cluster. They can run at the same time.
+
+mod certificates;
+mod drains;
+mod issuers;
+mod peer_tls;
+mod rollouts;
+mod scaling;
+mod status;
+mod tasks;
+mod typed_clients;
+mod versions;
+mod volumes;

@@ -1,0 +1,98 @@
+//! A changed pod template reaches all members, and the cluster keeps its quorum meanwhile.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use api::v1alpha1::Etcd;
+use e2e::{
+    TestNamespace, WriteProbe,
+    namespace::{etcd, has, observed, run},
+};
+use k8s_openapi::api::core::v1::{Event, Pod};
+use kube::{ResourceExt, api::ListParams};
+use serde_json::json;
+
+/// How long pods are watched that must not be replaced.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// The members' IDs in etcd.
+async fn member_ids(ns: &TestNamespace) -> anyhow::Result<Vec<Option<String>>> {
+    let members = ns.members("t1").await?;
+    Ok(members
+        .into_iter()
+        .map(|member| member.status.and_then(|status| status.id))
+        .collect())
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions
+        .into_iter()
+        .any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+/// The image of a new template doesn't exist: one member is down, and the others are left alone. A third template
+/// reaches the broken one first (UPG-02, STS-01), and no restart changes the membership (SCL-09).
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn upg_02_sts_01_scl_09_a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()> {
+    run("rollout", |ns| async move {
+        let plain = etcd("t1", 3, &json!({}));
+        ns.start_etcd(&plain).await?;
+        let (before, members) = (ns.pod_uids("t1").await?, member_ids(&ns).await?);
+        let probe = WriteProbe::start(&ns, "t1").await?;
+
+        let mut broken = plain.clone();
+        broken["spec"]["etcd"] = json!({"image": "localhost/etcd:missing"});
+        ns.apply::<Etcd>(&broken).await?;
+        let victim = ns.wait_for_missing_image("t1").await?;
+        tokio::time::sleep(QUIET).await;
+        let changed = ns
+            .pod_uids("t1")
+            .await?
+            .iter()
+            .zip(&before)
+            .filter(|(now, old)| now != old)
+            .count();
+        ensure!(changed == 1, "{changed} pods were replaced");
+
+        let mut corrected = plain;
+        corrected["spec"]["annotations"] = json!({"a-third": "template"});
+        ns.apply::<Etcd>(&corrected).await?;
+        for ordinal in 0..3 {
+            let is_updated = |pod: &Pod| pod.annotations().contains_key("a-third") && is_ready(pod);
+            ns.wait_until(&format!("t1-{ordinal}"), "be replaced in its turn", is_updated)
+                .await?;
+        }
+        ns.wait_until("t1", "be updated", |etcd: &Etcd| {
+            has(etcd, "AllMembersUpdated") && has(etcd, "AllMembersReady") && observed(etcd)
+        })
+        .await?;
+        ns.check_cluster("t1", 3).await?;
+        ensure!(member_ids(&ns).await? == members, "the members have other IDs");
+        let mut created: Vec<_> = ns
+            .pods("t1")
+            .await?
+            .iter()
+            .map(|pod| (pod.creation_timestamp(), pod.name_any()))
+            .collect();
+        created.sort();
+        let order: Vec<_> = created.into_iter().map(|(_, name)| name).collect();
+        // Another one may have been elected meanwhile. Whoever leads is replaced last.
+        let events = ns.api::<Event>().list(&ListParams::default()).await?.items;
+        let second = format!("replacing pod {}, ", order[1]);
+        let has_led = events
+            .iter()
+            .filter_map(|event| event.message.as_deref())
+            .any(|note| note.starts_with(&second) && note.ends_with(" leads now"));
+        ensure!(
+            order[0] == victim && !has_led,
+            "{victim} was broken: {order:?}, {events:?}"
+        );
+        probe.stop().await
+    })
+    .await
+}

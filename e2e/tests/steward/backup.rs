@@ -1,0 +1,15 @@
+//! Snapshots, their chains and their stores.
+
+mod chains;
+mod compaction_jobs;
+mod deltas;
+mod history_mismatch;
+mod key_counts;
+mod missing_full;
+mod partial_uploads;
+mod retention;
+mod secondary_store;
+mod shared_prefix;
+mod signing;
+mod snapshots;
+mod unreadable_store;

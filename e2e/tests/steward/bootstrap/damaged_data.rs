@@ -1,0 +1,103 @@
+//! Damaged data directories whose database is intact, and newer than the backups.
+
+use std::fs;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use testkit::{
+    member::Member,
+    rig::{Rig, Setup},
+    steps::wait_until_recorded,
+};
+
+/// Alters the first entry in etcd's log that has `text`.
+fn damage_log(member: &Member, text: &str) -> anyhow::Result<()> {
+    let mut files = fs::read_dir(member.data_dir().join("member/wal"))?;
+    files.try_for_each(|file| {
+        let path = file?.path();
+        let mut bytes = fs::read(&path)?;
+        let found = memchr::memmem::find(&bytes, text.as_bytes());
+        if let Some(at) = found {
+            bytes[at] ^= 1;
+            fs::write(&path, bytes)?;
+        }
+        anyhow::Ok(())
+    })
+}
+
+/// Writes keys that no backup has, and damages the log of the member while it doesn't run.
+async fn lose_log(rig: &mut Rig) -> anyhow::Result<i64> {
+    let stored = rig.put("/stored/", 3).await?;
+    rig.wait_until_stored(stored).await?;
+    wait_until_recorded(rig).await?;
+    rig.block_store()?;
+    let revision = rig.put("/newer/", 10).await?;
+    // For this, etcd writes its database first.
+    rig.members[0].client().await?.hash().await?;
+    rig.kill_all();
+    rig.unblock_store()?;
+    damage_log(&rig.members[0], "/newer/")?;
+    Ok(revision)
+}
+
+async fn last_restoration(rig: &Rig) -> anyhow::Result<Value> {
+    Ok(rig.members[0].call("GET", "/member").await?.1["lastRestoration"].clone())
+}
+
+#[tokio::test]
+async fn an_intact_database_is_restored_instead_of_older_backups() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let revision = lose_log(&mut rig).await?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let restoration = last_restoration(&rig).await?;
+    ensure!(rig.members[0].count_keys("/newer/").await? == 10, "{restoration}");
+    ensure!(restoration["revision"] == revision, "{restoration}");
+    let message = restoration["message"].as_str().context("a message")?;
+    ensure!(
+        message.contains("the database of the damaged data directory"),
+        "{message}"
+    );
+    let after = rig.put("/after/", 1).await?;
+    rig.wait_until_stored(after).await
+}
+
+/// Without a record it may be another cluster's database. The backups are restored, and the message says what was left.
+#[tokio::test]
+async fn a_database_of_an_unknown_cluster_is_reported_and_not_restored() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let revision = lose_log(&mut rig).await?;
+    fs::remove_file(rig.members[0].volume().join("identity.json"))?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let restoration = last_restoration(&rig).await?;
+    ensure!(rig.members[0].count_keys("/newer/").await? == 0, "{restoration}");
+    let message = restoration["message"].as_str().context("a message")?;
+    ensure!(
+        message.contains(&format!("has a database up to revision {revision}")),
+        "{message}"
+    );
+    ensure!(rig.members[0].set_aside()?.len() == 1, "it wasn't kept");
+    Ok(())
+}
+
+/// QUO-07: the member that restores has no record of the cluster, and learns of it only from a damaged volume.
+#[tokio::test]
+async fn quo_07_empty_and_damaged_volumes_are_restored() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    let revision = rig.put("/kept/", 10).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.kill_all();
+    rig.recreate_etcd("u-2")?;
+    rig.members[0].wipe_volume()?;
+    for member in &rig.members[1..] {
+        fs::write(member.data_dir().join("member/snap/db"), vec![0xff; 32 << 10])?;
+    }
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    ensure!(
+        rig.members[2].count_keys("/kept/").await? == 10,
+        "keys are missing"
+    );
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! Scenarios that need only etcd's binaries: real etcd processes, stewards and a store on loopback. IDs such as SNAP-08
+//! in names and comments are explained in docs/scenarios.md.
+
+#![allow(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    reason = "scenarios compare the member lists of single members, and print measurements"
+)]
+mod backup;
+mod bootstrap;
+mod maintenance;
+mod membership;
+mod process;
+mod restore;
+mod tls;

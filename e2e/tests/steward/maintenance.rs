@@ -1,0 +1,6 @@
+//! Defragmentation and the compaction of history.
+
+mod defragmentation;
+mod elections;
+mod history_compaction;
+mod schedule;

@@ -1,0 +1,7 @@
+//! Members that join, leave and lead.
+
+mod changes;
+mod joining;
+mod leadership;
+mod learners;
+mod removals;

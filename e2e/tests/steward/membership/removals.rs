@@ -1,0 +1,112 @@
+//! Members are removed on request, when an Etcd is scaled in.
+
+use anyhow::{Context as _, ensure};
+use testkit::rig::{Rig, Setup, put_key};
+
+async fn names(rig: &Rig, asked: usize) -> anyhow::Result<Vec<String>> {
+    let listed = rig.members[asked].client().await?.member_list().await?;
+    let mut names: Vec<_> = listed
+        .members()
+        .iter()
+        .map(|member| member.name().to_owned())
+        .collect();
+    names.sort();
+    Ok(names)
+}
+
+/// The last member leads. Without the handover, writes would wait for an election.
+#[tokio::test]
+async fn scl_10_a_leader_hands_over_before_it_leaves() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6").with_steady_leader()).await?;
+    rig.move_leader_to(2).await?;
+    // Without its steward it can't join again: here no Kubernetes says that it leaves for good.
+    rig.members[2].kill_steward();
+    // etcd removes no member before all have been connected for five seconds.
+    rig.wait_until("it is removed", async || {
+        rig.members[0].remove_member("t1-2").await??;
+        Ok(())
+    })
+    .await?;
+    ensure!(names(&rig, 0).await? == ["t1-0", "t1-1"]);
+    let again = rig.wait_until("it is asked again", async || {
+        Ok(rig.members[0].remove_member("t1-2").await??)
+    });
+    ensure!(!again.await?, "it was removed twice");
+    let log = rig.members[2].launcher_log();
+    let handover = log.find("leadership transfer finished");
+    let removal = log.find("removed member").unwrap_or(log.len());
+    ensure!(handover.is_some_and(|handover| handover < removal), "{log}");
+    rig.members[2].kill();
+
+    // Two members that vote need each other.
+    rig.members[1].kill();
+    let refused = rig.members[0]
+        .remove_member("t1-1")
+        .await?
+        .err()
+        .context("it was removed")?;
+    ensure!(!refused.message().is_empty(), "{refused:?}");
+    rig.members[1].start()?;
+    rig.wait_until("the other one can be removed", async || {
+        rig.members[0].remove_member("t1-1").await??;
+        Ok(())
+    })
+    .await?;
+    rig.members[1].kill();
+    put_key(&mut rig.members[0].client().await?, "/alone", "1").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
+    let own = rig.members[0]
+        .remove_member("t1-0")
+        .await?
+        .err()
+        .context("it removed itself")?;
+    ensure!(own.message().contains("another member"), "{own:?}");
+    rig.members[1].kill();
+    // It may have led: then the others elect a leader first.
+    rig.wait_until("it is refused", async || {
+        let refused = rig.members[0]
+            .remove_member("t1-2")
+            .await?
+            .err()
+            .context("it was removed")?;
+        let expected = "of 2 voters 1 serve, and 2 are needed";
+        ensure!(refused.message().contains(expected), "{refused:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(names(&rig, 0).await?.len() == 3);
+    // The member that is down can be removed: the others have a quorum without it.
+    rig.wait_until("the member that is down is removed", async || {
+        rig.members[0].remove_member("t1-1").await??;
+        Ok(())
+    })
+    .await?;
+    put_key(&mut rig.members[0].client().await?, "/kept", "1").await?;
+    Ok(())
+}
+
+/// A member that is still learning, and one that has never started, have no name in the cluster.
+#[tokio::test]
+async fn a_learner_that_has_never_started_is_removed_by_its_name() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    rig.resize(2)?;
+    rig.members[0].kill_steward();
+    rig.members[0].start()?;
+    let learner = Some(etcd_client::MemberAddOptions::new().with_is_learner());
+    let mut client = rig.members[0].client().await?;
+    client.member_add([rig.members[1].peer_url()], learner).await?;
+    rig.wait_until("it is removed", async || {
+        // A removal that took too long for its caller isn't repeated.
+        let removed = rig.members[0].remove_member("t1-1").await??;
+        ensure!(removed || names(&rig, 0).await? == ["t1-0"], "it isn't known yet");
+        Ok(())
+    })
+    .await?;
+    ensure!(names(&rig, 0).await? == ["t1-0"]);
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! With the feature gate `EtcdMember` off, members report in their Leases. They still restart one at a time, and take what
+//! they have recorded with them when the gate is switched.
+
+use anyhow::{Context as _, ensure};
+use api::{
+    names,
+    v1alpha1::{EtcdMember, EtcdMemberStatus, find_condition},
+};
+use e2e::WriteProbe;
+use serde_json::json;
+use testkit::{
+    kube_api::KubeApi,
+    member::Member,
+    rig::{Rig, Setup},
+};
+
+/// The statuses of all members, if each reports in one kind of objects only.
+fn statuses(api: &KubeApi, rig: &Rig, in_leases: bool) -> anyhow::Result<Vec<EtcdMemberStatus>> {
+    let status = |member: &Member| {
+        let in_lease = api.status_in_lease(&member.name)?;
+        ensure!(in_lease.is_some() == in_leases, "{}: {in_lease:?}", member.name);
+        let in_member = api.member(&member.name).and_then(|member| member.status);
+        in_lease.or(in_member).context("no status")
+    };
+    rig.members.iter().map(status).collect()
+}
+
+/// Waits until all members have reported which configuration they run with, and that they serve.
+async fn wait_until_reported(
+    api: &KubeApi,
+    rig: &Rig,
+    in_leases: bool,
+) -> anyhow::Result<Vec<EtcdMemberStatus>> {
+    let what = format!("all members have reported, in Leases: {in_leases}");
+    rig.wait_until(&what, async || {
+        let statuses = statuses(api, rig, in_leases)?;
+        for status in &statuses {
+            let ready = find_condition(&status.conditions, "Ready").context("no condition")?;
+            ensure!(
+                ready.is_true() && status.observed_config_hash.is_some(),
+                "{status:?}"
+            );
+        }
+        Ok(statuses)
+    })
+    .await
+}
+
+/// Waits until the Leases of the snapshots have these revisions.
+async fn wait_until_renewed(api: &KubeApi, rig: &Rig, revision: i64) -> anyhow::Result<()> {
+    rig.wait_until("the Leases have the newest revision", async || {
+        let full = api.holder(&names::full_snapshot_lease("t1")).context("no full")?;
+        let delta = api
+            .holder(&names::delta_snapshot_lease("t1"))
+            .context("no delta")?;
+        let newest = full.parse::<i64>()?.max(delta.parse()?);
+        ensure!(newest >= revision, "{full}, {delta}");
+        Ok(())
+    })
+    .await
+}
+
+async fn wait_until_restarted(
+    api: &KubeApi,
+    rig: &Rig,
+    before: &[EtcdMemberStatus],
+) -> anyhow::Result<Vec<EtcdMemberStatus>> {
+    rig.wait_until("all members run with the new option", async || {
+        let now = statuses(api, rig, true)?;
+        for (before, now) in before.iter().zip(&now) {
+            ensure!(before.observed_config_hash != now.observed_config_hash, "{now:?}");
+            ensure!(find_condition(&now.conditions, "Restarting").is_none(), "{now:?}");
+        }
+        Ok(now)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn the_gate_etcd_member_is_switched_while_clients_write() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    // The etcd-controller creates them.
+    api.create_lease(&names::full_snapshot_lease("t1"));
+    api.create_lease(&names::delta_snapshot_lease("t1"));
+    let mut rig = Rig::new(Setup {
+        steward: json!({"reportsInLeases": true}),
+        ..Setup::default()
+    })?;
+    rig.members
+        .iter()
+        .for_each(|member| api.create_lease(&member.name));
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let first = wait_until_reported(&api, &rig, true).await?;
+    ensure!(
+        rig.members
+            .iter()
+            .all(|member| api.member(&member.name).is_none()),
+        "there are EtcdMembers"
+    );
+    wait_until_renewed(&api, &rig, rig.put("/first/", 5).await?).await?;
+
+    let urls: Vec<_> = rig.members.iter().map(Member::client_url).collect();
+    let probe = WriteProbe::start_with_members(urls).await?;
+    rig.change_options(json!({"snapshot-count": 5000}))?;
+    let restarted = wait_until_restarted(&api, &rig, &first).await?;
+
+    let processes: Vec<_> = rig.members.iter().map(Member::etcd_pid).collect();
+    for in_leases in [false, true] {
+        rig.change_steward(json!({"reportsInLeases": in_leases}))?;
+        let switched = wait_until_reported(&api, &rig, in_leases).await?;
+        for (before, now) in restarted.iter().zip(&switched) {
+            // A steward can't find this out again.
+            ensure!(
+                before.bootstrap.is_some() && before.bootstrap == now.bootstrap,
+                "{now:?}"
+            );
+            ensure!(
+                before.id == now.id && before.cluster_id == now.cluster_id,
+                "{now:?}"
+            );
+        }
+        // The etcd-controller does this when all members have switched.
+        if in_leases {
+            rig.members
+                .iter()
+                .for_each(|member| api.delete::<EtcdMember>(&member.name));
+        }
+    }
+    let revision = rig.put("/last/", 5).await?;
+    rig.wait_until_stored(revision).await?;
+    wait_until_renewed(&api, &rig, revision).await?;
+    probe.stop().await?;
+    let now: Vec<_> = rig.members.iter().map(Member::etcd_pid).collect();
+    ensure!(processes == now, "an etcd was restarted");
+    Ok(())
+}

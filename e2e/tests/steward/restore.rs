@@ -1,0 +1,5 @@
+//! Restores from backups, and recoveries.
+
+mod from_backups;
+mod raised_revision;
+mod recovery;

@@ -1,0 +1,6 @@
+//! Certificates of peers, clients and the steward's API.
+
+mod certificates;
+mod client_tls;
+mod peer_tls;
+mod security;

@@ -1,0 +1,91 @@
+//! TLS for clients that is switched in the same edit as the number of members. New members join those that still serve
+//! the old way, because these restart only when all members vote.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, ensure};
+use api::{names, steward::tls, v1alpha1::MemberRole};
+use etcd_controller::pki::{Authority, CertificateSpec, Usage};
+use k8s_openapi::ByteString;
+use testkit::{
+    kube_api::KubeApi,
+    rig::{Rig, Setup},
+};
+
+/// A certificate for etcd and its clients, under the keys of the Secret that the etcd-controller applies.
+fn certificates() -> anyhow::Result<BTreeMap<String, ByteString>> {
+    let authority = Authority::create()?;
+    let certified = authority.issue(&CertificateSpec {
+        common_name: "etcd".to_owned(),
+        names: vec![names::local_host("t1"), "127.0.0.1".to_owned()],
+        usage: Usage::Server,
+    })?;
+    let files = [
+        (tls::CLIENT_CA, &authority.certified_key().certificate),
+        (tls::CLIENT_SERVER_CERT, &certified.certificate),
+        (tls::CLIENT_SERVER_KEY, &certified.key),
+        (tls::CLIENT_CERT, &certified.certificate),
+        (tls::CLIENT_KEY, &certified.key),
+    ];
+    let files = files.into_iter();
+    Ok(files
+        .map(|(key, text)| (key.to_owned(), ByteString(text.as_bytes().to_vec())))
+        .collect())
+}
+
+/// Configures all members to serve clients with TLS or without, and starts those that don't run.
+fn start_with(
+    rig: &mut Rig,
+    api: &KubeApi,
+    certificates: &BTreeMap<String, ByteString>,
+    client_tls: bool,
+) -> anyhow::Result<()> {
+    for member in &mut rig.members {
+        member.client_tls = client_tls;
+        member.write_etcd_certificates(certificates)?;
+    }
+    api.connect(rig)?;
+    rig.reconfigure()?;
+    rig.start_all()
+}
+
+/// Waits until all members vote, and serve clients with TLS or without.
+async fn wait_until_served(rig: &Rig, api: &KubeApi, client_tls: bool) -> anyhow::Result<()> {
+    let what = format!("all members vote, and serve clients with TLS: {client_tls}");
+    rig.wait_until(&what, async || {
+        for member in &rig.members {
+            let record = api.member(&member.name).context("no record")?;
+            let status = record.status.context("no status")?;
+            let votes = matches!(status.role, Some(MemberRole::Leader | MemberRole::Follower));
+            ensure!(
+                votes && status.client_tls_enabled == Some(client_tls),
+                "{}: {status:?}",
+                member.name
+            );
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn switch_and_scale_out(client_tls: bool) -> anyhow::Result<()> {
+    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
+    start_with(&mut rig, &api, &certificates, !client_tls)?;
+    wait_until_served(&rig, &api, !client_tls).await?;
+    // Stewards start again when their configuration changes. This is faster.
+    rig.members[0].kill_steward();
+    rig.resize(3)?;
+    start_with(&mut rig, &api, &certificates, client_tls)?;
+    wait_until_served(&rig, &api, client_tls).await
+}
+
+#[tokio::test]
+async fn members_join_while_tls_for_clients_is_switched_on() -> anyhow::Result<()> {
+    switch_and_scale_out(true).await
+}
+
+#[tokio::test]
+async fn members_join_while_tls_for_clients_is_switched_off() -> anyhow::Result<()> {
+    switch_and_scale_out(false).await
+}
