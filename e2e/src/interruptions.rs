@@ -3,13 +3,14 @@
 
 mod controllers;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 use self::controllers::Controllers;
 use crate::{TestNamespace, namespace::run};
 
-/// Runs a scenario in a namespace while the controllers die at their writes.
-pub async fn run_interrupted<F, Fut>(name: &str, scenario: F) -> anyhow::Result<()>
+/// Runs a scenario in a namespace while the controllers die at their writes. Fails if one of the controllers
+/// `victims` was never killed.
+pub async fn run_interrupted<F, Fut>(name: &str, victims: &[&str], scenario: F) -> anyhow::Result<()>
 where
     F: FnOnce(TestNamespace) -> Fut,
     Fut: Future<Output = anyhow::Result<()>>,
@@ -24,7 +25,11 @@ where
         eprintln!("killed: {kills:?}");
         let result = result.with_context(|| format!("logs: {}", controllers.keep_logs().display()));
         controllers.stop().await?;
-        result
+        result?;
+        for victim in victims {
+            ensure!(kills.get(victim) > Some(&0), "{victim} was never killed");
+        }
+        Ok(())
     })
     .await
 }

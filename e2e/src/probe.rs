@@ -1,19 +1,20 @@
 //! Writes to a cluster while something happens to it.
 
 use std::{
-    env, fs,
+    io::ErrorKind,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    thread::available_parallelism,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
-use etcd_client::{Client, ConnectOptions, TlsOptions};
-use k8s_openapi::api::core::v1::Service;
+use etcd_client::{Client, ConnectOptions, Member, PutOptions, TlsOptions};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use tokio::{
+    net::TcpStream,
     task::JoinHandle,
     time::{sleep, timeout},
 };
@@ -22,20 +23,21 @@ use crate::{TestNamespace, namespace::WAIT_TIMEOUT};
 
 /// 20 writes a second.
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long the first attempts at a write wait for an answer. Later ones wait longer: a slow member isn't down.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The same on a machine with more work than processors, where writes that succeed take longer.
-const RESPONSE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest time without a write: an election, and a client that turns to another member.
-const MAX_GAP: Duration = Duration::from_secs(1);
+/// The pause between attempts at a write grows by this with each refusal.
+const BACKOFF: Duration = Duration::from_millis(10);
 
-/// The same on a machine with more work than processors, where elections are repeated. Real outages last longer.
-const MAX_GAP_UNDER_LOAD: Duration = Duration::from_secs(5);
+/// How often one write may be refused: enough for repeated elections. Attempts that time out don't count, so members that
+/// wait for a processor don't use this up.
+const MAX_REFUSALS: u32 = 35;
 
-/// How long the first write and the last one may take. What comes between them is measured.
+/// A write that takes so long hangs.
 const SERVES_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Writes until it is stopped, and measures the longest time between two writes.
+/// Writes until it is stopped, and records outages and lost writes.
 #[derive(Debug)]
 pub struct WriteProbe {
     stop: Arc<AtomicBool>,
@@ -46,51 +48,52 @@ pub struct WriteProbe {
 struct Writes {
     acknowledged: u32,
     longest_gap: Duration,
-    /// The longest gap that was too long for the load of the machine at that time.
-    outage: Option<Duration>,
+    most_refusals: u32,
+    /// The first lost write, hanging write, or majority that was down.
+    violation: Option<String>,
 }
 
 impl WriteProbe {
     /// Starts to write to an Etcd through its client Service.
     pub async fn start(ns: &TestNamespace, etcd: &str) -> anyhow::Result<Self> {
         let url = format!("http://{}:2379", client_address(ns, etcd).await?);
-        Self::with(move || {
+        Self::with(Some(ns.clone()), move || {
             let url = url.clone();
-            async move { connect(&[url], None).await }
+            async move { connect_writer(&[url], None).await }
         })
         .await
     }
 
-    /// The same for one that serves clients with TLS. As the stewards do, it reads the certificates again for each
+    /// Starts to write to an Etcd that serves clients with TLS. As the stewards do, it reads the certificates again for each
     /// connection.
     pub async fn start_with_tls(ns: &TestNamespace, etcd: &str) -> anyhow::Result<Self> {
         let url = format!("https://{}:2379", client_address(ns, etcd).await?);
         let (ns, etcd) = (ns.clone(), etcd.to_owned());
-        Self::with(move || {
+        Self::with(Some(ns.clone()), move || {
             let (ns, etcd, url) = (ns.clone(), etcd.clone(), url.clone());
-            async move { connect(&[url], Some(ns.client_tls(&etcd).await?)).await }
+            async move { connect_writer(&[url], Some(ns.client_tls(&etcd).await?)).await }
         })
         .await
     }
 
-    /// The same without Kubernetes. After a failure it turns to the next of these members.
+    /// Starts to write to members on loopback. After a failure it turns to the next of these members.
     pub async fn start_with_members(urls: Vec<String>) -> anyhow::Result<Self> {
         let failures = AtomicUsize::new(0);
-        Self::with(move || {
+        Self::with(None, move || {
             let url = urls[failures.fetch_add(1, Ordering::Relaxed) % urls.len()].clone();
-            async move { connect(&[url], None).await }
+            async move { connect_writer(&[url], None).await }
         })
         .await
     }
 
     /// Starts to write with a client that `connect` makes, and makes again after each failure. Returns after the first
     /// write.
-    async fn with<F, Fut>(connect: F) -> anyhow::Result<Self>
+    async fn with<F, Fut>(ns: Option<TestNamespace>, connect: F) -> anyhow::Result<Self>
     where
         F: Fn() -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<Client>> + Send + 'static,
     {
-        let mut writer = Writer::new(connect);
+        let mut writer = Writer::new(ns, connect);
         writer.write_once().await.context("the first write")?;
         writer.writes = Writes {
             acknowledged: 1,
@@ -107,48 +110,24 @@ impl WriteProbe {
         Ok(self.task.await?.acknowledged)
     }
 
-    /// Prints the longest time without a write, which must not be longer than an election takes.
+    /// Fails if an acknowledged write was lost, most voters were down together, or a write hung or was refused too often.
     pub async fn stop(self) -> anyhow::Result<()> {
+        self.stop_and_measure().await.map(drop)
+    }
+
+    /// Checks what [`Self::stop`] checks, and returns the longest time without a write, which only drills may assert.
+    pub async fn stop_and_measure(self) -> anyhow::Result<Duration> {
         self.stop.store(true, Ordering::Relaxed);
         let writes = self.task.await?;
         eprintln!(
-            "{} writes, none for {:.2?} at most",
-            writes.acknowledged, writes.longest_gap
+            "{} writes, none for {:.2?} at most, {} refusals in a row",
+            writes.acknowledged, writes.longest_gap, writes.most_refusals
         );
-        ensure!(writes.outage.is_none(), "no write for {:?}", writes.outage);
-        Ok(())
-    }
-}
-
-/// The longest time without a write that is accepted: `quiet`, or more on a machine with more work than processors.
-pub fn max_gap(quiet: Duration) -> Duration {
-    if is_overloaded() {
-        quiet.max(MAX_GAP_UNDER_LOAD)
-    } else {
-        quiet
-    }
-}
-
-/// Whether more processes wanted to run in the last minute than could, or want to now. Never with
-/// `DRUID_E2E_STRICT`, with which the limits of a quiet machine apply whatever the load is.
-pub fn is_overloaded() -> bool {
-    if env::var_os("DRUID_E2E_STRICT").is_some() {
-        return false;
-    }
-    // "0.20 0.18 0.12 1/80 11206": the averages of 1, 5 and 15 minutes, and those that run of all.
-    let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let mut fields = load.split([' ', '/']).map(|field| field.parse::<f64>().ok());
-    let (average, running) = (fields.next().flatten(), fields.nth(2).flatten());
-    let processors = available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(1));
-    let processors = f64::from(processors);
-    average.is_none_or(|average| average > processors) || running.is_some_and(|now| now > 2.0 * processors)
-}
-
-fn response_timeout() -> Duration {
-    if is_overloaded() {
-        RESPONSE_TIMEOUT_UNDER_LOAD
-    } else {
-        RESPONSE_TIMEOUT
+        ensure!(
+            writes.violation.is_none() && writes.most_refusals <= MAX_REFUSALS,
+            "{writes:?}"
+        );
+        Ok(writes.longest_gap)
     }
 }
 
@@ -160,11 +139,15 @@ pub async fn client_address(ns: &TestNamespace, etcd: &str) -> anyhow::Result<St
 }
 
 struct Writer<F> {
+    /// The namespace of the members' pods, unless they run on loopback.
+    ns: Option<TestNamespace>,
     connect: F,
     client: Option<Client>,
+    /// The voters at the last acknowledged write.
+    voters: Vec<Member>,
+    /// The version of the key after the last acknowledged write.
+    version: i64,
     last: Instant,
-    /// Since the last write.
-    was_overloaded: bool,
     writes: Writes,
 }
 
@@ -173,81 +156,156 @@ where
     F: Fn() -> Fut,
     Fut: Future<Output = anyhow::Result<Client>>,
 {
-    fn new(connect: F) -> Self {
+    fn new(ns: Option<TestNamespace>, connect: F) -> Self {
         Self {
+            ns,
             connect,
             client: None,
+            voters: Vec::new(),
+            version: 0,
             last: Instant::now(),
-            was_overloaded: false,
             writes: Writes::default(),
         }
     }
 
     /// The last write comes after `stop`: the cluster serves after whatever happened to it.
     async fn write_until(mut self, stop: Arc<AtomicBool>) -> Writes {
-        while !stop.load(Ordering::Relaxed) {
-            self.try_write().await;
+        loop {
+            let is_last = stop.load(Ordering::Relaxed);
+            if let Err(error) = self.write_once().await {
+                self.record(error.to_string());
+            }
+            if is_last {
+                return self.writes;
+            }
         }
-        if self.write_once().await.is_err() {
-            self.end_gap();
-        }
-        self.writes
     }
 
-    fn end_gap(&mut self) {
-        let gap = self.last.elapsed();
-        let limit = if std::mem::take(&mut self.was_overloaded) {
-            MAX_GAP_UNDER_LOAD
-        } else {
-            MAX_GAP
-        };
-        self.writes.longest_gap = self.writes.longest_gap.max(gap);
-        self.writes.outage = self.writes.outage.max((gap > limit).then_some(gap));
-        self.last = Instant::now();
+    fn record(&mut self, violation: String) {
+        self.writes.violation.get_or_insert(violation);
     }
 
     async fn write_once(&mut self) -> anyhow::Result<()> {
-        let written = timeout(SERVES_TIMEOUT, async { while !self.try_write().await {} });
-        written.await.context("no write is acknowledged")
+        timeout(SERVES_TIMEOUT, self.put_until_acknowledged())
+            .await
+            .context("no write is acknowledged")?;
+        self.writes.acknowledged += 1;
+        self.writes.longest_gap = self.writes.longest_gap.max(self.last.elapsed());
+        self.last = Instant::now();
+        let _ = tokio::join!(timeout(RESPONSE_TIMEOUT, self.list_voters()), sleep(PAUSE));
+        Ok(())
     }
 
-    async fn try_write(&mut self) -> bool {
-        if self.client.is_none() {
-            self.client = (self.connect)().await.ok();
-        }
-        let put = async {
-            let client = self.client.as_mut().context("no connection")?;
-            anyhow::Ok(
-                client
-                    .put("/probe", self.writes.acknowledged.to_string(), None)
-                    .await?,
-            )
-        };
-        self.was_overloaded |= is_overloaded();
-        let acknowledged = matches!(timeout(response_timeout(), put).await, Ok(Ok(_)));
-        if acknowledged {
-            self.end_gap();
-            self.writes.acknowledged += 1;
-            sleep(PAUSE).await;
-        } else {
+    async fn put_until_acknowledged(&mut self) {
+        let (mut refusals, mut timeouts) = (0_u32, 0_u32);
+        loop {
+            match timeout(RESPONSE_TIMEOUT * timeouts.clamp(1, 10), self.put()).await {
+                Ok(Ok(())) => return,
+                Ok(Err(_)) => refusals += 1,
+                Err(_) => timeouts += 1,
+            }
+            self.writes.most_refusals = self.writes.most_refusals.max(refusals);
             // The next connection may lead to another member.
             self.client = None;
-            sleep(PAUSE / 5).await;
+            if (refusals + timeouts).is_multiple_of(3) {
+                self.check_voters().await;
+            }
+            sleep(BACKOFF * refusals).await;
         }
-        acknowledged
     }
+
+    async fn put(&mut self) -> anyhow::Result<()> {
+        if self.client.is_none() {
+            self.client = Some((self.connect)().await?);
+        }
+        let client = self.client.as_mut().context("no connection")?;
+        let (number, options) = (self.writes.acknowledged, PutOptions::new().with_prev_key());
+        let answer = client.put("/probe", number.to_string(), Some(options)).await?;
+        let found = answer.prev_key().map_or(0, etcd_client::KeyValue::version);
+        if found < self.version {
+            self.record(format!(
+                "{} writes before number {number} are lost",
+                self.version - found
+            ));
+        }
+        self.version = found + 1;
+        Ok(())
+    }
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the member has just applied a write, so its list is current"
+    )]
+    async fn list_voters(&mut self) -> anyhow::Result<()> {
+        let list = self
+            .client
+            .as_mut()
+            .context("no connection")?
+            .member_list()
+            .await?;
+        self.voters = list.members().to_vec();
+        self.voters.retain(|member| !member.is_learner());
+        Ok(())
+    }
+
+    /// Records if most voters are down. One alone doesn't count: it may have been removed since the last write.
+    async fn check_voters(&mut self) {
+        let ns = self.ns.as_ref();
+        let states = join_all(self.voters.iter().map(|voter| is_down(ns, voter))).await;
+        let voters = self.voters.iter().zip(states);
+        let down: Vec<_> = voters
+            .filter_map(|(voter, is_down)| is_down.then_some(voter.name()))
+            .collect();
+        if down.len() > (self.voters.len() / 2).max(1) {
+            self.record(format!("{down:?} were down together"));
+        }
+    }
+}
+
+/// Whether a member has no pod, or its port is closed. The kernel accepts connections for a member that is only slow.
+async fn is_down(ns: Option<&TestNamespace>, member: &Member) -> bool {
+    let address = if let Some(ns) = ns {
+        let Ok(pod) = ns.api::<Pod>().get_opt(member.name()).await else {
+            return false;
+        };
+        let Some(ip) = pod.and_then(|pod| pod.status?.pod_ip) else {
+            return true;
+        };
+        format!("{ip}:2379")
+    } else {
+        let url = member.client_urls().first();
+        let Some((_, address)) = url.and_then(|url| url.split_once("://")) else {
+            return false;
+        };
+        address.to_owned()
+    };
+    let connected = timeout(PAUSE, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// Connects so that a member without a leader refuses requests, instead of letting them wait.
+async fn connect_writer(urls: &[String], tls: Option<TlsOptions>) -> anyhow::Result<Client> {
+    connect_with(urls, tls, ConnectOptions::new().with_require_leader(true)).await
 }
 
 /// Connects to members by their URLs.
 pub async fn connect(urls: &[String], tls: Option<TlsOptions>) -> anyhow::Result<Client> {
-    let mut options = ConnectOptions::new().with_connect_timeout(response_timeout());
+    connect_with(urls, tls, ConnectOptions::new()).await
+}
+
+async fn connect_with(
+    urls: &[String],
+    tls: Option<TlsOptions>,
+    options: ConnectOptions,
+) -> anyhow::Result<Client> {
+    let mut options = options.with_connect_timeout(CONNECT_TIMEOUT);
     if let Some(tls) = tls {
         options = options.with_tls(tls);
     }
     Ok(Client::connect(urls, Some(options)).await?)
 }
 
-/// The same as soon as a read succeeds. The nodes send requests to new pods some time after these are ready.
+/// Connects, and returns as soon as a read succeeds. The nodes send requests to new pods some time after these are ready.
 pub async fn connect_when_served(urls: &[String], tls: Option<TlsOptions>) -> anyhow::Result<Client> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::probe::{is_overloaded, max_gap};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
@@ -14,21 +14,26 @@ use crate::{
 pub const DEFRAGMENT: &str = "/maintenance/defrag";
 
 /// While databases of this size are defragmented, writes continue, and there is at most one election.
-pub async fn writes_go_on(mebibytes: usize) -> anyhow::Result<()> {
-    let rig = Rig::start(Setup {
-        backup: Value::Null,
-        options: json!({"quota-backend-bytes": 4_u64 << 30}),
-        ..Setup::default()
-    })
+/// Returns the longest time without a write.
+pub async fn writes_go_on(mebibytes: usize) -> anyhow::Result<Duration> {
+    let rig = Rig::start(
+        Setup {
+            backup: Value::Null,
+            options: json!({"quota-backend-bytes": 4_u64 << 30}),
+            ..Setup::default()
+        }
+        .with_steady_leader(),
+    )
     .await?;
     rig.fill("/large/", mebibytes).await?;
     // Compaction makes a part of the database reclaimable.
     let revision = rig.fill("/large/", mebibytes / 4).await?;
     rig.compact(revision).await?;
     let leader = rig.leader().await?;
-    let term = rig.members[leader].client().await?.status().await?.raft_term();
+    let term = rig.term().await?;
     let writer = Writer::start(&rig, Duration::from_millis(50)).await?;
     let (status, answer) = rig.members[leader].call("POST", DEFRAGMENT).await?;
+    writer.wait_for_writes(&rig, 5).await?;
     let (_, gap) = writer.stop().await?;
     ensure!(
         status == 200 && answer["state"] == "Succeeded",
@@ -38,9 +43,44 @@ pub async fn writes_go_on(mebibytes: usize) -> anyhow::Result<()> {
         let bytes = |field: &str| member[field].as_i64().unwrap_or(0);
         ensure!(bytes("dbSizeAfterBytes") < bytes("dbSizeBeforeBytes"), "{answer}");
     }
-    ensure!(gap < max_gap(Duration::from_secs(1)), "no write for {gap:?}");
-    let now = rig.members[leader].client().await?.status().await?.raft_term();
-    let elections = if is_overloaded() { 10 } else { 1 };
-    ensure!(now <= term + elections, "{} elections", now - term);
+    let elections = rig.term().await? - term;
+    ensure!(elections <= 1, "{elections} elections");
+    check_order(&rig)?;
+    Ok(gap)
+}
+
+/// Checks in etcd's logs that each member was defragmented, none while it led, and no two at the same time.
+pub fn check_order(rig: &Rig) -> anyhow::Result<()> {
+    let mut spans = Vec::new();
+    for member in &rig.members {
+        let (name, log) = (&member.name, member.launcher_log());
+        let (mut leads, mut own) = (false, Vec::new());
+        for entry in log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+        {
+            let time = || entry["ts"].as_str().unwrap_or_default().parse::<Timestamp>();
+            match entry["msg"].as_str().unwrap_or_default() {
+                "starting defragment" => {
+                    ensure!(!leads, "{name} was defragmented while it led");
+                    own.push((time()?, None, name));
+                }
+                "finished defragment" => own.last_mut().context("an end without a start")?.1 = Some(time()?),
+                text if text.contains("became leader at term") => leads = true,
+                text if text.contains("became follower at term") => leads = false,
+                _ => {}
+            }
+        }
+        ensure!(!own.is_empty(), "{name} wasn't defragmented");
+        spans.append(&mut own);
+    }
+    spans.sort();
+    for pair in spans.windows(2) {
+        // The last span of a member may have ended after its log was read.
+        ensure!(
+            pair[0].1.is_none_or(|end| end <= pair[1].0),
+            "defragmented together: {pair:?}"
+        );
+    }
     Ok(())
 }

@@ -216,6 +216,12 @@ impl Rig {
         .await
     }
 
+    /// The leader's raft term, which each election raises.
+    pub async fn term(&self) -> anyhow::Result<u64> {
+        let leader = &self.members[self.leader().await?];
+        Ok(leader.client().await?.status().await?.raft_term())
+    }
+
     /// Has a member lead. etcd gives up a handover that takes longer than a second, and then never answers.
     pub async fn move_leader_to(&self, next: usize) -> anyhow::Result<()> {
         let id = self.members[next].id().await?;

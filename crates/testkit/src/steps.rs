@@ -28,7 +28,7 @@ pub fn install_fake_etcd(folder: &Path, script: &str) -> anyhow::Result<()> {
     Ok(fs::set_permissions(&file, fs::Permissions::from_mode(0o755))?)
 }
 
-/// Returns the ID that it had.
+/// Kills the third member and removes it from the cluster. Returns the ID that it had.
 pub async fn kill_and_remove_third(rig: &mut Rig) -> anyhow::Result<u64> {
     let removed = rig.members[2].id().await?;
     rig.members[2].kill();

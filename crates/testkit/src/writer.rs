@@ -67,6 +67,20 @@ impl Writer {
         self.written.load(Ordering::Relaxed)
     }
 
+    /// Waits until so many more revisions are acknowledged.
+    pub async fn wait_for_writes(&self, rig: &Rig, count: i64) -> anyhow::Result<()> {
+        let wanted = self.revision() + count;
+        rig.wait_until("writes go on", async || {
+            anyhow::ensure!(
+                self.revision() >= wanted,
+                "at revision {} of {wanted}",
+                self.revision()
+            );
+            Ok(())
+        })
+        .await
+    }
+
     /// Stops, and returns the last revision and the longest time between two writes.
     pub async fn stop(self) -> anyhow::Result<(i64, Duration)> {
         self.stop.store(true, Ordering::Relaxed);

@@ -14,12 +14,11 @@ use e2e::{
     audit::NAMESPACE,
     controllers::{CONTROLLERS, Controllers},
     namespace::{WAIT_TIMEOUT, etcd, observed, reach_condition},
-    probe::is_overloaded,
     simulation::{self, ETCD},
 };
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::{batch::v1::Job, core::v1::Pod},
+    api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod},
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{
@@ -95,10 +94,16 @@ async fn silent_members_lose_their_quorum(client: &Client) -> anyhow::Result<()>
     wait_for_reason(&ns, "Ready", "QuorumLost").await?;
     let took = begun.elapsed();
     eprintln!("QuorumLost {took:.1?} after the heartbeats stopped, with thresholds of 40 s and 5 s");
-    ensure!(
-        (LEASE_DURATION / 2..LEASE_DURATION * 2).contains(&took) || is_overloaded(),
-        "after {took:?}"
-    );
+    let (now, mut stale) = (Timestamp::now(), 0);
+    for ordinal in 0..3 {
+        let lease = ns.api::<Lease>().get(&names::pod(ETCD, ordinal)).await?;
+        let renewed = lease
+            .spec
+            .and_then(|spec| spec.renew_time)
+            .context("no heartbeat")?;
+        stale += usize::from(renewed.0 + LEASE_DURATION / 2 <= now);
+    }
+    ensure!(stale >= 2, "the quorum is lost although most Leases are fresh");
     ns.wait_for_events("QuorumLost", ETCD, 1).await.map(drop)
 }
 

@@ -8,7 +8,6 @@ use api::v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember};
 use e2e::{
     TestNamespace,
     namespace::{etcd, has, run},
-    probe::is_overloaded,
     store::Store,
 };
 use k8s_openapi::api::{
@@ -126,7 +125,8 @@ fn cluster_id(member: &EtcdMember) -> Option<String> {
         .and_then(|status| status.cluster_id.clone())
 }
 
-/// A Service that is deleted by mistake is created again within seconds.
+/// A Service that is deleted by mistake is created again. The wait ends long before the controller's resync, so
+/// only its watch can do that.
 async fn delete_a_service(ns: &TestNamespace) -> anyhow::Result<()> {
     let uid = ns.api::<Service>().get("t1-client").await?.uid();
     let begun = Instant::now();
@@ -139,8 +139,6 @@ async fn delete_a_service(ns: &TestNamespace) -> anyhow::Result<()> {
     .await?;
     let took = begun.elapsed();
     eprintln!("a deleted Service was back after {took:.2?}");
-    let limit = Duration::from_secs(if is_overloaded() { 120 } else { 30 });
-    ensure!(took < limit, "the Service was back only after {took:?}");
     Ok(())
 }
 

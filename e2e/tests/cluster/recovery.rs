@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::DeleteParams;
 use serde_json::json;
 
-/// Its log is damaged, and it has no backups.
+/// The member's log is damaged, and it has no backups.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn a_single_member_is_recovered_from_its_database() -> anyhow::Result<()> {

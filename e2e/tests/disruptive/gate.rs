@@ -1,4 +1,4 @@
-//! The feature gate `EtcdMember` is switched off and on. In a program of its own, because that concerns all clusters.
+//! The feature gate `EtcdMember` is switched off and on.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,6 @@ use api::{
 use e2e::{
     TestNamespace, WriteProbe,
     namespace::{etcd, has, run},
-    probe::is_overloaded,
     store::Store,
 };
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
@@ -22,8 +21,8 @@ use tokio::{
 };
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/druid");
-/// Elections and single attempts that fail are reported too, but not for so long.
-const MAX_DIP: Duration = Duration::from_secs(20);
+/// Elections and single attempts that fail are reported too, but not for so many heartbeats of every member.
+const MAX_DIP_HEARTBEATS: usize = 4;
 const MEMBERS: [&str; 3] = ["t1-0", "t1-1", "t1-2"];
 
 /// Upgrades the release of Druid.
@@ -57,7 +56,7 @@ async fn restarts(ns: &TestNamespace) -> anyhow::Result<BTreeMap<String, (Option
 
 /// Returns when the status of the Etcd has said for long that something is wrong.
 async fn first_fault(ns: &TestNamespace) -> String {
-    let mut since = None;
+    let mut heartbeats = MEMBERS.map(|_| Vec::new());
     loop {
         sleep(Duration::from_millis(500)).await;
         let Ok(state) = ns.api::<Etcd>().get("t1").await else {
@@ -65,11 +64,15 @@ async fn first_fault(ns: &TestNamespace) -> String {
         };
         let mut expected = ["Ready", "AllMembersReady", "BackupReady"].into_iter();
         let Some(condition) = expected.find(|condition| !has(&state, condition)) else {
-            since = None;
+            heartbeats.iter_mut().for_each(Vec::clear);
             continue;
         };
-        let limit = if is_overloaded() { MAX_DIP * 3 } else { MAX_DIP };
-        if since.get_or_insert_with(Instant::now).elapsed() > limit {
+        for (member, seen) in MEMBERS.iter().zip(&mut heartbeats) {
+            let lease = ns.api::<Lease>().get(member).await.ok();
+            seen.extend(lease.and_then(|lease| lease.spec?.renew_time));
+            seen.dedup();
+        }
+        if heartbeats.iter().all(|seen| seen.len() > MAX_DIP_HEARTBEATS) {
             return format!("{condition} isn't true: {:#?}", state.status);
         }
     }
@@ -151,7 +154,9 @@ async fn gate_etcd_member_is_switched_on_a_live_cluster() -> anyhow::Result<()> 
         let probe = WriteProbe::start(&ns, "t1").await?;
         let switches = async {
             switch_off(&ns).await.context("switched off")?;
-            switch_on(&ns).await.context("switched on again")
+            ns.wait_until_ready("t1").await?;
+            switch_on(&ns).await.context("switched on again")?;
+            ns.wait_until_ready("t1").await
         };
         let result = tokio::select! {
             result = switches => result,

@@ -45,18 +45,22 @@ async fn take_snapshot(ns: &TestNamespace) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Druid in the dev cluster, and no other test there"]
 async fn controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
-    run_interrupted("flows", |ns| async move {
-        let mut etcd = TestEtcd::new(ns.clone()).await?;
-        etcd.start(&[Edit::Replicas(1)]).await?;
-        take_snapshot(&ns).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
-        for edit in [Edit::Replicas(3), Edit::Label(1), Edit::PeerTls(true)] {
-            etcd.change(&[edit]).await?;
-        }
-        probe.stop().await?;
-        etcd.change(&[Edit::Replicas(0)]).await?;
-        etcd.change(&[Edit::Replicas(1)]).await?;
-        etcd.delete().await
-    })
+    run_interrupted(
+        "flows",
+        &["etcd-controller", "opstask-controller"],
+        |ns| async move {
+            let mut etcd = TestEtcd::new(ns.clone()).await?;
+            etcd.start(&[Edit::Replicas(1)]).await?;
+            take_snapshot(&ns).await?;
+            let probe = WriteProbe::start(&ns, "t1").await?;
+            for edit in [Edit::Replicas(3), Edit::Label(1), Edit::PeerTls(true)] {
+                etcd.change(&[edit]).await?;
+            }
+            probe.stop().await?;
+            etcd.change(&[Edit::Replicas(0)]).await?;
+            etcd.change(&[Edit::Replicas(1)]).await?;
+            etcd.delete().await
+        },
+    )
     .await
 }

@@ -1,4 +1,4 @@
-//! A node is lost with the volume of a member. In a program of its own: other scenarios may need the node.
+//! A node is lost with the volume of a member.
 
 use std::env;
 

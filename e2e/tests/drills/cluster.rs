@@ -2,5 +2,6 @@
 
 mod changes;
 mod gcs;
+mod reactions;
 mod steady;
 mod tasks;

@@ -1,5 +1,6 @@
-//! Drills of stewards on loopback.
+//! Drills on loopback.
 
 mod hanging_store;
 mod load;
+mod silent_members;
 mod slow_store;

@@ -134,10 +134,11 @@ async fn shake_controllers() -> anyhow::Result<()> {
         setting("SHAKE_SEED").unwrap_or(1),
         setting("SHAKE_RUNS").unwrap_or(1),
     );
+    ensure!(runs > 0, "SHAKE_RUNS is 0");
     for seed in first..first + runs {
         let plan = Plan::from_seed(seed);
         eprintln!("seed {seed}: {plan:?}");
-        let shaken = run_interrupted("edits", |ns| plan.run(ns));
+        let shaken = run_interrupted("edits", &["etcd-controller"], |ns| plan.run(ns));
         shaken.await.with_context(|| format!("seed {seed}"))?;
     }
     Ok(())

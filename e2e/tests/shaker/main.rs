@@ -56,6 +56,7 @@ async fn shaker() -> anyhow::Result<()> {
         }
     }
     println!("{done} runs in {:?}, violations in {failed:?}", begin.elapsed());
+    ensure!(done > 0, "no run was made");
     ensure!(failed.is_empty(), "violations with the seeds {failed:?}");
     Ok(())
 }

@@ -10,6 +10,7 @@ mod backup;
 mod bootstrap;
 mod maintenance;
 mod membership;
+mod probe;
 mod process;
 mod restore;
 mod tls;

@@ -1,6 +1,6 @@
 //! Every change of an Etcd, one after the other, each with a client that measures the longest time without a write.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::Etcd;
@@ -38,6 +38,9 @@ enum Pods {
     Kept,
     Replaced,
 }
+
+/// The longest time without a write: an election, and a client that turns to another member.
+const MAX_GAP: Duration = Duration::from_secs(1);
 
 const FLOWS: [(Flow, Pods); 21] = [
     (Flow::Edits(&[Replicas(3)]), Pods::Kept),
@@ -100,7 +103,8 @@ impl Flow {
         let are_kept = before.iter().zip(&after).all(|(old, new)| old == new);
         let pods = if are_kept { Pods::Kept } else { Pods::Replaced };
         eprint!("{self:?}: {:.0?}, pods {pods:?}, ", begun.elapsed());
-        probe.stop().await?;
+        let gap = probe.stop_and_measure().await?;
+        ensure!(gap <= MAX_GAP, "no write for {gap:?}");
         ensure!(pods == expected, "pods {before:?}, then {after:?}");
         Ok(())
     }
@@ -109,7 +113,7 @@ impl Flow {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a quiet machine and Druid in the dev cluster"]
 async fn changes() -> anyhow::Result<()> {
-    run_interrupted("changes", |ns| async move {
+    run_interrupted("changes", &["etcd-controller"], |ns| async move {
         let mut etcd = TestEtcd::new(ns.clone()).await?;
         node::tolerate_loss(&mut etcd.manifest);
         etcd.edit(&[Replicas(0), Image("3.5")]).await?;

@@ -49,7 +49,7 @@ async fn other_types(ns: TestNamespace, store: Store) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a quiet machine and Druid in the dev cluster"]
 async fn tasks() -> anyhow::Result<()> {
-    run_interrupted("tasks", |ns| async move {
+    run_interrupted("tasks", &["opstask-controller"], |ns| async move {
         Box::pin(other_types(ns, Store::S3)).await?;
         run("tasks", |ns| other_types(ns, Store::Local)).await
     })
@@ -115,6 +115,7 @@ async fn recover_twice(ns: TestNamespace, seed: u64) -> anyhow::Result<()> {
         Box::pin(loss.check(source, store, &result))
             .await
             .context(description.clone())?;
+        ensure!(!kills.is_empty(), "{description}: nothing was killed");
         eprintln!("{description}: ok");
     }
     Ok(())
@@ -127,7 +128,7 @@ async fn recoveries() -> anyhow::Result<()> {
     let setting = |name: &str| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let first = setting("SHAKE_SEED").unwrap_or(1);
     let seeds = stream::iter(first..first + setting("SHAKE_RUNS").unwrap_or(10));
-    run_interrupted("recoveries", |_| {
+    run_interrupted("recoveries", &["opstask-controller"], |_| {
         let runs = seeds.map(|seed| Box::pin(run("recoveries", move |ns| recover_twice(ns, seed))));
         runs.buffer_unordered(3).try_collect()
     })

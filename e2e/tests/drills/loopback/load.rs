@@ -19,7 +19,9 @@ use tokio::{task::JoinSet, time::sleep};
 #[tokio::test]
 #[ignore = "needs a quiet machine"]
 async fn defragmentation() -> anyhow::Result<()> {
-    writes_go_on(setting("DRILL_MIB", 500)?).await
+    let gap = writes_go_on(setting("DRILL_MIB", 500)?).await?;
+    ensure!(gap < Duration::from_secs(1), "no write for {gap:?}");
+    Ok(())
 }
 
 /// The store is down for `DRILL_DOWN` seconds (300) while keys are written. No write is delayed, memory is

@@ -1,6 +1,6 @@
 //! The Jobs of the compaction-controller: when they start, why they fail, and retention during hibernation.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use api::{
@@ -10,7 +10,6 @@ use api::{
 use e2e::{
     TestNamespace,
     namespace::{has_no_errors, run},
-    probe::is_overloaded,
     store::Store,
     store_gate::{Gate, State},
     tasks::{running_pod, snapshot},
@@ -124,10 +123,6 @@ async fn expect_reason(ns: &TestNamespace, reason: &str) -> anyhow::Result<()> {
     eprintln!(
         "{reason} after {took:.0?}: {}",
         etcd.condition(TYPE).context("a condition")?.message
-    );
-    ensure!(
-        took < Duration::from_mins(1) || is_overloaded(),
-        "{reason} after {took:?}"
     );
     Ok(())
 }

@@ -14,7 +14,7 @@ use testkit::{
 /// DFR-01
 #[tokio::test]
 async fn dfr_01_writes_go_on_while_all_are_defragmented() -> anyhow::Result<()> {
-    writes_go_on(96).await
+    writes_go_on(96).await.map(drop)
 }
 
 /// DFR-03: a member that takes longer than the timeout is waited for, and defragmented once.

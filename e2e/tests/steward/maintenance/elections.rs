@@ -9,7 +9,6 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use e2e::probe::is_overloaded;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use serde_json::{Value, json};
 use testkit::rig::{Rig, Setup};
@@ -31,8 +30,8 @@ async fn move_leader_repeatedly(rig: &Rig) -> anyhow::Result<(Arc<AtomicUsize>, 
     let mut task = JoinSet::new();
     task.spawn(async move {
         for round in 0.. {
-            // A busy steward looks less often who leads.
-            let pause = if is_overloaded() { 1000 } else { 150 };
+            // The long pauses let a busy steward see who leads.
+            let pause = if round % 2 == 1 { 1000 } else { 150 };
             tokio::time::sleep(Duration::from_millis(pause)).await;
             // A member that is being defragmented doesn't answer.
             let moved = timeout(Duration::from_millis(500), move_leader_on(&mut clients, round)).await;

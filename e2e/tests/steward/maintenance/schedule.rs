@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use e2e::probe::max_gap;
 use etcd_client::{AlarmAction, AlarmType};
 use serde_json::json;
 use testkit::{
+    defragmentation::check_order,
     rig::{Rig, Setup, put_key},
     writer::Writer,
 };
 
-/// The longest time without a write: enough for an election on a busy machine, but not for the
-/// defragmentation of a leader.
-const MAX_WRITE_GAP: Duration = Duration::from_secs(2);
 const VALUE: usize = 256 << 10;
 const SMALL: i64 = 10 << 20;
 
@@ -42,8 +39,9 @@ async fn all_members_are_defragmented_by_schedule() -> anyhow::Result<()> {
     // The schedule is due every minute.
     rig.wait_until("all databases are small", async || all_small(&rig).await)
         .await?;
-    let (_, gap) = writer.stop().await?;
-    ensure!(gap < max_gap(MAX_WRITE_GAP), "no write for {gap:?}");
+    writer.wait_for_writes(&rig, 5).await?;
+    writer.stop().await?;
+    check_order(&rig)?;
     // Not who leads now: there may have been an election as well.
     let has_handed_over = rig
         .members

@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::probe::max_gap;
+use e2e::WriteProbe;
 use etcd_client::{Member, MemberAddOptions};
 use serde_json::json;
 use testkit::{
     rig::{Rig, Setup},
     steps::kill_and_remove_third,
-    writer::Writer,
 };
 use tokio::time::{Instant, timeout};
 
 /// SCL-03: members join as learners, and writes continue while they do.
 #[tokio::test]
 async fn scl_03_writes_go_on_while_members_join() -> anyhow::Result<()> {
-    let mut rig = Rig::start(Setup::single()).await?;
+    let mut rig = Rig::start(Setup::single().with_steady_leader()).await?;
     rig.put("/kept/", 20).await?;
-    let writer = Writer::start(&rig, Duration::from_millis(100)).await?;
+    let term = rig.term().await?;
+    let probe = WriteProbe::start_with_members(vec![rig.members[0].client_url()]).await?;
     rig.resize(3)?;
     // Stewards start again when their configuration changes. This is faster.
     rig.members[0].kill_steward();
@@ -49,12 +49,12 @@ async fn scl_03_writes_go_on_while_members_join() -> anyhow::Result<()> {
             member.name
         );
     }
-    let (_, longest) = writer.stop().await?;
-    ensure!(
-        longest < max_gap(Duration::from_secs(1)),
-        "nothing was written for {longest:?}"
-    );
-    Ok(())
+    ensure!(rig.term().await? == term, "there was an election");
+    let promoted = rig.members[0]
+        .etcd_metric("etcd_server_learner_promote_successes")
+        .await?;
+    ensure!(promoted >= 2.0, "only {promoted} members joined as learners");
+    probe.stop().await
 }
 
 /// SCL-04: a learner that never starts is removed after a timeout, which is logged. Others can join then.
