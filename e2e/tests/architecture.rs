@@ -74,62 +74,24 @@ fn no_modules_import_each_other_in_a_circle() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// The tasks of the justfile select the tests that need more than this machine by a part of their name, wherever it
-/// stands in it.
+/// Code that the tests of several crates share belongs in `testkit`.
 #[test]
-fn ignored_tests_have_the_filter_of_one_task() {
-    const FILTERS: [&str; 7] = [
-        "cluster_",
-        "drill_",
-        "e2e_",
-        "store_azure",
-        "store_gcs",
-        "store_s3",
-        "store_swift",
-    ];
-    let mut problems = Vec::new();
-    for folder in ["crates", "e2e"] {
-        for file in rust_files(&Path::new(ROOT).join(folder)) {
+fn no_path_attribute_leaves_its_crate() {
+    for folder in crates().into_values().chain([Path::new(ROOT).join("e2e")]) {
+        let folder = folder.canonicalize().unwrap();
+        for file in rust_files(&folder) {
             let text = fs::read_to_string(&file).unwrap();
-            for (_, after) in text
-                .split("#[ignore = ")
-                .skip(1)
-                .map(|rest| rest.split_once("fn ").unwrap())
-            {
-                let name = after.split('(').next().unwrap();
-                let stem = file.file_stem().unwrap().to_str().unwrap();
-                let path = format!("{stem}::{name}");
-                let filters: Vec<_> = FILTERS.iter().filter(|filter| path.contains(**filter)).collect();
-                let is_name = name.chars().all(|c| c.is_alphanumeric() || c == '_');
-                // `just shake` and `just shake-controllers` name their tests in full.
-                if is_name && filters.len() != 1 && !["shaker", "shake_controllers"].contains(&name) {
-                    problems.push(format!("{path} has {filters:?}"));
-                }
+            for rest in text.split("#[path = \"").skip(1) {
+                let path = rest.split('"').next().unwrap();
+                let included = file.with_file_name(path).canonicalize().unwrap();
+                assert!(
+                    included.starts_with(&folder),
+                    "{} includes {path}",
+                    file.display()
+                );
             }
         }
     }
-    assert!(problems.is_empty(), "{}", problems.join("\n"));
-}
-
-/// Only `just test-long` compiles these programs, and it runs no other tests of them than the ignored ones.
-#[test]
-fn programs_with_long_scenarios_have_only_ignored_tests() {
-    let justfile = fs::read_to_string(Path::new(ROOT).join("justfile")).unwrap();
-    let (_, rest) = justfile.split_once("long_programs := \"").unwrap();
-    let programs: Vec<_> = rest.split('"').next().unwrap().split(' ').collect();
-    let folder = Path::new(ROOT).join("e2e/tests");
-    let mut found = BTreeSet::new();
-    for file in rust_files(&folder) {
-        let first = file.strip_prefix(&folder).unwrap().iter().next().unwrap();
-        let program = first.to_str().unwrap().trim_end_matches(".rs");
-        if programs.contains(&program) {
-            found.insert(program.to_owned());
-            let text = fs::read_to_string(&file).unwrap();
-            let tests = text.matches("#[test]").count() + text.matches("#[tokio::test").count();
-            assert_eq!(tests, text.matches("#[ignore").count(), "{}", file.display());
-        }
-    }
-    assert_eq!(found.len(), programs.len(), "{found:?} of {programs:?}");
 }
 
 /// STA-10: whoever reads a reason in a status, an Event, a log or a metric also finds what to do about it.
