@@ -1,5 +1,8 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
+pub(crate) mod recovery;
+pub(crate) mod recreation;
+
 use api::{
     conditions::shared::UNDECODABLE,
     labels::{self, COMPONENT, component},
@@ -27,11 +30,11 @@ use operator::{
 use serde_json::json;
 use service::{Reason, Retry};
 
+use self::recreation::delete_if_resized;
 use crate::{
     build::Objects,
-    caches::{Caches, cached},
+    observe::caches::{Caches, cached},
     ownership::{NotOwned, Ownership, ownership},
-    recreation::delete_if_resized,
 };
 
 /// Why applying a child of an Etcd failed.

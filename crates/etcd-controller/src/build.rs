@@ -5,7 +5,6 @@ pub mod disruption_budget;
 pub mod members;
 pub mod pod;
 pub mod rbac;
-pub mod secrets;
 pub mod services;
 pub mod stateful_set;
 
@@ -69,7 +68,7 @@ pub fn build(cluster: &ValidatedCluster) -> Result<Objects, config::EncodeError>
 }
 
 /// Metadata of an object that the Etcd controls.
-fn meta(cluster: &ValidatedCluster, component: &str, name: String) -> ObjectMeta {
+pub(crate) fn meta(cluster: &ValidatedCluster, component: &str, name: String) -> ObjectMeta {
     ObjectMeta {
         labels: Some(labels::of_component(&cluster.name, component, &name)),
         name: Some(name),

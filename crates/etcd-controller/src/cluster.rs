@@ -77,7 +77,7 @@ impl ValidatedCluster {
     }
 }
 
-/// The kinds of objects in which members report. See [`crate::member_objects`].
+/// The kinds of objects in which members report. See [`crate::observe::member_objects`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MemberObjects {
     #[default]

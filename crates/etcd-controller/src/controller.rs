@@ -22,27 +22,27 @@ use tracing::{debug, info, warn};
 use crate::{
     Config, Images,
     apply::{Changes, ChildError, apply, apply_secret, refuse_takeover},
-    build::{
-        build,
-        config::EncodeError,
-        secrets::{client_tls, etcd_tls},
-        stateful_set::stateful_set,
-    },
-    caches::Caches,
-    certificates::{CertificateError, Certificates},
+    build::{build, config::EncodeError, stateful_set::stateful_set},
     cluster::ValidatedCluster,
-    dereference::{DereferenceError, Referenced, dereference},
     etcd_version::MemberVersions,
-    metrics::CertificateMetrics,
+    observe::{
+        caches::Caches,
+        dereference::{DereferenceError, Referenced, dereference},
+    },
     operation::{clear_operation_annotation, requested_operation},
     pending_update::{self, Due, Request, next_window},
+    plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     progress::Progress,
-    raft_snapshots::RaftSnapshotProgress,
     report::{self, ReconcileOutcome},
-    rollout_limit::RolloutLimit,
-    snapshot_attempts::SnapshotAttempts,
-    tls_ready,
-    validate::{ValidateError, renewal, validate, validate_renewal, version::target},
+    rollout::limit::RolloutLimit,
+    tls::{
+        condition,
+        druid_ca::{CertificateError, Certificates},
+        metrics::CertificateMetrics,
+        renewal,
+        secrets::{client_tls, etcd_tls},
+    },
+    validate::{ValidateError, validate, validate_renewal, version::target},
 };
 
 /// Every Etcd is reconciled this often, because no watch reports changes of Secrets.
@@ -245,7 +245,7 @@ impl EtcdController {
     ) -> (Result<ValidatedCluster, ReconcileError>, Option<Condition>) {
         let referenced = match self.dereference(etcd).await {
             Ok(referenced) => referenced,
-            Err(error) => return (Err(error), tls_ready::reported(etcd)),
+            Err(error) => return (Err(error), condition::reported(etcd)),
         };
         let mut cluster = check(etcd, &referenced, &self.config.images);
         if let Ok(cluster) = &mut cluster {
@@ -258,7 +258,7 @@ impl EtcdController {
         if let Some(tls) = tls {
             self.metrics.set_expiries(etcd, &tls.validities);
         }
-        let tls_ready = tls_ready::assess(etcd, &referenced, tls);
+        let tls_ready = condition::assess(etcd, &referenced, tls);
         (cluster.map_err(Into::into), tls_ready)
     }
 

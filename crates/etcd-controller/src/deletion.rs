@@ -18,10 +18,10 @@ use tokio::time::sleep;
 use tracing::info;
 
 use crate::{
-    caches::cached,
     controller::{EtcdController, ReconcileError},
+    observe::caches::cached,
     report::ReconcileOutcome,
-    tls_ready,
+    tls::condition,
 };
 
 /// Watches report when children are gone. This is for an event that was missed.
@@ -58,7 +58,7 @@ impl EtcdController {
         }
         if let Some(set) = set {
             if set.meta().deletion_timestamp.is_none() {
-                let tls_ready = tls_ready::reported(etcd);
+                let tls_ready = condition::reported(etcd);
                 self.write_status(etcd, &ReconcileOutcome::Deleting, tls_ready)
                     .await?;
                 self.delete_stateful_set(&set).await?;

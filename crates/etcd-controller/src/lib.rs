@@ -7,42 +7,24 @@
 
 pub mod apply;
 pub mod build;
-pub mod caches;
-pub mod certificates;
+pub mod children;
 pub mod cluster;
 pub mod controller;
-pub mod dereference;
 pub mod etcd_version;
 pub mod extra_options;
-pub mod member_objects;
+pub mod observe;
 pub mod operation;
 pub mod ownership;
 pub mod pki;
+pub mod plan;
 pub mod progress;
-pub mod recent_secrets;
 pub mod report;
-pub mod scaling;
+pub mod tls;
 pub mod validate;
 
-mod certificate_sources;
-mod claims;
 mod deletion;
-mod issued_tls;
-mod lost_volumes;
-mod managed_tls;
-mod metrics;
 mod pending_update;
-mod pods;
-mod raft_snapshots;
-mod recovery;
-mod recreation;
-mod required_snapshot;
 mod rollout;
-mod rollout_limit;
-mod snapshot_attempts;
-mod tls_ready;
-mod version_change;
-mod volumes;
 
 use std::sync::Arc;
 
@@ -59,15 +41,16 @@ use operator::{
 use serde::{Deserialize, Serialize};
 use steward_client::{StewardCalls, StewardClient};
 
+pub use crate::observe::dereference;
 use crate::{
-    caches::Caches,
-    certificates::{Certificates, rotation::Rotation},
     controller::EtcdController,
-    metrics::CertificateMetrics,
-    raft_snapshots::RaftSnapshotProgress,
-    recent_secrets::RecentSecrets,
-    rollout_limit::RolloutLimit,
-    snapshot_attempts::SnapshotAttempts,
+    observe::{caches::Caches, recent_secrets::RecentSecrets},
+    plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
+    rollout::limit::RolloutLimit,
+    tls::{
+        druid_ca::{Certificates, replacement::Rotation},
+        metrics::CertificateMetrics,
+    },
 };
 
 /// Configuration of this controller.

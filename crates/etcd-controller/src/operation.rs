@@ -13,7 +13,7 @@ use kube::{
 use operator::{RequestError, request_error};
 use serde_json::json;
 
-use crate::pki::authorities::AuthorityRequest;
+use crate::pki::ca_set::AuthorityRequest;
 
 /// The annotation that requests a reconcile, in either spelling.
 pub fn requested_operation(etcd: &Etcd) -> Option<&'static str> {

@@ -4,7 +4,7 @@
 //! For the first, a single authority, whose key stays in the controllers' namespace, signs a server certificate for the
 //! stewards of each Etcd, a client certificate for the users of each Etcd, and one for each controller that calls stewards.
 
-pub mod authorities;
+pub mod ca_set;
 pub(crate) mod check;
 
 use std::{net::IpAddr, ops::Range, time::Duration};

@@ -5,6 +5,8 @@
 //! rollout continues after a crash, and follows a template that changes meanwhile.
 
 mod decision;
+pub(crate) mod limit;
+pub(crate) mod lost_volumes;
 mod member;
 
 use std::{sync::Arc, time::Duration};
@@ -25,14 +27,16 @@ use tracing::info;
 
 use self::{
     decision::{Step, next_step},
+    limit::Cause,
     member::{Health, Member, STUCK_AFTER, add_answers, is_restarting, observe},
 };
 use crate::{
-    caches::cached,
     controller::{EtcdController, ReconcileError},
+    observe::{
+        caches::cached,
+        pods::{runs_steward, waiting_reason},
+    },
     pending_update::{Due, due, has_outdated_pods, is_marked},
-    pods::{runs_steward, waiting_reason},
-    rollout_limit::Cause,
     validate::ValidateError,
 };
 

@@ -32,13 +32,11 @@ use service::{Reason as _, metrics::Registry};
 
 use crate::{
     Config,
-    certificates::Certificates,
     controller::{EtcdController, ReconcileError},
-    dereference::dereference,
-    metrics::CertificateMetrics,
-    raft_snapshots::RaftSnapshotProgress,
-    rollout_limit::RolloutLimit,
-    snapshot_attempts::SnapshotAttempts,
+    observe::dereference::dereference,
+    plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
+    rollout::limit::RolloutLimit,
+    tls::{druid_ca::Certificates, metrics::CertificateMetrics},
 };
 
 fn etcd(name: &str, replicas: u32) -> Value {

@@ -1,10 +1,6 @@
 //! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
 
-pub(crate) mod peer_tls;
 mod quota;
-pub(crate) mod renewal;
-mod rotation;
-mod secrets;
 mod steward;
 pub(crate) mod version;
 
@@ -18,9 +14,10 @@ use crate::{
     cluster::{
         EtcdOptions, MemberObjects, PodOptions, Ports, StewardOptions, Tls, ValidatedCluster, VolumeOptions,
     },
-    dereference::{Referenced, serves_managed_clients},
     etcd_version::{EtcdVersion, MemberVersions},
     extra_options::{self, OptionError},
+    observe::dereference::{Referenced, serves_managed_clients},
+    tls::{material, peer_switch, renewal, rotation},
 };
 
 /// Why an Etcd can't be built.
@@ -189,7 +186,7 @@ fn complete(
         ports: ports(etcd)?,
         tls: tls(etcd, referenced)?,
         certificate_sources: renewal::sources(etcd),
-        store: secrets::store_mounts(&spec.backup, referenced)?,
+        store: material::store_mounts(&spec.backup, referenced)?,
         volume: volume(etcd)?,
         etcd: etcd_options(etcd, etcd_image)?,
         steward: steward_options(etcd),
@@ -215,9 +212,9 @@ fn ports(etcd: &Etcd) -> Result<Ports, ValidateError> {
 fn tls(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
     let config = &etcd.spec.etcd;
     let peer = config.peer_url_tls.as_ref();
-    let peer_tls = peer_tls::next(etcd, referenced);
-    let copied = secrets::etcd_tls(etcd, referenced, peer_tls)?;
-    let steward = match secrets::steward_tls(etcd, referenced) {
+    let peer_tls = peer_switch::next(etcd, referenced);
+    let copied = material::etcd_tls(etcd, referenced, peer_tls)?;
+    let steward = match material::steward_tls(etcd, referenced) {
         Err(_) if referenced.is_renewal => None,
         steward => Some(steward?),
     };
@@ -225,7 +222,7 @@ fn tls(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
     let mut tls = Tls {
         client: config.client_url_tls.is_some(),
         peer: peer_tls,
-        wanted_peer: peer_tls::wanted(etcd),
+        wanted_peer: peer_switch::wanted(etcd),
         skip_peer_san_verification: peer.and_then(|tls| tls.skip_client_san_verification) == Some(true),
         etcd: copied,
         applied: applied(names::etcd_tls_secret),

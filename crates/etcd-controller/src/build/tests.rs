@@ -11,7 +11,7 @@ use kube::{ResourceExt as _, api::ObjectMeta};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{Images, dereference::Referenced, validate::validate};
+use crate::{Images, observe::dereference::Referenced, tls::secrets, validate::validate};
 
 /// The name differs from all labels and components, so that the tests find swapped values.
 fn etcd(replicas: u32, change: &Value) -> Etcd {

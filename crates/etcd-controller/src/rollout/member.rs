@@ -23,8 +23,8 @@ use operator::children::is_controlled_by;
 use steward_proto::v1 as proto;
 
 use crate::{
+    observe::pods::{container_statuses, pod_condition, running_container, runs_steward, waiting_reason},
     pending_update::is_marked,
-    pods::{container_statuses, pod_condition, running_container, runs_steward, waiting_reason},
 };
 
 /// A member that hasn't served for this long isn't expected to serve again by itself. Elections and starts of

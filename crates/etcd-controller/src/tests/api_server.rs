@@ -20,7 +20,7 @@ use operator::reconcile::Guarded;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{caches::Caches, recent_secrets::RecentSecrets};
+use crate::observe::{caches::Caches, recent_secrets::RecentSecrets};
 
 #[derive(Clone, Debug)]
 pub(super) struct ReceivedRequest {

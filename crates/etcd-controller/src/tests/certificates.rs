@@ -13,8 +13,8 @@ use service::Retry;
 
 use super::*;
 use crate::{
-    issued_tls::Certificate,
     pki::{Authority, CertificateSpec, CertifiedKey, Usage},
+    tls::cert_manager::Certificate,
 };
 
 const PORTS: [&str; 2] = ["clientUrlTls", "peerUrlTls"];

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
-use crate::rollout_limit::Cause;
+use crate::rollout::limit::Cause;
 
 /// The stewards of a cluster with three members.
 #[derive(Debug, Default)]

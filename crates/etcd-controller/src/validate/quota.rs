@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use serde_json::{Map, Value};
 
 use super::ValidateError;
-use crate::dereference::Referenced;
+use crate::observe::dereference::Referenced;
 
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the
 /// applied quota must not prevent other changes.

@@ -1,0 +1,3 @@
+//! Writes single objects of a cluster.
+
+pub(crate) mod claims;

@@ -1,0 +1,103 @@
+//! The objects in which the members of an Etcd report: EtcdMembers or, with the feature gate `EtcdMember` off, their
+//! Leases. After the gate was switched, both kinds exist until every member has reported in the new one, so that nothing is
+//! lost that they have recorded. Meanwhile this controller writes its annotations to both.
+
+use std::sync::Arc;
+
+use api::{
+    labels::{self, component},
+    member_record::{self, Record},
+    v1alpha1::{Etcd, EtcdMember},
+};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::{
+    Api, ResourceExt as _,
+    api::{ListParams, Patch, PatchParams},
+};
+use operator::{RequestError, reconcile::Guarded, request_error};
+use serde_json::{Value, json};
+
+use super::caches::Caches;
+use crate::{cluster::MemberObjects, controller::EtcdController};
+
+impl MemberObjects {
+    /// `gate` is the feature gate `EtcdMember`.
+    fn of(caches: &Caches, etcd: &Etcd, gate: bool) -> Self {
+        let leases = caches.record_leases_of(etcd);
+        let reporting: Vec<_> = leases.iter().filter(|lease| reports_in(lease)).collect();
+        if gate {
+            return if reporting.is_empty() {
+                Self::EtcdMembers
+            } else {
+                Self::ToEtcdMembers
+            };
+        }
+        let has_switched = |member: &Arc<Guarded<EtcdMember>>| {
+            let mut names = reporting.iter().map(|lease| lease.name_any());
+            names.any(|name| name == member.name_any())
+        };
+        if caches.etcd_members_of(etcd).iter().all(has_switched) {
+            Self::Leases
+        } else {
+            Self::ToLeases
+        }
+    }
+}
+
+fn reports_in(lease: &Guarded<Lease>) -> bool {
+    lease.0.as_ref().is_ok_and(member_record::has_status)
+}
+
+impl EtcdController {
+    pub(crate) fn member_objects(&self, etcd: &Etcd) -> MemberObjects {
+        MemberObjects::of(&self.caches, etcd, self.context.feature_gates.etcd_member)
+    }
+
+    /// Sets annotations of a member, or removes those that are null. `action` completes the message of an error.
+    pub(crate) async fn annotate_member(
+        &self,
+        etcd: &Etcd,
+        member: &str,
+        annotations: &Value,
+        action: &str,
+    ) -> Result<(), RequestError> {
+        let (client, namespace) = (&self.context.client, etcd.namespace().unwrap_or_default());
+        let patch = json!({"metadata": {"annotations": annotations}});
+        let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
+        let objects = self.member_objects(etcd);
+        if objects.include_etcd_members() {
+            let api = Api::<EtcdMember>::namespaced(client.clone(), &namespace);
+            let patched = api.patch(member, &params, &patch).await;
+            patched.map_err(request_error(action))?;
+        }
+        if objects.include_leases() {
+            let api = Api::<Lease>::namespaced(client.clone(), &namespace);
+            let patched = api.patch(member, &params, &patch).await;
+            patched.map_err(request_error(action))?;
+        }
+        Ok(())
+    }
+
+    /// What the members have recorded, as the API server has it now.
+    pub(crate) async fn read_records(&self, etcd: &Etcd) -> Result<Vec<Arc<Record>>, RequestError> {
+        let (client, namespace) = (&self.context.client, etcd.namespace().unwrap_or_default());
+        let objects = self.member_objects(etcd);
+        let (mut members, mut leases) = (Vec::new(), Vec::new());
+        if objects.include_etcd_members() {
+            let of_etcd = ListParams::default().labels(&format!("{}={}", labels::OWNED_BY, etcd.name_any()));
+            let api = Api::<Record>::namespaced(client.clone(), &namespace);
+            let listed = api.list(&of_etcd).await;
+            members = listed.map_err(request_error("list the EtcdMembers"))?.items;
+        }
+        if objects.include_leases() {
+            let mut of_members = labels::of_etcd(&etcd.name_any());
+            of_members.insert(labels::COMPONENT.to_owned(), component::MEMBER_LEASE.to_owned());
+            let of_members = ListParams::default().labels(&labels::selector(&of_members));
+            let api = Api::<Lease>::namespaced(client.clone(), &namespace);
+            let listed = api.list(&of_members).await;
+            leases = listed.map_err(request_error("list the members' Leases"))?.items;
+        }
+        let members = members.into_iter().map(Arc::new).collect();
+        Ok(member_record::merge(members, &leases))
+    }
+}

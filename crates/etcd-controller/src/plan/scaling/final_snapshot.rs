@@ -1,0 +1,30 @@
+//! The snapshot that is taken before an Etcd hibernates.
+
+use api::v1alpha1::Etcd;
+use steward_client::{StewardError, backup_owner::SnapshotProgress};
+
+use super::NOT_HIBERNATED;
+use crate::{controller::EtcdController, plan::snapshot::Purpose, progress::Progress};
+
+impl EtcdController {
+    /// Done if the final snapshot is stored, or none is required.
+    pub(super) async fn take_final_snapshot(&self, etcd: &Etcd) -> Result<Progress, StewardError> {
+        let snapshot = self.require_snapshot(etcd, Purpose::Hibernation).await?;
+        Ok(match snapshot {
+            None => Progress::Done,
+            Some(SnapshotProgress::Running) => {
+                self.while_snapshot_runs(etcd, "the final snapshot is taken".to_owned())
+            }
+            Some(SnapshotProgress::Stored(name)) => {
+                let note = format!("the final snapshot {name} is stored, and the pods are deleted");
+                let events = &self.context.events;
+                events.normal(etcd, "Scale", "Hibernating", note).await;
+                Progress::Done
+            }
+            Some(SnapshotProgress::Failed(message)) => Progress::Blocked {
+                code: "FinalSnapshotFailed",
+                description: format!("{NOT_HIBERNATED}: {message}"),
+            },
+        })
+    }
+}

@@ -1,0 +1,223 @@
+//! Changes the minor version of etcd. A pod may be created again at any time, for example when its node is drained, and
+//! then it gets the newest template. So that has the old image until the cluster is prepared for the new version.
+
+mod decision;
+pub(crate) mod raft_snapshots;
+
+use api::v1alpha1::Etcd;
+use jiff::Timestamp;
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
+use kube::ResourceExt as _;
+use operator::{RequestError, cache::decoded};
+use steward_client::{
+    backup_owner::SnapshotProgress,
+    locator,
+    members::{cancel_downgrade, enable_downgrade},
+};
+
+use self::{
+    decision::{Situation, Step, next_step},
+    raft_snapshots::RaftSnapshots,
+};
+use super::{scaling::replicas, snapshot::Purpose};
+use crate::{
+    cluster::ValidatedCluster,
+    controller::EtcdController,
+    etcd_version::{EtcdVersion, MemberVersions},
+    extra_options::convert,
+    pending_update::{Due, next_window},
+    progress::Progress,
+    validate::version::check_change,
+};
+
+/// The downgrade after which the members have stored snapshots of their raft logs.
+const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 5,
+    patch: None,
+};
+
+impl EtcdController {
+    /// Prepares the change to the wanted version of etcd. Until that is done, `cluster` gets the image that its pods
+    /// have. `is_requested`: see [`Request`](crate::pending_update::Request).
+    pub(crate) async fn change_version(
+        &self,
+        etcd: &Etcd,
+        cluster: &mut ValidatedCluster,
+        is_requested: bool,
+    ) -> Result<Progress, RequestError> {
+        let (Some(wanted), Some(members)) = (
+            EtcdVersion::of_image(&cluster.images.etcd),
+            MemberVersions::of(&self.caches.formed_members(etcd)),
+        ) else {
+            return Ok(Progress::Done);
+        };
+        let set = self.caches.stateful_set(etcd);
+        let Some(image) = self.applied_image(etcd, set.as_ref()).await? else {
+            return Ok(Progress::Done);
+        };
+        let uid = etcd.uid().unwrap_or_default();
+        let mut situation = Situation {
+            raft_snapshots: self.raft_snapshots.get(&uid),
+            wanted,
+            applied: EtcdVersion::of_image(&image),
+            can_change: check_change(&members, wanted).is_ok() && has_options_of(etcd, wanted),
+            members,
+            has_pods: set.as_ref().is_none_or(|set| replicas(set) > 0),
+            wants_pods: cluster.accepts_clients,
+            is_due: is_requested || next_window(etcd, Timestamp::now()) == Ok(Due::Now),
+        };
+        if !situation.needs_raft_snapshots() {
+            self.raft_snapshots.forget(&uid);
+        }
+        let mut step = next_step(&situation);
+        if step == Step::CancelDowngrade {
+            let progress = self.cancel_downgrade(etcd).await;
+            if progress != Progress::Done {
+                cluster.images.etcd = image;
+                return Ok(progress);
+            }
+            // Members that are down keep reporting it.
+            situation.members.downgrade_target = None;
+            step = next_step(&situation);
+        }
+        if step == Step::Apply {
+            return Ok(Progress::Done);
+        }
+        let progress = self.prepare(etcd, wanted, step).await;
+        if progress == Progress::Done && step != Step::Keep {
+            let note = format!("the members change to etcd {wanted}, one after the other");
+            let events = &self.context.events;
+            events.normal(etcd, "Update", "UpdatingEtcd", note).await;
+        } else {
+            cluster.images.etcd = image;
+        }
+        Ok(progress)
+    }
+
+    /// The image that new pods get. While the StatefulSet is created again, its pods have it.
+    async fn applied_image(
+        &self,
+        etcd: &Etcd,
+        set: Option<&StatefulSet>,
+    ) -> Result<Option<String>, RequestError> {
+        if let Some(set) = set {
+            let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
+            return Ok(template.and_then(etcd_image));
+        }
+        let pods = self.list_pods(etcd).await?;
+        let images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
+        Ok(images.max_by_key(|image| EtcdVersion::of_image(image)))
+    }
+
+    async fn prepare(&self, etcd: &Etcd, wanted: EtcdVersion, step: Step) -> Progress {
+        match step {
+            Step::Apply | Step::Keep | Step::CancelDowngrade => Progress::Done,
+            Step::WakeUp => Progress::InProgress(format!(
+                "the members start with their old version first, to convert their data for etcd {wanted}"
+            )),
+            Step::AwaitData => Progress::Preparing(format!(
+                "before the members change to etcd {wanted}, the last update of etcd has to end"
+            )),
+            Step::Update => self.take_snapshot_before(etcd, wanted).await,
+            Step::StoreRaftSnapshots => self.store_raft_snapshots(etcd, wanted).await,
+            Step::TakeBack => self.enable_downgrade(etcd, wanted).await,
+            Step::Downgrade => match self.take_snapshot_before(etcd, wanted).await {
+                Progress::Done => self.enable_downgrade(etcd, wanted).await,
+                unfinished => unfinished,
+            },
+        }
+    }
+
+    /// Done if a full snapshot is stored, or none is required.
+    async fn take_snapshot_before(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+        let not_changed = format!(
+            "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
+             one, set the annotation druid.gardener.cloud/skip-snapshot"
+        );
+        let purpose = Purpose::Version(wanted.release());
+        match self.require_snapshot(etcd, purpose).await {
+            Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
+            Ok(Some(SnapshotProgress::Running)) => {
+                let description =
+                    format!("a full snapshot is taken before the members change to etcd {wanted}");
+                self.while_snapshot_runs(etcd, description)
+            }
+            Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
+                code: "SnapshotBeforeUpdateFailed",
+                description: format!("{not_changed}: {message}"),
+            },
+            Err(error) => Progress::blocked_by(&not_changed, &error),
+        }
+    }
+
+    /// Done if the data of all members is converted.
+    async fn enable_downgrade(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+        let version = wanted.release().to_string();
+        let stewards = locator::by_rank(etcd, &decoded(self.caches.members_of(etcd)));
+        match enable_downgrade(&*self.stewards, &stewards, &version).await {
+            Ok(unconverted) if unconverted.is_empty() => Progress::Done,
+            Ok(unconverted) => Progress::Preparing(format!(
+                "etcd converts the data of {} for etcd {version}",
+                unconverted.join(", ")
+            )),
+            Err(error) => {
+                Progress::blocked_by(&format!("the data can't be converted for etcd {version}"), &error)
+            }
+        }
+    }
+
+    /// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
+    /// etcd gives up a downgrade when a member joins.
+    pub(crate) async fn can_run_template(&self, etcd: &Etcd) -> bool {
+        let template = self
+            .caches
+            .stateful_set(etcd)
+            .and_then(|set| set.spec?.template.spec);
+        let wanted = template.as_ref().and_then(etcd_image);
+        let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
+        let members = MemberVersions::of(&self.caches.formed_members(etcd));
+        let (Some(wanted), Some(members)) = (wanted, members) else {
+            return true;
+        };
+        members.highest.release() <= wanted.release()
+            || self.enable_downgrade(etcd, wanted).await == Progress::Done
+    }
+
+    /// Never done: the members convert their data again afterwards.
+    async fn store_raft_snapshots(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+        let uid = etcd.uid().unwrap_or_default();
+        self.raft_snapshots.set(&uid, RaftSnapshots::Begun);
+        let mut progress = self.enable_downgrade(etcd, BEFORE_RAFT_SNAPSHOTS).await;
+        if progress == Progress::Done {
+            progress = self.cancel_downgrade(etcd).await;
+        }
+        match progress {
+            Progress::Done => self.raft_snapshots.set(&uid, RaftSnapshots::Stored),
+            Progress::Preparing(_) => {}
+            failed => return failed,
+        }
+        Progress::Preparing(format!(
+            "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
+        ))
+    }
+
+    async fn cancel_downgrade(&self, etcd: &Etcd) -> Progress {
+        let stewards = locator::by_rank(etcd, &decoded(self.caches.members_of(etcd)));
+        match cancel_downgrade(&*self.stewards, &stewards).await {
+            Ok(()) => Progress::Done,
+            Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
+        }
+    }
+}
+
+fn etcd_image(pod: &PodSpec) -> Option<String> {
+    let etcd = pod.containers.iter().find(|container| container.name == "etcd")?;
+    etcd.image.clone()
+}
+
+/// Whether this version knows all options that the spec sets by their names.
+fn has_options_of(etcd: &Etcd, version: EtcdVersion) -> bool {
+    let mut options = etcd.spec.etcd.extra_options.iter();
+    options.all(|(name, value)| convert(name, value, Some(version)).is_ok())
+}

@@ -1,0 +1,249 @@
+//! Decides how the members change to another minor version of etcd. Pure.
+
+use super::raft_snapshots::RaftSnapshots;
+use crate::etcd_version::{EtcdVersion, MemberVersions};
+
+/// The minor version of etcd 3 that can't read all log entries of the one before the last.
+const NEEDS_RAFT_SNAPSHOTS: u32 = 7;
+
+/// What is wanted, and what is there.
+#[derive(Debug, Clone)]
+pub(super) struct Situation {
+    /// The version in the tag of the wanted image.
+    pub(super) wanted: EtcdVersion,
+    /// The same for the image that new pods get; `None` if its tag isn't a version.
+    pub(super) applied: Option<EtcdVersion>,
+    /// Whether the members can change to the wanted version. Otherwise it is that of Druid's default image, for which the
+    /// spec isn't rejected.
+    pub(super) can_change: bool,
+    pub(super) members: MemberVersions,
+    /// How far the members are with the snapshots of their raft logs.
+    pub(super) raft_snapshots: Option<RaftSnapshots>,
+    /// Whether there are pods. Not while the Etcd hibernates.
+    pub(super) has_pods: bool,
+    /// Whether there are to be pods.
+    pub(super) wants_pods: bool,
+    /// Whether the change may be made now: it is requested, or the maintenance window is open.
+    pub(super) is_due: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    /// New pods may get the wanted image.
+    Apply,
+    /// They still get the image that the others have.
+    Keep,
+    /// The same, until the members of a cluster that hibernated can convert their data.
+    WakeUp,
+    /// etcd converts its data for an earlier version, which isn't wanted any more.
+    CancelDowngrade,
+    /// The data of a member is still that of a version before the current one: the last update has just ended.
+    AwaitData,
+    /// Have the members store snapshots of their raft logs.
+    StoreRaftSnapshots,
+    /// Take a snapshot, then apply.
+    Update,
+    /// Take back an update that hasn't reached all members: the data of the others hasn't changed.
+    TakeBack,
+    /// Take a snapshot, have etcd convert its data, then apply.
+    Downgrade,
+}
+
+impl Situation {
+    /// Whether members would read logs that an earlier version has begun.
+    pub(super) fn needs_raft_snapshots(&self) -> bool {
+        let wanted = self.wanted.release();
+        wanted.minor == NEEDS_RAFT_SNAPSHOTS && self.members.lowest.next_release() == wanted
+    }
+
+    fn stores_raft_snapshots(&self) -> bool {
+        self.has_pods
+            && self.wants_pods
+            && self.needs_raft_snapshots()
+            && self.raft_snapshots == Some(RaftSnapshots::Begun)
+    }
+}
+
+pub(super) fn next_step(situation: &Situation) -> Step {
+    let (has_pods, wants_pods) = (situation.has_pods, situation.wants_pods);
+    let members = &situation.members;
+    let wanted = situation.wanted.release();
+    let applied = situation.applied.unwrap_or(members.lowest).release();
+    let is_obsolete = |target: EtcdVersion| target.release() != wanted;
+    let is_behind = |data: EtcdVersion| data.next_release() < wanted;
+    if wanted > applied && members.lowest.release() >= wanted {
+        // No member runs the earlier version. This comes before a downgrade is cancelled: afterwards, that couldn't read
+        // the data any more.
+        Step::Apply
+    } else if wanted > applied && situation.stores_raft_snapshots() {
+        Step::StoreRaftSnapshots
+    } else if has_pods && wants_pods && members.downgrade_target.is_some_and(is_obsolete) {
+        Step::CancelDowngrade
+    } else if wanted == applied {
+        Step::Apply
+    } else if !situation.can_change {
+        Step::Keep
+    } else if wanted < applied && members.highest.release() <= wanted {
+        // No member has come to run the later version.
+        Step::Apply
+    } else if wanted > applied && !has_pods && !situation.needs_raft_snapshots() {
+        // The final snapshot has the newest state.
+        Step::Apply
+    } else if !wants_pods || !situation.is_due {
+        Step::Keep
+    } else if !has_pods {
+        Step::WakeUp
+    } else if wanted < applied && members.lowest.release() <= wanted {
+        Step::TakeBack
+    } else if wanted < applied {
+        Step::Downgrade
+    } else if members.oldest_data.is_some_and(is_behind) {
+        Step::AwaitData
+    } else if situation.needs_raft_snapshots() && situation.raft_snapshots.is_none() {
+        Step::StoreRaftSnapshots
+    } else {
+        Step::Update
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(text: &str) -> EtcdVersion {
+        EtcdVersion::parse(text).unwrap()
+    }
+
+    /// Members that run these versions, and serve.
+    fn situation(lowest: &str, highest: &str, applied: &str, wanted: &str) -> Situation {
+        Situation {
+            wanted: version(wanted),
+            applied: EtcdVersion::parse(applied),
+            can_change: true,
+            members: MemberVersions {
+                lowest: version(lowest),
+                lowest_member: "main-0".to_owned(),
+                highest: version(highest),
+                oldest_data: None,
+                downgrade_target: None,
+            },
+            raft_snapshots: None,
+            has_pods: true,
+            wants_pods: true,
+            is_due: true,
+        }
+    }
+
+    #[test]
+    fn the_next_step_of_each_change() {
+        for (lowest, highest, applied, wanted, expected) in [
+            ("3.5.30", "3.5.30", "3.5.30", "3.5.35", Step::Apply),
+            ("3.5.30", "3.5.30", "3.5.30", "3.6.16", Step::Update),
+            ("3.5.30", "3.5.30", "latest", "3.6.16", Step::Update),
+            // Some members have followed.
+            ("3.5.30", "3.6.16", "3.6.16", "3.6.16", Step::Apply),
+            ("3.5.30", "3.6.16", "3.6.16", "3.5.30", Step::TakeBack),
+            // The image was wrong, and never ran.
+            ("3.5.30", "3.5.30", "3.6.99", "3.5.30", Step::Apply),
+            ("3.6.16", "3.6.16", "3.6.16", "3.5.30", Step::Downgrade),
+            ("3.5.30", "3.6.16", "3.5.30", "3.5.30", Step::Apply),
+        ] {
+            let found = next_step(&situation(lowest, highest, applied, wanted));
+            assert_eq!(found, expected, "{lowest} {highest} {applied} {wanted}");
+        }
+    }
+
+    #[test]
+    fn changes_wait_for_their_time_and_for_pods() {
+        let update = || situation("3.5.30", "3.5.30", "3.5.30", "3.6.16");
+        let downgrade = || situation("3.6.16", "3.6.16", "3.6.16", "3.5.30");
+        for (has_pods, wants_pods, is_due, updated, downgraded) in [
+            (true, true, false, Step::Keep, Step::Keep),
+            // It hibernates, sleeps, and wakes up.
+            (true, false, true, Step::Keep, Step::Keep),
+            (false, false, true, Step::Apply, Step::Keep),
+            (false, true, true, Step::Apply, Step::WakeUp),
+        ] {
+            for (situation, expected) in [(update(), updated), (downgrade(), downgraded)] {
+                let situation = Situation {
+                    has_pods,
+                    wants_pods,
+                    is_due,
+                    ..situation
+                };
+                assert_eq!(next_step(&situation), expected, "{situation:?}");
+            }
+        }
+    }
+
+    /// Not even while there are no pods.
+    #[test]
+    fn members_keep_their_version_if_they_cannot_change() {
+        for has_pods in [true, false] {
+            let situation = Situation {
+                can_change: false,
+                has_pods,
+                ..situation("3.5.30", "3.5.30", "3.5.30", "3.7.0")
+            };
+            assert_eq!(next_step(&situation), Step::Keep);
+        }
+    }
+
+    /// The user goes back and forth before all members have followed.
+    #[test]
+    fn a_downgrade_that_is_taken_back_is_cancelled() {
+        for (lowest, applied, wanted, expected) in [
+            ("3.6.16", "3.6.16", "3.6.16", Step::CancelDowngrade),
+            ("3.5.30", "3.5.30", "3.6.16", Step::CancelDowngrade),
+            ("3.6.16", "3.6.16", "3.7.0", Step::CancelDowngrade),
+            // No member has followed.
+            ("3.6.16", "3.5.30", "3.6.16", Step::Apply),
+            ("3.6.16", "3.6.16", "3.5.30", Step::Downgrade),
+            ("3.5.30", "3.5.30", "3.5.30", Step::Apply),
+        ] {
+            let mut situation = situation(lowest, "3.6.16", applied, wanted);
+            situation.members.downgrade_target = Some(version("3.5.0"));
+            assert_eq!(next_step(&situation), expected, "{situation:?}");
+        }
+    }
+
+    /// The data follows some seconds after the last member.
+    #[test]
+    fn the_next_update_waits_until_the_data_is_that_of_the_last() {
+        let mut situation = situation("3.6.16", "3.6.16", "3.6.16", "3.7.0");
+        for (data, expected) in [("3.5.0", Step::AwaitData), ("3.6.0", Step::StoreRaftSnapshots)] {
+            situation.members.oldest_data = Some(version(data));
+            assert_eq!(next_step(&situation), expected);
+        }
+    }
+
+    /// The members report the downgrade that has them store the snapshots.
+    #[test]
+    fn etcd_3_7_gets_no_log_of_3_5() {
+        let (begun, stored) = (Some(RaftSnapshots::Begun), Some(RaftSnapshots::Stored));
+        for (raft_snapshots, data, target, wanted, expected) in [
+            (None, "3.6.0", None, "3.7.0", Step::StoreRaftSnapshots),
+            (begun, "3.5.0", Some("3.5.0"), "3.7.0", Step::StoreRaftSnapshots),
+            (stored, "3.5.0", Some("3.5.0"), "3.7.0", Step::CancelDowngrade),
+            (stored, "3.5.0", None, "3.7.0", Step::AwaitData),
+            (stored, "3.6.0", None, "3.7.0", Step::Update),
+            // The controller was started again.
+            (None, "3.5.0", Some("3.5.0"), "3.7.0", Step::CancelDowngrade),
+            // The user changes his mind.
+            (begun, "3.5.0", Some("3.5.0"), "3.6.16", Step::CancelDowngrade),
+        ] {
+            let mut situation = Situation {
+                raft_snapshots,
+                ..situation("3.6.16", "3.6.16", "3.6.16", wanted)
+            };
+            situation.members.oldest_data = Some(version(data));
+            situation.members.downgrade_target = target.map(version);
+            assert_eq!(next_step(&situation), expected, "{situation:?}");
+        }
+        let asleep = Situation {
+            has_pods: false,
+            ..situation("3.6.16", "3.6.16", "3.6.16", "3.7.0")
+        };
+        assert_eq!(next_step(&asleep), Step::WakeUp);
+    }
+}

@@ -1,0 +1,163 @@
+//! Gives a member a new volume when its old one is lost, if the Etcd allows that: the member is removed from the
+//! cluster, and its claim and its pod are deleted. The StatefulSet creates both again, and the member joins.
+//!
+//! Each reconcile takes at most one step, and all state is that of the cluster, so this continues after a crash between
+//! any two steps.
+
+mod decision;
+mod observation;
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    labels::annotation,
+    names,
+    v1alpha1::{Etcd, EtcdMember},
+};
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ObjectReference, Pod},
+};
+use kube::{ResourceExt as _, runtime::reflector::ObjectRef};
+use operator::{RequestError, children::delete, reconcile::Guarded};
+use serde_json::json;
+use service::{Reason as _, backoff, error_chain};
+use steward_client::{locator, members::remove_member};
+use tracing::info;
+
+use self::decision::{Member, Step, next_step};
+use crate::{
+    controller::{EtcdController, ReconcileError},
+    observe::pods::runs_steward,
+    plan::scaling::replicas,
+    validate::ValidateError,
+};
+
+/// Action of the Events.
+const ACTION: &str = "ReplaceVolume";
+/// After a step, the next one may be possible at once.
+const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
+/// No watch reports why a pod isn't scheduled, nor when a node is deleted.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(30);
+
+impl EtcdController {
+    /// Takes the next step to replace a lost volume, if there is one. Returns when to continue if no watch may report
+    /// what it waits for.
+    pub(crate) async fn replace_lost_volume(&self, etcd: &Etcd) -> Result<Option<Duration>, ReconcileError> {
+        let wait = etcd.spec.replace_lost_volumes_after();
+        let wait = wait.map_err(ValidateError::ReplaceLostVolumesAfter)?;
+        let Some(set) = self.caches.stateful_set(etcd) else {
+            return Ok(None);
+        };
+        let may_lack_volume = wait.is_some() && lacks_members(&set);
+        let records = self.caches.members_of(etcd);
+        let is_recorded = |record: &Arc<Guarded<EtcdMember>>| {
+            let annotations = record.annotations();
+            annotations.contains_key(annotation::VOLUME_LOST_SINCE)
+        };
+        if !may_lack_volume && !records.iter().any(is_recorded) {
+            return Ok(None);
+        }
+        let pods = self.list_pods(etcd).await?;
+        let members = self.observe_volumes(etcd, replicas(&set), &pods).await?;
+        let step = next_step(&members, wait, Timestamp::now());
+        self.carry_out(etcd, &pods, step).await?;
+        Ok(match step {
+            Step::Done | Step::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
+            Step::WaitUntil(time) => Some(backoff::until(time)),
+            Step::Keep(_) => None,
+            Step::Record(_) | Step::Forget(_) | Step::DeletePod(_) | Step::Replace(_) => {
+                Some(NEXT_STEP_AFTER)
+            }
+        })
+    }
+
+    async fn carry_out(&self, etcd: &Etcd, pods: &[Pod], step: Step<'_>) -> Result<(), ReconcileError> {
+        match step {
+            Step::Done | Step::WaitFor(_) | Step::WaitUntil(_) => {}
+            Step::Record(member) => {
+                self.record_loss(etcd, member, Some(Timestamp::now())).await?;
+                let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
+                self.warn_about(etcd, member, "VolumeLost", note).await;
+            }
+            Step::Forget(member) => self.record_loss(etcd, member, None).await?,
+            Step::Keep(member) => {
+                let note = format!(
+                    "the lost volume of {} isn't replaced: no member that serves belongs to the same cluster, so it \
+                     may have the only copy of the data",
+                    member.name
+                );
+                self.warn_about(etcd, member, "LostVolumeKept", note).await;
+            }
+            Step::DeletePod(member) => self.delete_pod_of(etcd, pods, member).await?,
+            Step::Replace(member) => self.replace_volume(etcd, pods, member).await?,
+        }
+        Ok(())
+    }
+
+    /// The removal comes first, because it fails if the other members have no quorum.
+    async fn replace_volume(&self, etcd: &Etcd, pods: &[Pod], member: &Member) -> Result<(), ReconcileError> {
+        let own_pod = names::pod(&etcd.name_any(), member.ordinal);
+        let stewards: Vec<_> = pods
+            .iter()
+            .filter(|pod| runs_steward(pod) && pod.name_any() != own_pod)
+            .filter_map(|pod| locator::in_pod(etcd, &pod.name_any()))
+            .collect();
+        if let Err(error) = remove_member(&*self.stewards, &stewards, &member.name).await {
+            let (name, cause) = (&member.name, error_chain(&error));
+            let note = format!("the lost volume of {name} isn't replaced yet: {cause}");
+            self.warn_about(etcd, member, error.reason(), note).await;
+            return Err(error.into());
+        }
+        let claim = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), member.ordinal);
+        self.delete_claim(etcd, &claim).await?;
+        // Also if it has changed since: it must not go on with a claim that is being deleted.
+        if let Some(pod) = pods.iter().find(|pod| pod.name_any() == own_pod) {
+            delete(&self.context.client, pod).await?;
+        }
+        let why = member.why_lost();
+        info!(member = member.name, claim, why, "replaced a lost volume");
+        let note = format!("{} gets a new volume. The old one is lost: {why}", member.name);
+        let events = self.context.events.related_to(reference(etcd, member));
+        events.normal(etcd, ACTION, "VolumeReplaced", note).await;
+        Ok(())
+    }
+
+    async fn warn_about(&self, etcd: &Etcd, member: &Member, reason: &str, note: String) {
+        let events = self.context.events.related_to(reference(etcd, member));
+        events.warning(etcd, ACTION, reason, note).await;
+    }
+
+    async fn delete_pod_of(&self, etcd: &Etcd, pods: &[Pod], member: &Member) -> Result<(), RequestError> {
+        let name = names::pod(&etcd.name_any(), member.ordinal);
+        if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
+            self.delete_pod(pod).await?;
+        }
+        Ok(())
+    }
+
+    /// Records since when a volume is lost, or removes that record.
+    async fn record_loss(
+        &self,
+        etcd: &Etcd,
+        member: &Member,
+        since: Option<Timestamp>,
+    ) -> Result<(), RequestError> {
+        let record = json!({annotation::VOLUME_LOST_SINCE: since.map(|since| since.to_string())});
+        self.annotate_member(etcd, &member.name, &record, "record the loss of a volume")
+            .await
+    }
+}
+
+/// Whether fewer members serve than there should be.
+fn lacks_members(set: &StatefulSet) -> bool {
+    let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
+    u32::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready < replicas(set))
+}
+
+/// What Events are related to, so that those about several members aren't counted as one.
+fn reference(etcd: &Etcd, member: &Member) -> ObjectReference {
+    let member = ObjectRef::<EtcdMember>::new(&member.name);
+    member.within(&etcd.namespace().unwrap_or_default()).into()
+}

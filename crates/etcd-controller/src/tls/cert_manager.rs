@@ -1,0 +1,220 @@
+//! Requests the certificates of an Etcd from issuers of cert-manager. It stores them in Secrets, and from there on they are
+//! treated like those that a user brings.
+
+use std::net::IpAddr;
+
+use api::{
+    labels::{self, component},
+    names,
+    v1alpha1::{Condition, Etcd, IssuerReference, find_condition},
+};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{
+    Api, CustomResource, Resource as _, ResourceExt as _,
+    api::{ListParams, ObjectMeta, Patch, PatchParams},
+};
+use operator::{RequestError, apply::Change, children, request_error};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{
+    druid_ca::CertificateError,
+    managed::{client_certificate, peer_certificate, server_certificate},
+};
+use crate::{
+    controller::{EtcdController, is_observed},
+    observe::dereference::Referenced,
+    pki::{self, Usage},
+};
+
+/// Of 90 days. cert-manager doesn't issue a certificate again when it renews the CA, which may end 30 days later. So
+/// certificates are renewed every 25 days.
+const RENEW_BEFORE: &str = "1560h";
+
+/// The part of cert-manager's API that is used here: <https://cert-manager.io/docs/reference/api-docs/>.
+#[derive(Clone, CustomResource, Debug, Deserialize, PartialEq, Serialize)]
+#[kube(
+    group = "cert-manager.io",
+    version = "v1",
+    kind = "Certificate",
+    namespaced,
+    status = "CertificateStatus",
+    schema = "disabled"
+)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CertificateRequest {
+    secret_name: String,
+    issuer_ref: IssuerReference,
+    common_name: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dns_names: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ip_addresses: Vec<String>,
+    usages: Vec<String>,
+    renew_before: String,
+    private_key: PrivateKey,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub(crate) struct CertificateStatus {
+    #[serde(default)]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PrivateKey {
+    algorithm: String,
+    encoding: String,
+    rotation_policy: String,
+}
+
+impl EtcdController {
+    /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
+    pub(crate) async fn request_certificates(&self, etcd: &Etcd) -> Result<(), CertificateError> {
+        let (wanted, mut pending) = (certificates(etcd), None);
+        let namespace = etcd.namespace().unwrap_or_default();
+        let api = Api::<Certificate>::namespaced(self.context.client.clone(), &namespace);
+        for certificate in &wanted {
+            let name = certificate.name_any();
+            let existing = api.get_opt(&name).await;
+            let existing = existing.map_err(request_error(format!("read Certificate {name}")))?;
+            let applied = self.context.applier.apply(certificate, existing.as_ref()).await;
+            let change = applied.map_err(|error| {
+                if error.is_not_found() {
+                    CertificateError::NoCertManager
+                } else {
+                    error.into()
+                }
+            })?;
+            if change != Change::None || !existing.as_ref().is_some_and(is_issued) {
+                pending.get_or_insert(name);
+            }
+        }
+        let was_edited = etcd.metadata.generation > Some(1);
+        if was_edited && !is_observed(etcd) {
+            self.delete_unwanted(etcd, &api, &wanted).await?;
+        }
+        pending.map_or(Ok(()), |name| Err(CertificateError::Pending(name)))
+    }
+
+    /// cert-manager leaves its Secrets behind, so Kubernetes is to delete them with the Etcd. It isn't their controller,
+    /// because cert-manager may make the Certificate that.
+    pub(crate) async fn own_issued_secrets(
+        &self,
+        etcd: &Etcd,
+        referenced: &Referenced,
+    ) -> Result<(), RequestError> {
+        let Some(owner) = etcd.owner_ref(&()) else {
+            return Ok(());
+        };
+        let api = Api::<Secret>::namespaced(self.context.client.clone(), &referenced.namespace);
+        for name in certificates(etcd).iter().map(kube::ResourceExt::name_any) {
+            let secret = referenced.secrets.get(&name);
+            let owners = secret.map(kube::ResourceExt::owner_references);
+            let Some(owners) = owners.filter(|owners| owners.iter().all(|other| other.uid != owner.uid))
+            else {
+                continue;
+            };
+            let owners = [owners, std::slice::from_ref(&owner)].concat();
+            let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
+            let patched = api.patch(&name, &PatchParams::default(), &patch).await;
+            patched.map_err(request_error(format!("own Secret {name}")))?;
+            self.caches.recent_secrets.forget(etcd);
+        }
+        Ok(())
+    }
+
+    /// The spec may have named an issuer before.
+    async fn delete_unwanted(
+        &self,
+        etcd: &Etcd,
+        api: &Api<Certificate>,
+        wanted: &[Certificate],
+    ) -> Result<(), RequestError> {
+        let labels = labels::selector(&labels::of_etcd(&etcd.name_any()));
+        let existing = match api.list(&ListParams::default().labels(&labels)).await {
+            Ok(existing) => existing.items,
+            // There is no cert-manager.
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+            Err(error) => return Err(request_error("list Certificates")(error)),
+        };
+        let is_wanted = |name: &str| wanted.iter().any(|certificate| certificate.name_any() == name);
+        for certificate in existing {
+            if children::is_controlled_by(&certificate, etcd) && !is_wanted(&certificate.name_any()) {
+                children::delete(&self.context.client, &certificate).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the Secret has what the Certificate wants now.
+fn is_issued(certificate: &Certificate) -> bool {
+    let conditions = certificate.status.as_ref().map(|status| &status.conditions[..]);
+    let ready = find_condition(conditions.unwrap_or_default(), "Ready");
+    ready.is_some_and(|ready| ready.is_true() && ready.observed_generation == certificate.metadata.generation)
+}
+
+/// The Certificates of the ports that have an issuer. Each has the name of its Secret.
+fn certificates(etcd: &Etcd) -> Vec<Certificate> {
+    let (name, tls) = (etcd.name_any(), &etcd.spec.etcd);
+    let mut certificates = Vec::new();
+    if let Some(issuer) = tls
+        .client_url_tls
+        .as_ref()
+        .and_then(|tls| tls.issuer_ref.as_ref())
+    {
+        let (server, client) = (
+            names::issued_server_secret(&name),
+            names::issued_client_secret(&name),
+        );
+        certificates.push(certificate(etcd, server, issuer, server_certificate(etcd)));
+        certificates.push(certificate(etcd, client, issuer, client_certificate(etcd)));
+    }
+    if let Some(issuer) = tls.peer_url_tls.as_ref().and_then(|tls| tls.issuer_ref.as_ref()) {
+        let peer = names::issued_peer_secret(&name);
+        certificates.push(certificate(etcd, peer, issuer, peer_certificate(etcd)));
+    }
+    certificates
+}
+
+fn certificate(
+    etcd: &Etcd,
+    name: String,
+    issuer: &IssuerReference,
+    spec: pki::CertificateSpec,
+) -> Certificate {
+    let (ip_addresses, dns_names) = spec
+        .names
+        .into_iter()
+        .partition(|name| name.parse::<IpAddr>().is_ok());
+    let usages: &[&str] = match spec.usage {
+        Usage::Server => &["digital signature", "server auth", "client auth"],
+        Usage::Client => &["digital signature", "client auth"],
+    };
+    Certificate {
+        status: None,
+        metadata: ObjectMeta {
+            labels: Some(labels::of_component(&etcd.name_any(), component::ETCD_TLS, &name)),
+            name: Some(name.clone()),
+            namespace: etcd.namespace(),
+            owner_references: etcd.controller_owner_ref(&()).map(|owner| vec![owner]),
+            ..ObjectMeta::default()
+        },
+        spec: CertificateRequest {
+            secret_name: name,
+            issuer_ref: issuer.clone(),
+            common_name: spec.common_name,
+            dns_names,
+            ip_addresses,
+            usages: usages.iter().map(|usage| (*usage).to_owned()).collect(),
+            renew_before: RENEW_BEFORE.to_owned(),
+            private_key: PrivateKey {
+                algorithm: "ECDSA".to_owned(),
+                encoding: "PKCS8".to_owned(),
+                rotation_policy: "Always".to_owned(),
+            },
+        },
+    }
+}

@@ -1,0 +1,278 @@
+//! `TLSReady`: whether the certificates of an Etcd fit, and for how long. Pure.
+
+use std::ops::Range;
+
+use api::{
+    conditions::tls_ready as condition,
+    names,
+    v1alpha1::{Condition, ConditionStatus, Etcd, find_condition},
+};
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use crate::{
+    cluster::{RotationStep, Tls},
+    observe::{
+        certificate_sources::{
+            CertificateSource, PortSources, ValueSource, of_client_port, of_peer_port, of_steward_port,
+        },
+        dereference::Referenced,
+    },
+    pki::check::{Bundle, CertificateFault, Leaf, Role, has_private_key},
+};
+
+/// A certificate is about to expire if less than a tenth of its validity is left, but not earlier than this.
+const MAX_NOTICE_SECONDS: i64 = 14 * 24 * 60 * 60;
+
+/// Certificates of one port, and what that of its server must be valid for.
+struct Port {
+    sources: PortSources,
+    role: Role,
+    hosts: Vec<String>,
+    /// Members accept each other only if a name in the certificate leads to the address of the other, or is that of the
+    /// address.
+    looks_up_names: bool,
+}
+
+/// The condition. `None` if etcd has no certificates, and the user provides none. `tls` is what the members get of them
+/// now, if the Etcd is valid.
+pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) -> Option<Condition> {
+    let ports = ports(etcd);
+    // Without members, TLS is switched when the cluster wakes up.
+    let switch = tls.and_then(Tls::peer_switch).filter(|_| etcd.spec.replicas > 0);
+    if ports.is_empty() && switch.is_none() {
+        return None;
+    }
+    let now = referenced.read_at;
+    let rotation = tls.and_then(|tls| tls.rotation.as_ref());
+    let (mut faults, first_expiry) = check_all(&ports, referenced);
+    if let Some(tls) = tls.filter(|tls| tls.keeps_old_certificates()) {
+        // The stewards have their new certificate already.
+        for (port, validity) in tls.validities.iter().filter(|(port, _)| *port != "steward") {
+            let checked = check_validity(validity, now.as_second());
+            let still_used = |(fault, text)| {
+                (
+                    fault,
+                    format!("the members still use a {port} certificate that {text}"),
+                )
+            };
+            faults.extend(checked.map_err(still_used).err());
+        }
+    }
+    // The gravest one gives the reason.
+    faults.sort();
+    let found = if let Some((fault, _)) = faults.first() {
+        let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
+        let waiting = rotation.filter(|rotation| rotation.step != RotationStep::Refused);
+        texts.extend(waiting.map(ToString::to_string));
+        Condition::new(
+            condition::TYPE,
+            ConditionStatus::False,
+            fault.reason(),
+            texts.join("; "),
+        )
+    } else if let Some(step) = switch {
+        Condition::new(condition::TYPE, ConditionStatus::True, condition::SWITCHING, step)
+    } else if let Some(rotation) = rotation {
+        let message = rotation.to_string();
+        Condition::new(
+            condition::TYPE,
+            ConditionStatus::True,
+            condition::ROTATING,
+            message,
+        )
+    } else {
+        let expiry = Timestamp::from_second(first_expiry).unwrap_or(Timestamp::MAX);
+        let message = format!("all certificates fit, and the first one expires at {expiry}");
+        Condition::new(condition::TYPE, ConditionStatus::True, condition::VALID, message)
+    };
+    let previous = etcd.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+    Some(found.observed(etcd.metadata.generation).since(previous, now))
+}
+
+/// The condition that the Etcd has already.
+pub(crate) fn reported(etcd: &Etcd) -> Option<Condition> {
+    find_condition(&etcd.status.as_ref()?.conditions, condition::TYPE).cloned()
+}
+
+/// The hosts under which clients reach the members, and those under which the members reach each other.
+pub(crate) fn hosts(etcd: &Etcd) -> [Vec<String>; 2] {
+    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let members = u32::try_from(etcd.spec.replicas).unwrap_or(0).max(1);
+    let pods = (0..members).map(|ordinal| names::pod_host(&name, &namespace, ordinal));
+    let pods: Vec<_> = pods.collect();
+    let mut clients = vec![
+        names::local_host(&name),
+        format!("{}.{namespace}.svc", names::client_service(&name)),
+    ];
+    clients.extend(pods.clone());
+    [clients, pods]
+}
+
+fn ports(etcd: &Etcd) -> Vec<Port> {
+    let [clients, peers] = hosts(etcd);
+    let client_port = of_client_port(etcd);
+    // Without another certificate, the steward uses the server's as a client.
+    let is_client = client_port.as_ref().is_some_and(|port| port.client.is_none());
+    let role = if is_client { Role::Peer } else { Role::Server };
+    let peer_tls = etcd.spec.etcd.peer_url_tls.as_ref();
+    let skips_names = peer_tls.and_then(|tls| tls.skip_client_san_verification) == Some(true);
+    let has_peers = peers.len() > 1 && !skips_names;
+    let ports = [
+        (client_port, role, clients, false),
+        (of_peer_port(etcd), Role::Peer, peers, has_peers),
+        (of_steward_port(etcd), Role::Server, Vec::new(), false),
+    ];
+    let ports = ports.into_iter();
+    let ports = ports.filter_map(|(sources, role, hosts, looks_up_names)| {
+        Some(Port {
+            sources: sources?,
+            role,
+            hosts,
+            looks_up_names,
+        })
+    });
+    ports.collect()
+}
+
+/// What is wrong, and when the first certificate expires.
+fn check_all(ports: &[Port], referenced: &Referenced) -> (Vec<(CertificateFault, String)>, i64) {
+    let (mut faults, mut first_expiry) = (Vec::new(), i64::MAX);
+    for port in ports {
+        let sources = &port.sources;
+        let server = Required {
+            source: &sources.server,
+            role: port.role,
+            hosts: &port.hosts,
+            looks_up_names: port.looks_up_names,
+        };
+        let client = sources.client.iter().map(|source| Required {
+            source,
+            role: Role::Client,
+            hosts: &[],
+            looks_up_names: false,
+        });
+        for required in [server].into_iter().chain(client) {
+            match check(referenced, &sources.authorities, &required) {
+                Ok(expiry) => first_expiry = first_expiry.min(expiry),
+                Err((fault, text)) => faults.push((fault, format!("{}: {text}", sources.field))),
+            }
+        }
+    }
+    (faults, first_expiry)
+}
+
+/// A certificate, and what it must be valid for.
+struct Required<'a> {
+    source: &'a CertificateSource,
+    role: Role,
+    hosts: &'a [String],
+    looks_up_names: bool,
+}
+
+/// When the certificate expires, in seconds since 1970, or what is wrong with it.
+fn check(
+    referenced: &Referenced,
+    ca: &ValueSource,
+    required: &Required<'_>,
+) -> Result<i64, (CertificateFault, String)> {
+    let (now, source) = (referenced.read_at.as_second(), required.source);
+    let name = source.secret.as_deref().unwrap_or_default();
+    let value = |secret: &str, key: &str| {
+        let data = referenced
+            .secrets
+            .get(secret)
+            .and_then(|secret| secret.data.as_ref());
+        let value = data
+            .and_then(|data| data.get(key))
+            .map(|value| value.0.as_slice());
+        value.ok_or_else(|| {
+            let text = format!("Secret {secret} has no {key}");
+            (CertificateFault::Missing, text)
+        })
+    };
+    let authorities = Bundle::new(value(ca.secret.as_deref().unwrap_or_default(), &ca.key)?);
+    let (certificate, key) = (
+        Bundle::new(value(name, source.certificate)?),
+        value(name, source.key)?,
+    );
+    let fault = |(fault, text)| (fault, format!("the certificate in Secret {name} {text}"));
+    let Some(leaf) = certificate.leaf() else {
+        return Err(fault((CertificateFault::Invalid, "can't be read".to_owned())));
+    };
+    let accepted = check_use(&certificate, &leaf, key, &authorities, required).map_err(fault)?;
+    check_validity(&leaf.validity(), now).map_err(fault)?;
+    let by_authority = check_validity(&accepted, now);
+    by_authority.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))?;
+    Ok(accepted.end)
+}
+
+/// When the other side accepts the certificate.
+fn check_use(
+    certificate: &Bundle,
+    leaf: &Leaf<'_>,
+    key: &[u8],
+    authorities: &Bundle,
+    required: &Required<'_>,
+) -> Result<Range<i64>, (CertificateFault, String)> {
+    if !has_private_key(key) {
+        let text = "needs a private key beside it, in PEM and without a passphrase".to_owned();
+        return Err((CertificateFault::Invalid, text));
+    }
+    if !leaf.has_key(key) {
+        let text = "doesn't belong to the key beside it".to_owned();
+        return Err((CertificateFault::KeyMismatch, text));
+    }
+    let Some(accepted) = certificate.accepted_by(authorities) else {
+        let text = "isn't signed by the CA".to_owned();
+        return Err((CertificateFault::UnknownAuthority, text));
+    };
+    if !leaf.may_be(required.role) {
+        let usages = match required.role {
+            Role::Server => "a server (serverAuth)",
+            Role::Client => "a client (clientAuth)",
+            Role::Peer => "a server and a client (serverAuth and clientAuth)",
+        };
+        let text = format!("must have the extended key usage of {usages}");
+        return Err((CertificateFault::UsageMissing, text));
+    }
+    let missing: Vec<_> = required
+        .hosts
+        .iter()
+        .filter(|host| !leaf.is_valid_for(host))
+        .map(String::as_str)
+        .collect();
+    if !missing.is_empty() {
+        let text = format!("isn't valid for {}", missing.join(", "));
+        return Err((CertificateFault::NameMissing, text));
+    }
+    if required.looks_up_names && !leaf.leads_to(required.hosts) {
+        let domain = required.hosts[0].split_once('.').map_or("", |(_, domain)| domain);
+        let text = format!(
+            "must also name *.{domain}.cluster.local, with the DNS domain of the cluster, or the members without a \
+             wildcard: their peers compare the names with those of their addresses"
+        );
+        return Err((CertificateFault::NameMissing, text));
+    }
+    Ok(accepted)
+}
+
+fn check_validity(validity: &Range<i64>, now: i64) -> Result<(), (CertificateFault, String)> {
+    let (begin, end) = (validity.start, validity.end);
+    let notice = ((end - begin) / 10).min(MAX_NOTICE_SECONDS);
+    let at = |second| Timestamp::from_second(second).unwrap_or_default();
+    if now >= end {
+        Err((CertificateFault::Expired, format!("expired at {}", at(end))))
+    } else if now < begin {
+        let text = format!("isn't valid before {}", at(begin));
+        Err((CertificateFault::Expired, text))
+    } else if now >= end - notice {
+        Err((CertificateFault::ExpiresSoon, format!("expires at {}", at(end))))
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,321 @@
+//! Applies the Secrets with the certificates of Druid's own processes, and renews them in time. The authority
+//! and the certificates of controllers are in the controllers' namespace, those of an Etcd's stewards and
+//! users in its own.
+
+pub(crate) mod replacement;
+pub(crate) mod secret;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use api::{labels, names, v1alpha1::Etcd};
+use futures::{Stream, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client, ResourceExt as _, api::ObjectMeta};
+use operator::{
+    RequestError,
+    apply::{Applier, ApplyError, hash},
+    children::is_controlled_by,
+};
+use service::Reason;
+use tokio::sync::watch;
+
+use self::secret::Missing;
+use super::secrets;
+use crate::{
+    cluster::{SecretData, ValidatedCluster},
+    ownership::{NotOwned, ownership},
+    pki::{CertificateSpec, CertifiedKey, PkiError, ca_set::Authorities},
+};
+
+const FIELD_MANAGER: &str = "etcd-controller";
+/// Certificates that were current are checked again after this time: no watch reports changes of Secrets.
+const RECHECK_AFTER: Duration = Duration::from_hours(1);
+
+/// Why a certificate couldn't be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    #[error("{action} Secret {name}: {source}")]
+    Secret {
+        /// As in "read".
+        action: &'static str,
+        name: String,
+        #[source]
+        source: Box<kube::Error>,
+    },
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error(transparent)]
+    NotOwned(#[from] NotOwned),
+    #[error("the spec names an issuer of cert-manager, which isn't installed")]
+    NoCertManager,
+    /// The name of the Certificate.
+    #[error("cert-manager hasn't issued {0} yet. If it takes long, see `kubectl describe certificate {0}`")]
+    Pending(String),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl Reason for CertificateError {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Pki(_) => "CertificateNotMade",
+            Self::Secret { .. } | Self::Apply(_) => "CertificateSecret",
+            Self::NotOwned(_) => "NotOurs",
+            Self::NoCertManager => "CertManagerMissing",
+            Self::Pending(_) => "CertificatePending",
+            Self::Request(error) => error.reason(),
+        }
+    }
+}
+
+/// Applies certificates that the authority of this installation signs.
+#[derive(Clone)]
+pub struct Certificates {
+    client: Client,
+    applier: Applier,
+    /// The namespace of the controllers.
+    namespace: String,
+    authorities: watch::Sender<Authorities>,
+    /// When the certificates of an Etcd were last found to be current, by its namespace and name.
+    checked: Arc<Mutex<HashMap<String, Check>>>,
+}
+
+struct Check {
+    at: Instant,
+    /// Hash of what the certificates of the Etcd are created from.
+    inputs: String,
+    /// Hash of the authorities among that.
+    trusted: String,
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
+    }
+}
+
+impl Certificates {
+    /// Loads the authority of this installation, or creates it, and applies the certificates of the
+    /// controllers.
+    pub async fn load_or_create(client: Client, namespace: &str) -> Result<Self, CertificateError> {
+        let api = Api::<Secret>::namespaced(client.clone(), namespace);
+        // What the stewards use isn't known yet.
+        let nobody = |_: &Authorities| vec!["all members".to_owned()];
+        let advance = secret::advance(&api, namespace, &nobody).await?;
+        let certificates = Self {
+            applier: Applier::new(client.clone(), FIELD_MANAGER),
+            client,
+            namespace: namespace.to_owned(),
+            authorities: watch::Sender::new(advance.authorities.clone()),
+            checked: Arc::default(),
+        };
+        certificates.apply_for_controllers(&advance.authorities).await?;
+        Ok(certificates)
+    }
+
+    /// Takes the next step of a replacement of the authority, if nobody is missing, and renews the certificates of the
+    /// controllers. Returns who is missing.
+    async fn advance(&self, missing: &Missing<'_>) -> Result<Vec<String>, CertificateError> {
+        let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
+        let advance = secret::advance(&api, &self.namespace, missing).await?;
+        // The controllers come first: a new Etcd gets a certificate of the new authority at once.
+        self.apply_for_controllers(&advance.authorities).await?;
+        self.authorities.send_if_modified(|current| {
+            let is_new = current.trusted() != advance.authorities.trusted();
+            *current = advance.authorities;
+            is_new
+        });
+        Ok(advance.waits_for)
+    }
+
+    fn authorities(&self) -> Authorities {
+        self.authorities.borrow().clone()
+    }
+
+    /// An item whenever the certificates of all Etcds have to be applied again.
+    pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
+        stream::unfold(self.authorities.subscribe(), |mut changes| async {
+            changes.changed().await.ok()?;
+            Some(((), changes))
+        })
+    }
+
+    /// Applies the client certificates of the controllers.
+    async fn apply_for_controllers(&self, authorities: &Authorities) -> Result<(), CertificateError> {
+        for controller in names::STEWARD_CALLERS {
+            let name = names::controller_client_secret(controller);
+            let existing = self.read(&self.namespace, &name).await?;
+            let certified = authorities.current_or_new(
+                existing.as_ref().and_then(certified_key),
+                &CertificateSpec::controller(controller),
+                Timestamp::now(),
+            )?;
+            let data = secrets::tls_data(&authorities.trusted(), &certified);
+            let secret = secret_of_controllers(&self.namespace, &name, data);
+            self.applier.apply(&secret, existing.as_ref()).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the certificates of an Etcd's stewards and users. If the Etcd is new, there are probably none yet.
+    pub async fn apply_for_cluster(
+        &self,
+        cluster: &ValidatedCluster,
+        is_new: bool,
+    ) -> Result<(), CertificateError> {
+        let (name, namespace) = (cluster.name.as_str(), cluster.namespace.as_str());
+        let authorities = self.authorities();
+        let ca = authorities.trusted();
+        let inputs = hash(&(&cluster.uid, &cluster.tls.steward, &ca));
+        let key = format!("{namespace}/{name}");
+        let is_checked = |check: &Check| check.inputs == inputs && check.at.elapsed() < RECHECK_AFTER;
+        if self.checked().get(&key).is_some_and(is_checked) {
+            return Ok(());
+        }
+        let certified = |existing: Option<&Secret>, spec: &CertificateSpec| {
+            authorities.current_or_new(existing.and_then(certified_key), spec, Timestamp::now())
+        };
+        let [(client_secret, client), (steward_secret, steward)] = of_stewards(name, namespace);
+        self.apply_for_etcd(cluster, is_new, &client_secret, |existing| {
+            let certified = certified(existing, &client)?;
+            Ok(secrets::steward_client(cluster, &ca, &certified))
+        })
+        .await?;
+        self.apply_for_etcd(cluster, is_new, &steward_secret, |existing| {
+            let certified = certified(existing, &steward)?;
+            Ok(secrets::steward_tls(cluster, &ca, &certified))
+        })
+        .await?;
+        self.remember(key, inputs, hash(&ca));
+        Ok(())
+    }
+
+    /// Renews the certificates of an Etcd's stewards and users where nothing else of the Etcd can be applied: a replacement
+    /// of the authority waits for all stewards. Nothing is created.
+    pub async fn follow_authority(&self, etcd: &Etcd) -> Result<(), CertificateError> {
+        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+        let authorities = self.authorities();
+        let ca = authorities.trusted();
+        let trusted = hash(&ca);
+        let key = format!("{namespace}/{name}");
+        let is_checked = |check: &Check| check.trusted == trusted && check.at.elapsed() < RECHECK_AFTER;
+        if self.checked().get(&key).is_some_and(is_checked) {
+            return Ok(());
+        }
+        for (secret, spec) in of_stewards(&name, &namespace) {
+            let existing = self.read(&namespace, &secret).await?;
+            let Some(existing) = existing.filter(|existing| is_controlled_by(existing, etcd)) else {
+                continue;
+            };
+            let certified = authorities.current_or_new(certified_key(&existing), &spec, Timestamp::now())?;
+            let renewed = secrets::with_certificate(&existing, &ca, &certified);
+            self.applier.apply(&renewed, Some(&existing)).await?;
+        }
+        // The next `apply_for_cluster` checks the rest.
+        self.remember(key, String::new(), trusted);
+        Ok(())
+    }
+
+    fn remember(&self, key: String, inputs: String, trusted: String) {
+        let check = Check {
+            at: Instant::now(),
+            inputs,
+            trusted,
+        };
+        self.checked().insert(key, check);
+    }
+
+    /// Applies a Secret of an Etcd. `build` gets the existing one. One of an earlier Etcd isn't deleted, because all of
+    /// its content is replaced.
+    async fn apply_for_etcd(
+        &self,
+        cluster: &ValidatedCluster,
+        is_new: bool,
+        name: &str,
+        build: impl Fn(Option<&Secret>) -> Result<Secret, CertificateError>,
+    ) -> Result<(), CertificateError> {
+        // Secrets aren't cached.
+        if is_new && self.applier.create(&build(None)?).await? {
+            return Ok(());
+        }
+        let existing = self.read(&cluster.namespace, name).await?;
+        let secret = build(existing.as_ref())?;
+        if let Some(existing) = &existing {
+            ownership(existing, &secret)?;
+        }
+        self.applier.apply(&secret, existing.as_ref()).await?;
+        Ok(())
+    }
+
+    /// Forgets when the certificates of an Etcd were checked.
+    pub fn forget(&self, namespace: &str, name: &str) {
+        self.checked().remove(&format!("{namespace}/{name}"));
+    }
+
+    async fn read(&self, namespace: &str, name: &str) -> Result<Option<Secret>, CertificateError> {
+        read(&Api::namespaced(self.client.clone(), namespace), name).await
+    }
+
+    fn checked(&self) -> MutexGuard<'_, HashMap<String, Check>> {
+        self.checked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The Secrets of an Etcd with certificates of the authority. The users' one comes first: when the stewards have followed a
+/// change, their users have it too.
+fn of_stewards(etcd: &str, namespace: &str) -> [(String, CertificateSpec); 2] {
+    [
+        (
+            names::steward_client_secret(etcd),
+            CertificateSpec::client(etcd, namespace),
+        ),
+        (
+            names::steward_tls_secret(etcd),
+            CertificateSpec::steward(etcd, namespace),
+        ),
+    ]
+}
+
+async fn read(api: &Api<Secret>, name: &str) -> Result<Option<Secret>, CertificateError> {
+    api.get_opt(name)
+        .await
+        .map_err(|source| failed("read", name, source))
+}
+
+/// A Secret in the controllers' namespace, which no Etcd controls.
+fn secret_of_controllers(namespace: &str, name: &str, data: SecretData) -> Secret {
+    let managed_by = (labels::MANAGED_BY.to_owned(), labels::MANAGED_BY_VALUE.to_owned());
+    Secret {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            namespace: Some(namespace.to_owned()),
+            labels: Some([managed_by].into()),
+            ..ObjectMeta::default()
+        },
+        data: Some(data),
+        ..Secret::default()
+    }
+}
+
+fn certified_key(secret: &Secret) -> Option<CertifiedKey> {
+    let text = |key: &str| String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok();
+    Some(CertifiedKey {
+        certificate: text("tls.crt")?,
+        key: text("tls.key")?,
+    })
+}
+
+fn failed(action: &'static str, name: &str, source: kube::Error) -> CertificateError {
+    CertificateError::Secret {
+        action,
+        name: name.to_owned(),
+        source: Box::new(source),
+    }
+}

@@ -1,0 +1,154 @@
+//! Replaces the authority of this installation while controllers and stewards call each other.
+
+use std::time::Duration;
+
+use api::{labels::OWNED_BY, names, steward::certificates_hash, v1alpha1::EtcdMember};
+use futures::StreamExt as _;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{
+    Api, ResourceExt as _,
+    runtime::{WatchStreamExt as _, watcher},
+};
+use operator::{Context, reconcile::Guarded};
+use service::error_chain;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::{CertificateError, Certificates, secret::progress};
+use crate::{
+    observe::caches::{Caches, cached},
+    pki::ca_set::Authorities,
+};
+
+/// The controllers' certificates are checked this often. They are renewed four months before they expire.
+const RENEWAL_INTERVAL: Duration = Duration::from_hours(6);
+/// Each step takes at least so long, since the other controllers may have to repeat a broken watch of their certificates.
+const MIN_STEP: Duration = Duration::from_secs(35);
+/// A steward that hasn't given a sign of life for so long isn't waited for. It reads its certificates again when it starts.
+const SILENT_FOR: SignedDuration = SignedDuration::from_hours(1);
+
+/// The task that keeps the certificates of Druid's own processes current.
+pub(crate) struct Rotation {
+    pub(crate) certificates: Certificates,
+    pub(crate) caches: Caches,
+    pub(crate) context: Context,
+}
+
+impl Rotation {
+    /// Runs until the process ends.
+    pub(crate) async fn run(self) {
+        let only = watcher::Config::default().fields(&format!("metadata.name={}", names::DRUID_CA_SECRET));
+        let api = Api::<Secret>::namespaced(self.context.watch_client.clone(), &self.context.namespace);
+        let changes = watcher(api, only);
+        let mut changes = changes.default_backoff().touched_objects().boxed();
+        let mut step_begun = Instant::now();
+        loop {
+            let before = self.certificates.authorities().trusted();
+            let (waits_for, pause) = match self.advance(step_begun.elapsed() >= MIN_STEP).await {
+                Ok(waits_for) => (waits_for, RENEWAL_INTERVAL),
+                Err(error) => {
+                    let error = error_chain(&error);
+                    warn!(error, "failed to renew the certificates of Druid's processes");
+                    (Vec::new(), MIN_STEP)
+                }
+            };
+            if self.certificates.authorities().trusted() != before {
+                step_begun = Instant::now();
+            }
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = self.wait_for_news(&waits_for) => {}
+                Some(change) = changes.next() => if let Err(error) = change {
+                    warn!(%error, "the watch of Secret druid-ca failed, retrying");
+                },
+            }
+        }
+    }
+
+    /// Returns who is missing for the next step of a replacement.
+    async fn advance(&self, may_continue: bool) -> Result<Vec<String>, CertificateError> {
+        // Before the first listing, the caches lack members.
+        let may_continue = may_continue && self.context.readiness.pending().is_empty();
+        let missing = |authorities: &Authorities| {
+            let mut missing = missing(&self.caches, authorities, Timestamp::now());
+            if missing.is_empty() && !may_continue {
+                missing.push("the controllers".to_owned());
+            }
+            missing
+        };
+        let before = self.certificates.authorities();
+        let waits_for = self.certificates.advance(&missing).await?;
+        let after = self.certificates.authorities();
+        if after.trusted() != before.trusted() {
+            let progress = progress(&after, &waits_for);
+            let progress = progress.as_deref().unwrap_or("the old CA isn't trusted any more");
+            info!(progress, "replacing the authority of this installation");
+            if let Some(secret) = self.certificates.read_authority().await? {
+                let events = &self.context.events;
+                events.normal(&secret, "RotateCA", "CARotation", progress).await;
+            }
+        }
+        Ok(waits_for)
+    }
+
+    /// Returns when others are missing than before. Only caches are read.
+    async fn wait_for_news(&self, waits_for: &[String]) {
+        let authorities = self.certificates.authorities();
+        loop {
+            sleep(MIN_STEP).await;
+            if authorities.step().is_some()
+                && missing(&self.caches, &authorities, Timestamp::now()) != waits_for
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// Stewards that haven't loaded what the authorities are now. Those that have never reported anything do so when they
+/// start.
+fn missing(caches: &Caches, authorities: &Authorities, now: Timestamp) -> Vec<String> {
+    let hash = certificates_hash([authorities.trusted()]);
+    let members = caches.all_members();
+    let missing = members.iter().filter(|member| {
+        let has_loaded = match &member.0 {
+            Ok(member) => member
+                .status
+                .as_ref()
+                .is_none_or(|status| status.observed_steward_tls_hash.as_ref() == Some(&hash)),
+            Err(_) => false,
+        };
+        !has_loaded && may_run(caches, member, now)
+    });
+    let mut names: Vec<_> = missing
+        .map(|member| format!("{}/{}", member.namespace().unwrap_or_default(), member.name_any()))
+        .collect();
+    names.sort();
+    names
+}
+
+fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> bool {
+    let namespace = member.namespace().unwrap_or_default();
+    let etcd = member
+        .labels()
+        .get(OWNED_BY)
+        .map(String::as_str)
+        .unwrap_or_default();
+    let set = cached(&caches.stateful_sets, &namespace, etcd);
+    let hibernates = set.is_some_and(|set| {
+        let spec = set.0.as_ref().ok().and_then(|set| set.spec.as_ref());
+        spec.is_some_and(|spec| spec.replicas == Some(0))
+    });
+    let lease = cached(&caches.leases, &namespace, &member.name_any());
+    let heartbeat = lease.and_then(|lease| lease.0.as_ref().ok()?.spec.as_ref()?.renew_time.clone());
+    let created = member.creation_timestamp().map(|time| time.0);
+    let last_sign = heartbeat.map(|time| time.0).or(created);
+    !hibernates && last_sign.is_none_or(|last| now.duration_since(last) < SILENT_FOR)
+}
+
+impl Certificates {
+    async fn read_authority(&self) -> Result<Option<Secret>, CertificateError> {
+        self.read(&self.namespace, names::DRUID_CA_SECRET).await
+    }
+}

@@ -1,0 +1,172 @@
+//! The Secret `druid-ca`: the authority of this installation with its key, and all that are trusted. It is the whole state
+//! of a replacement, which continues from there after a crash.
+
+use std::collections::BTreeMap;
+
+use api::{
+    labels::annotation::{AUTHORITY_ROTATION, OPERATION, OPERATION_DROP_OLD_CA, OPERATION_ROTATE_CA},
+    names,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{
+    Api, ResourceExt as _,
+    api::{Patch, PatchParams, PostParams},
+};
+use serde_json::json;
+use tracing::info;
+
+use super::{CertificateError, certified_key, failed, read, secret_of_controllers};
+use crate::{
+    cluster::SecretData,
+    pki::{
+        ca_set::{Authorities, AuthorityRequest, Step},
+        check::Bundle,
+    },
+    tls::secrets::tls_data,
+};
+
+/// Names that a message lists. There may be thousands.
+const MAX_NAMES: usize = 5;
+
+/// Returns who hasn't got the present certificates yet.
+pub(super) type Missing<'a> = dyn Fn(&Authorities) -> Vec<String> + Send + Sync + 'a;
+
+/// What one look at the Secret led to.
+pub(super) struct Advance {
+    pub(super) authorities: Authorities,
+    /// Who is missing for the next step of a replacement.
+    pub(super) waits_for: Vec<String>,
+}
+
+/// Takes the next step of a replacement if nobody is missing. Creates an authority if there is none, or if it has to be
+/// replaced. If two replicas do so at the same time, the first one wins.
+pub(super) async fn advance(
+    api: &Api<Secret>,
+    namespace: &str,
+    missing: &Missing<'_>,
+) -> Result<Advance, CertificateError> {
+    loop {
+        let now = Timestamp::now();
+        let secret = read(api, names::DRUID_CA_SECRET).await?;
+        let request = secret.as_ref().and_then(requested);
+        let stored = secret.as_ref().and_then(certified_key);
+        let trusted = trusted(api, secret.as_ref()).await?;
+        let mut authorities = Authorities::renewed(stored, &trusted, request, now)?;
+        let mut waits_for = missing(&authorities);
+        if waits_for.is_empty() {
+            let before = authorities.step();
+            authorities = authorities.next(request, now);
+            if authorities.step() != before {
+                waits_for = missing(&authorities);
+            }
+        }
+        let is_done = request != Some(AuthorityRequest::DropOld) || authorities.step().is_none();
+        let wanted = Wanted {
+            data: tls_data(&authorities.trusted(), authorities.signing().certified_key()),
+            progress: progress(&authorities, &waits_for),
+            clears_request: request.is_some() && is_done,
+        };
+        if wanted.write(api, namespace, secret.as_ref()).await? {
+            return Ok(Advance {
+                authorities,
+                waits_for,
+            });
+        }
+    }
+}
+
+fn requested(secret: &Secret) -> Option<AuthorityRequest> {
+    match secret.annotations().get(OPERATION)?.as_str() {
+        OPERATION_ROTATE_CA => Some(AuthorityRequest::Rotate),
+        OPERATION_DROP_OLD_CA => Some(AuthorityRequest::DropOld),
+        _ => None,
+    }
+}
+
+/// What is trusted now. If somebody has deleted the Secret, the controllers still have a copy.
+async fn trusted(api: &Api<Secret>, secret: Option<&Secret>) -> Result<Bundle, CertificateError> {
+    let bundle = |secret: Option<&Secret>| {
+        let data = secret.and_then(|secret| secret.data.as_ref());
+        let ca = data.and_then(|data| data.get("ca.crt"));
+        Bundle::new(ca.map_or(&[], |ca| &ca.0))
+    };
+    let trusted = bundle(secret);
+    if trusted.is_empty() {
+        let copy = read(api, &names::controller_client_secret("etcd-controller")).await?;
+        return Ok(bundle(copy.as_ref()));
+    }
+    Ok(trusted)
+}
+
+/// For people who look at the Secret. `None` if nothing is being replaced.
+pub(super) fn progress(authorities: &Authorities, waits_for: &[String]) -> Option<String> {
+    let step = match authorities.step()? {
+        Step::Trust => "all stewards and controllers load the new CA beside the old one",
+        Step::Replace => {
+            "all stewards and controllers get certificates of the new CA, and still trust the old one"
+        }
+    };
+    let names = waits_for.iter().take(MAX_NAMES).map(String::as_str);
+    let names = names.collect::<Vec<_>>().join(", ");
+    Some(match waits_for.len() {
+        0 => step.to_owned(),
+        count if count <= MAX_NAMES => format!("{step}. This waits for {names}"),
+        count => format!("{step}. This waits for {names} and {} others", count - MAX_NAMES),
+    })
+}
+
+/// What the Secret is to contain.
+struct Wanted {
+    data: SecretData,
+    progress: Option<String>,
+    clears_request: bool,
+}
+
+impl Wanted {
+    /// Returns false if somebody else has changed the Secret meanwhile.
+    async fn write(
+        &self,
+        api: &Api<Secret>,
+        namespace: &str,
+        existing: Option<&Secret>,
+    ) -> Result<bool, CertificateError> {
+        let name = names::DRUID_CA_SECRET;
+        let (action, result) = match existing {
+            None => {
+                info!(name, "creating the authority of this installation");
+                let mut secret = secret_of_controllers(namespace, name, self.data.clone());
+                let progress = self.progress.iter().cloned();
+                let annotations = progress.map(|progress| (AUTHORITY_ROTATION.to_owned(), progress));
+                secret.metadata.annotations = Some(annotations.collect());
+                ("create", api.create(&PostParams::default(), &secret).await)
+            }
+            Some(existing) if !self.changes(existing) => return Ok(true),
+            Some(existing) => {
+                let mut annotations = BTreeMap::from([(AUTHORITY_ROTATION, self.progress.as_deref())]);
+                if self.clears_request {
+                    annotations.insert(OPERATION, None);
+                }
+                let version = existing.resource_version();
+                let metadata = json!({"resourceVersion": version, "annotations": annotations});
+                let patch = Patch::Merge(json!({"metadata": metadata, "data": self.data}));
+                ("change", api.patch(name, &PatchParams::default(), &patch).await)
+            }
+        };
+        match result {
+            Ok(_) => Ok(true),
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
+            // A Secret that can't be created has no namespace. To try that again at once wouldn't help.
+            Err(kube::Error::Api(status)) if status.code == 404 && existing.is_some() => Ok(false),
+            Err(source) => Err(failed(action, name, source)),
+        }
+    }
+
+    fn changes(&self, existing: &Secret) -> bool {
+        let data = existing.data.as_ref();
+        let is_there = |(key, value)| data.and_then(|data| data.get(key)) == Some(value);
+        self.clears_request
+            || existing.annotations().get(AUTHORITY_ROTATION) != self.progress.as_ref()
+            || !self.data.iter().all(is_there)
+    }
+}

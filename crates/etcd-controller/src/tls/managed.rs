@@ -1,0 +1,247 @@
+//! Makes the certificates that an Etcd leaves to Druid, and renews them. They are in one Secret, under the keys that the
+//! members read. From there on, they are treated like those that a user brings: the members replace them in steps.
+
+use std::net::IpAddr;
+
+use api::{
+    labels::{self, component},
+    names,
+    steward::tls,
+    v1alpha1::Etcd,
+};
+use jiff::Timestamp;
+use k8s_openapi::{ByteString, api::core::v1::Secret};
+use kube::{Resource as _, ResourceExt as _, api::ObjectMeta};
+use tracing::info;
+
+use super::druid_ca::CertificateError;
+use crate::{
+    apply::apply_secret,
+    cluster::SecretData,
+    controller::{EtcdController, ReconcileError},
+    observe::dereference::Referenced,
+    operation::{clear, requested_of_authorities},
+    ownership::{Ownership, ownership},
+    pki::{
+        CertificateSpec, CertifiedKey, PkiError, Usage,
+        ca_set::{Authorities, AuthorityRequest},
+        check::Bundle,
+        first_two_thirds, pod_hosts, server_hosts,
+    },
+};
+
+/// The most members that an Etcd can have.
+const MAX_MEMBERS: u32 = 9;
+
+/// Certificates of one port that the same authority signs.
+struct Port {
+    /// Keys of the Secret for the authority and its private key. Only this controller reads them.
+    authority: (&'static str, &'static str),
+    /// The key for the authorities that both sides trust.
+    trusted: &'static str,
+    /// Each with its keys.
+    certificates: Vec<((&'static str, &'static str), CertificateSpec)>,
+}
+
+impl EtcdController {
+    /// Creates or renews these certificates, and has the next steps find them in `referenced`.
+    pub(crate) async fn renew_managed_tls(
+        &self,
+        etcd: &Etcd,
+        referenced: &mut Referenced,
+    ) -> Result<(), ReconcileError> {
+        let request = requested_of_authorities(etcd);
+        let ports = ports(etcd);
+        if ports.is_empty() {
+            if let Some((_, operation)) = request {
+                let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
+                let events = &self.context.events;
+                events.warning(etcd, "RotateCA", "NotManaged", note).await;
+                clear(&self.context.client, etcd, operation).await?;
+            }
+            return Ok(());
+        }
+        let mut secret = empty_secret(etcd);
+        let name = secret.name_any();
+        let existing = referenced.secrets.remove(&name);
+        let is_own = |existing: &&Secret| matches!(ownership(*existing, &secret), Ok(Ownership::Current));
+        let stored = existing
+            .as_ref()
+            .filter(is_own)
+            .and_then(|secret| secret.data.as_ref());
+        let request_of_authorities = request.map(|(request, _)| request);
+        let data = renewed(&ports, stored, request_of_authorities, referenced.read_at);
+        secret.data = Some(data.map_err(CertificateError::from)?);
+        apply_secret(&self.context, &secret, existing.as_ref()).await?;
+        referenced.secrets.insert(name, secret);
+        if let Some((_, operation)) = request {
+            info!(operation, "changed the CAs of this Etcd");
+            clear(&self.context.client, etcd, operation).await?;
+        }
+        Ok(())
+    }
+}
+
+fn empty_secret(etcd: &Etcd) -> Secret {
+    let name = names::managed_tls_secret(&etcd.name_any());
+    Secret {
+        metadata: ObjectMeta {
+            labels: Some(labels::of_component(&etcd.name_any(), component::ETCD_TLS, &name)),
+            name: Some(name),
+            namespace: etcd.namespace(),
+            owner_references: etcd.controller_owner_ref(&()).map(|owner| vec![owner]),
+            ..ObjectMeta::default()
+        },
+        ..Secret::default()
+    }
+}
+
+/// The ports whose certificates Druid makes. Each has an authority of its own: clients must not pass for members.
+fn ports(etcd: &Etcd) -> Vec<Port> {
+    let (client_tls, peer_tls) = (
+        etcd.spec.etcd.client_url_tls.as_ref(),
+        etcd.spec.etcd.peer_url_tls.as_ref(),
+    );
+    let mut ports = Vec::new();
+    if client_tls.is_some_and(|tls| tls.managed.is_some()) {
+        ports.push(Port {
+            authority: ("client-authority.crt", "client-authority.key"),
+            trusted: tls::CLIENT_CA,
+            certificates: vec![
+                (
+                    (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY),
+                    server_certificate(etcd),
+                ),
+                ((tls::CLIENT_CERT, tls::CLIENT_KEY), client_certificate(etcd)),
+            ],
+        });
+    }
+    if peer_tls.is_some_and(|tls| tls.managed.is_some()) {
+        ports.push(Port {
+            authority: ("peer-authority.crt", "peer-authority.key"),
+            trusted: tls::PEER_CA,
+            certificates: vec![((tls::PEER_CERT, tls::PEER_KEY), peer_certificate(etcd))],
+        });
+    }
+    ports
+}
+
+/// What etcd presents to its clients.
+pub(crate) fn server_certificate(etcd: &Etcd) -> CertificateSpec {
+    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    CertificateSpec {
+        common_name: format!("server of {name}"),
+        names: server_hosts(&name, &namespace),
+        usage: Usage::Server,
+    }
+}
+
+/// What clients of etcd present.
+pub(crate) fn client_certificate(etcd: &Etcd) -> CertificateSpec {
+    CertificateSpec {
+        common_name: format!("client of {}", etcd.name_any()),
+        names: Vec::new(),
+        usage: Usage::Client,
+    }
+}
+
+/// What members present to each other.
+pub(crate) fn peer_certificate(etcd: &Etcd) -> CertificateSpec {
+    CertificateSpec {
+        common_name: format!("member of {}", etcd.name_any()),
+        names: peer_hosts(etcd),
+        usage: Usage::Server,
+    }
+}
+
+/// etcd looks up the name of a peer that connects, and compares it with the wildcards. If the Kubernetes cluster has
+/// another domain than usual, that fails, and etcd looks up the addresses of the other names.
+fn peer_hosts(etcd: &Etcd) -> Vec<String> {
+    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let mut hosts = pod_hosts(&name, &namespace).to_vec();
+    hosts.extend((0..MAX_MEMBERS).map(|ordinal| names::pod_host(&name, &namespace, ordinal)));
+    let additional = etcd.spec.etcd.additional_advertise_peer_urls.iter();
+    let additional = additional.flat_map(|member| &member.urls);
+    hosts.extend(additional.filter_map(|url| host(url.as_str())));
+    hosts.sort();
+    hosts.dedup();
+    hosts
+}
+
+/// The host in a URL, an IP address as certificates have it.
+fn host(url: &str) -> Option<String> {
+    let (_, rest) = url.split_once("://")?;
+    let (host, _port) = rest.split('/').next()?.rsplit_once(':')?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let address = host.parse::<IpAddr>().map(|address| address.to_string());
+    Some(address.unwrap_or_else(|_| host.to_owned()))
+}
+
+/// What the Secret is to contain.
+fn renewed(
+    ports: &[Port],
+    stored: Option<&SecretData>,
+    request: Option<AuthorityRequest>,
+    now: Timestamp,
+) -> Result<SecretData, PkiError> {
+    let stored = |(certificate, key): (&str, &str)| {
+        let text = |key: &str| String::from_utf8(stored?.get(key)?.0.clone()).ok();
+        Some(CertifiedKey {
+            certificate: text(certificate)?,
+            key: text(key)?,
+        })
+    };
+    let mut data = SecretData::new();
+    let mut insert = |key: &str, text: &str| {
+        data.insert(key.to_owned(), ByteString(text.as_bytes().to_vec()));
+    };
+    for port in ports {
+        let trusted = stored((port.trusted, port.trusted)).map(|trusted| trusted.certificate);
+        let trusted = Bundle::new(trusted.unwrap_or_default().as_bytes());
+        let authorities = Authorities::renewed(stored(port.authority), &trusted, request, now)?;
+        let next = if port.trusted == tls::CLIENT_CA {
+            Authorities::next_for_clients
+        } else {
+            Authorities::next
+        };
+        // The members take these steps one by one.
+        let authorities = next(next(authorities, request, now), request, now);
+        insert(port.trusted, &authorities.trusted());
+        let signing = authorities.signing().certified_key();
+        insert(port.authority.0, &signing.certificate);
+        insert(port.authority.1, &signing.key);
+        for (keys, spec) in &port.certificates {
+            let existing = stored(*keys);
+            let spec = with_names_in_use(spec, existing.as_ref(), now);
+            let certified = authorities.current_or_new(existing, &spec, now)?;
+            insert(keys.0, &certified.certificate);
+            insert(keys.1, &certified.key);
+        }
+    }
+    Ok(data)
+}
+
+/// Members need time to follow a change of their URLs. A certificate that is renewed for its age has only the present names.
+fn with_names_in_use(
+    spec: &CertificateSpec,
+    existing: Option<&CertifiedKey>,
+    now: Timestamp,
+) -> CertificateSpec {
+    let mut spec = spec.clone();
+    let existing = Bundle::new(
+        existing
+            .map_or("", |existing| existing.certificate.as_str())
+            .as_bytes(),
+    );
+    if let Some(leaf) = existing.leaf()
+        && first_two_thirds(&leaf.validity()).contains(&now.as_second())
+    {
+        spec.names.extend(leaf.names());
+        spec.names.sort();
+        spec.names.dedup();
+    }
+    spec
+}
+
+#[cfg(test)]
+mod tests;

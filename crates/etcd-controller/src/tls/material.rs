@@ -1,0 +1,203 @@
+//! Copies data from the Secrets that an Etcd refers to, and finds what they lack.
+
+use api::{
+    names,
+    steward::{auth, custom_tls, tls},
+    v1alpha1::{BackupSpec, Etcd, StoreSpec},
+};
+use k8s_openapi::{ByteString, api::core::v1::Secret};
+use kube::ResourceExt as _;
+use operator::{
+    children::is_controlled_by,
+    store::{StoreMounts, StoreRole},
+};
+
+use super::rotation::{CLIENT_PORT, PEER_PORT, Port};
+use crate::{
+    cluster::{PeerTls, SecretData},
+    observe::{
+        certificate_sources::{
+            CertificateSource, PortSources, ValueSource, of_client_port, of_peer_port, of_steward_port,
+        },
+        dereference::{Referenced, serves_clients_with_tls},
+    },
+    validate::ValidateError,
+};
+
+/// What the members' pods need to use the stores of the backups.
+pub(crate) fn store_mounts(
+    backup: &BackupSpec,
+    referenced: &Referenced,
+) -> Result<StoreMounts, ValidateError> {
+    let mounts = |store: &StoreSpec, role, field| {
+        let secret = match store.provider()?.and_then(|_| store.secret_name()) {
+            Some(name) => Some(referenced.secret(field, name)?),
+            None => None,
+        };
+        let host_path = secret.and_then(|secret| text(secret, "hostPath"));
+        Ok::<_, ValidateError>(StoreMounts::of_store(store, role, host_path.as_deref())?)
+    };
+    let Some(store) = &backup.store else {
+        return Ok(StoreMounts::default());
+    };
+    let mut all = mounts(store, StoreRole::Primary, "spec.backup.store.secretRef")?;
+    if let Some(secondary) = &backup.secondary {
+        let field = "spec.backup.secondary.store.secretRef";
+        all = all.and(mounts(&secondary.store, StoreRole::Secondary, field)?);
+    }
+    if let Some(signing) = &backup.signing {
+        if let Some(name) = signing.secret_name() {
+            referenced.secret("spec.backup.signing.secretRef", name)?;
+        }
+        all = all.and(StoreMounts::of_signing(signing));
+    }
+    Ok(all)
+}
+
+/// Certificates of etcd, under the keys of [`tls`]. While TLS is being disabled, the spec has none any more, and the copies
+/// that were applied before are kept: for the peers until `peer_tls` is off, for clients until no etcd serves them with
+/// TLS.
+pub(crate) fn etcd_tls(
+    etcd: &Etcd,
+    referenced: &Referenced,
+    peer_tls: PeerTls,
+) -> Result<SecretData, ValidateError> {
+    let mut data = SecretData::new();
+    if let Some(port) = of_client_port(etcd) {
+        let copied = referenced.copy_client_port(&port);
+        data.extend(copied.or_else(|error| referenced.kept(etcd, &CLIENT_PORT).ok_or(error))?);
+    } else if referenced
+        .formed_members
+        .iter()
+        .any(|member| serves_clients_with_tls(member))
+    {
+        let applied = referenced.secrets.get(&names::etcd_tls_secret(&etcd.name_any()));
+        let applied = applied.and_then(|secret| secret.data.clone()).unwrap_or_default();
+        let of_port = |(key, _): &(String, _)| CLIENT_PORT.keys().any(|known| known == key);
+        data.extend(applied.into_iter().filter(of_port));
+    }
+    if let Some(port) = of_peer_port(etcd) {
+        let copied = referenced.copy_peer_port(&port);
+        data.extend(copied.or_else(|error| referenced.kept(etcd, &PEER_PORT).ok_or(error))?);
+    } else if peer_tls != PeerTls::Off {
+        let applied = names::etcd_tls_secret(&etcd.name_any());
+        for key in PEER_PORT.keys() {
+            let value = referenced.value("spec.etcd.peerUrlTls", &applied, key)?;
+            data.insert(key.to_owned(), value);
+        }
+    }
+    Ok(data)
+}
+
+/// The certificate that a user brings for the stewards, and the password of etcd's root user.
+pub(crate) fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, ValidateError> {
+    let mut data = SecretData::new();
+    if let Some(port) = of_steward_port(etcd) {
+        referenced.copy_authorities(&mut data, &port, custom_tls::CA)?;
+        referenced.copy_certificate(
+            &mut data,
+            port.field,
+            &port.server,
+            (custom_tls::CERT, custom_tls::KEY),
+        )?;
+    }
+    if let Some(reference) = &etcd.spec.etcd.auth_secret_ref {
+        const FIELD: &str = "spec.etcd.authSecretRef";
+        let name = reference.name.as_deref().ok_or(ValidateError::NoName(FIELD))?;
+        for (key, copy) in [("username", auth::USERNAME), ("password", auth::PASSWORD)] {
+            data.insert(copy.to_owned(), referenced.value(FIELD, name, key)?);
+        }
+    }
+    Ok(data)
+}
+
+impl Referenced {
+    fn copy_client_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
+        let mut data = SecretData::new();
+        self.copy_authorities(&mut data, port, tls::CLIENT_CA)?;
+        let keys = (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY);
+        self.copy_certificate(&mut data, port.field, &port.server, keys)?;
+        // The steward is a client of etcd; without a certificate of its own it uses the server's.
+        let client = port.client.as_ref().unwrap_or(&port.server);
+        self.copy_certificate(&mut data, port.field, client, (tls::CLIENT_CERT, tls::CLIENT_KEY))?;
+        Ok(data)
+    }
+
+    fn copy_peer_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
+        let mut data = SecretData::new();
+        self.copy_authorities(&mut data, port, tls::PEER_CA)?;
+        let keys = (tls::PEER_CERT, tls::PEER_KEY);
+        self.copy_certificate(&mut data, port.field, &port.server, keys)?;
+        Ok(data)
+    }
+
+    /// What the members keep in a renewal if the sources of a port lack something: what was applied last, if it is
+    /// complete.
+    fn kept(&self, etcd: &Etcd, port: &Port) -> Option<SecretData> {
+        let applied = self.secrets.get(&names::etcd_tls_secret(&etcd.name_any()))?;
+        if !self.is_renewal || !is_controlled_by(applied, etcd) {
+            return None;
+        }
+        let data = applied.data.as_ref()?;
+        let copy = |key: &'static str| Some((key.to_owned(), data.get(key)?.clone()));
+        port.keys().map(copy).collect()
+    }
+
+    fn copy_authorities(
+        &self,
+        data: &mut SecretData,
+        port: &PortSources,
+        key: &str,
+    ) -> Result<(), ValidateError> {
+        let ValueSource { secret, key: source } = &port.authorities;
+        let name = secret.as_deref().ok_or(ValidateError::NoName(port.field))?;
+        data.insert(key.to_owned(), self.value(port.field, name, source)?);
+        Ok(())
+    }
+
+    fn copy_certificate(
+        &self,
+        data: &mut SecretData,
+        field: &'static str,
+        source: &CertificateSource,
+        (certificate, key): (&str, &str),
+    ) -> Result<(), ValidateError> {
+        let name = source.secret.as_deref().ok_or(ValidateError::NoName(field))?;
+        data.insert(
+            certificate.to_owned(),
+            self.value(field, name, source.certificate)?,
+        );
+        data.insert(key.to_owned(), self.value(field, name, source.key)?);
+        Ok(())
+    }
+
+    fn secret(&self, field: &'static str, name: &str) -> Result<&Secret, ValidateError> {
+        self.secrets
+            .get(name)
+            .ok_or_else(|| ValidateError::SecretNotFound {
+                field,
+                secret: name.to_owned(),
+                namespace: self.namespace.clone(),
+            })
+    }
+
+    fn value(&self, field: &'static str, name: &str, key: &str) -> Result<ByteString, ValidateError> {
+        self.secret(field, name)?
+            .data
+            .as_ref()
+            .and_then(|data| data.get(key))
+            .cloned()
+            .ok_or_else(|| ValidateError::KeyMissing {
+                field,
+                secret: name.to_owned(),
+                key: key.to_owned(),
+            })
+    }
+}
+
+fn text(secret: &Secret, key: &str) -> Option<String> {
+    let bytes = &secret.data.as_ref()?.get(key)?.0;
+    String::from_utf8(bytes.clone())
+        .ok()
+        .map(|text| text.trim().to_owned())
+}

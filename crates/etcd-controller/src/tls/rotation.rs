@@ -1,0 +1,348 @@
+//! Replaces the certificates of a running cluster without an outage. etcd reads its certificate again for each connection,
+//! but the CAs that it trusts only when it starts. If a CA and the certificates that it has signed changed at once,
+//! members that have restarted and members that haven't would refuse each other. So the members first trust both CAs,
+//! then get the new certificates, and then drop the old CA.
+//!
+//! All state is in the Secret that was applied last, and in what the members report: a replacement continues after a
+//! crash between any two steps, and can be changed or taken back at any time.
+
+use std::ops::Range;
+
+use api::{
+    steward::{ClusterConfig, certificates_hash, custom_tls, tls},
+    v1alpha1::{Etcd, EtcdMemberStatus},
+};
+use k8s_openapi::{ByteString, api::core::v1::Secret};
+use operator::children::is_controlled_by;
+
+use super::condition;
+use crate::{
+    cluster::{PeerTls, Rotation, RotationStep, SecretData, Tls},
+    observe::dereference::{Referenced, serves_clients_with_tls},
+    pki::check::{Bundle, Role},
+};
+
+/// In seconds. This long before the old certificates expire, the new ones are applied even if not all members are known
+/// to accept them.
+const LAST_MOMENT: i64 = 60 * 60;
+
+/// Keys of the applied Secret for one port of etcd.
+pub(crate) struct Port {
+    authorities: &'static str,
+    /// Each with the key of its private key.
+    certificates: &'static [(&'static str, &'static str, Role)],
+}
+
+pub(crate) const CLIENT_PORT: Port = Port {
+    authorities: tls::CLIENT_CA,
+    certificates: &[
+        (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY, Role::Server),
+        (tls::CLIENT_CERT, tls::CLIENT_KEY, Role::Client),
+    ],
+};
+
+pub(crate) const PEER_PORT: Port = Port {
+    authorities: tls::PEER_CA,
+    certificates: &[(tls::PEER_CERT, tls::PEER_KEY, Role::Peer)],
+};
+
+const STEWARD_PORT: Port = Port {
+    authorities: custom_tls::CA,
+    certificates: &[(custom_tls::CERT, custom_tls::KEY, Role::Server)],
+};
+
+/// Whether all members use what was applied last.
+#[derive(Debug, Clone, Copy)]
+struct MembersUpdated {
+    /// Every etcd has loaded the CAs.
+    authorities: bool,
+    /// Every member uses the certificates.
+    certificates: bool,
+}
+
+/// Replaces the wanted certificates by those that the members can have now.
+pub(crate) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
+    let is_own = |secret: &&Secret| referenced.has_formed(etcd) && is_controlled_by(*secret, etcd);
+    let applied = tls.applied.as_ref().filter(is_own);
+    let Some(applied) = applied.and_then(|secret| secret.data.as_ref()) else {
+        return;
+    };
+    let cluster = referenced.applied_cluster();
+    if cluster.as_ref().is_some_and(|cluster| cluster.members.is_empty()) {
+        // No etcd runs, and all will start with the same files.
+        return;
+    }
+    // Nobody uses what is left of a port without TLS.
+    let serves_clients = cluster.as_ref().is_none_or(|cluster| cluster.client_tls)
+        || referenced
+            .formed_members
+            .iter()
+            .any(|member| serves_clients_with_tls(member));
+    let serves_peers = cluster
+        .as_ref()
+        .is_none_or(|cluster| PeerTls::of(cluster) != PeerTls::Off);
+    // While the configuration is unknown, nobody is known to have updated.
+    let cluster = cluster.unwrap_or_default();
+    let members = Members::of(&cluster, referenced);
+    let loaded = authorities_hash(applied, cluster.client_tls, PeerTls::of(&cluster));
+    let updated = MembersUpdated {
+        authorities: members.all_have(loaded_authorities, &loaded),
+        certificates: members.all_have(used_certificates, &used_hash(applied)),
+    };
+    let now = referenced.read_at.as_second();
+    let [clients, mut peers] = condition::hosts(etcd);
+    if tls.skip_peer_san_verification {
+        // One shows whether the name is right, and etcd doesn't compare the names with addresses.
+        peers.truncate(1);
+    }
+    let ports = [
+        (serves_clients, CLIENT_PORT, clients),
+        (serves_peers, PEER_PORT, peers),
+    ];
+    let ports = ports.into_iter().filter(|(is_used, ..)| *is_used);
+    let steps = ports.filter_map(|(_, port, hosts)| port.stage(applied, &mut tls.etcd, &hosts, updated, now));
+    let step = steps.min();
+
+    let loaded = authorities_hash(&tls.etcd, tls.client, tls.peer);
+    let is_outdated =
+        |status: &EtcdMemberStatus| loaded_authorities(status).is_some_and(|hash| hash != loaded);
+    let step = step.or_else(|| members.any(is_outdated).then_some(RotationStep::Load));
+    tls.rotation = step.map(|step| Rotation {
+        step,
+        waits_for: match step {
+            RotationStep::Replace => members.without(used_certificates, &used_hash(&tls.etcd)),
+            _ => members.without(loaded_authorities, &loaded),
+        },
+    });
+}
+
+/// The members of the configuration that was applied last, and what they report.
+struct Members<'a>(Vec<(&'a str, Option<&'a EtcdMemberStatus>)>);
+
+/// The hash of something that a member uses.
+type Report = fn(&EtcdMemberStatus) -> Option<&str>;
+
+impl<'a> Members<'a> {
+    fn of(cluster: &'a ClusterConfig, referenced: &'a Referenced) -> Self {
+        let names = cluster.members.iter().map(|member| member.name.as_str());
+        Self(names.map(|name| (name, referenced.status_of(name))).collect())
+    }
+
+    /// Names of those that report another hash, or none.
+    fn without(&self, report: Report, hash: &str) -> Vec<String> {
+        let others = self.0.iter();
+        let others = others.filter(|(_, status)| status.and_then(report) != Some(hash));
+        others.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    fn all_have(&self, report: Report, hash: &str) -> bool {
+        !self.0.is_empty() && self.without(report, hash).is_empty()
+    }
+
+    fn any(&self, is: impl Fn(&EtcdMemberStatus) -> bool) -> bool {
+        self.0.iter().any(|(_, status)| status.is_some_and(&is))
+    }
+}
+
+/// When the certificates of each port are valid.
+pub(crate) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
+    let ports = [
+        ("client", CLIENT_PORT, &tls.etcd),
+        ("peer", PEER_PORT, &tls.etcd),
+        ("steward", STEWARD_PORT, &tls.steward),
+    ];
+    let validity = |port, data| PortCertificates::read(&port, data)?.validity();
+    let each = ports
+        .into_iter()
+        .map(|(name, port, data)| Some((name, validity(port, data)?)));
+    each.flatten().collect()
+}
+
+/// `None` if its etcd has never run.
+fn loaded_authorities(status: &EtcdMemberStatus) -> Option<&str> {
+    status.observed_config_hash.as_ref()?;
+    Some(status.observed_tls_hash.as_deref().unwrap_or_default())
+}
+
+fn used_certificates(status: &EtcdMemberStatus) -> Option<&str> {
+    status.observed_certificates_hash.as_deref()
+}
+
+/// What members report that have loaded the CAs in `data`, as their configuration names them.
+fn authorities_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
+    let client = client_tls.then_some(tls::CLIENT_CA);
+    let peer = (peer_tls != PeerTls::Off).then_some(tls::PEER_CA);
+    let keys = client.into_iter().chain(peer);
+    certificates_hash(keys.filter_map(|key| data.get(key)).map(|value| &value.0))
+}
+
+/// What members report that use the certificates in `data`.
+fn used_hash(data: &SecretData) -> String {
+    let values = tls::CERTIFICATES.iter().filter_map(|key| data.get(*key));
+    certificates_hash(values.map(|value| &value.0))
+}
+
+impl Port {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let certificates = self.certificates.iter();
+        let certificates = certificates.flat_map(|(certificate, key, _)| [*certificate, *key]);
+        certificates.chain([self.authorities])
+    }
+
+    /// Changes `wanted` to what the members can have now. `None` if that is all. `hosts` are those that servers need in
+    /// their certificates.
+    fn stage(
+        &self,
+        applied: &SecretData,
+        wanted: &mut SecretData,
+        hosts: &[String],
+        updated: MembersUpdated,
+        now: i64,
+    ) -> Option<RotationStep> {
+        let (old, mut new) = (
+            PortCertificates::read(self, applied)?,
+            PortCertificates::read(self, wanted)?,
+        );
+        new.hosts = hosts.iter().filter(|host| old.serve(host)).cloned().collect();
+        new.leads_to_hosts = hosts.len() > 1 && old.lead_to(hosts);
+        let next = next(&old, &new, updated, now);
+        let authorities = new.authorities.and(&next.old_authorities);
+        let step = if next.replaces && next.old_authorities.is_empty() {
+            None
+        } else if !new.fit(&new.authorities, now) {
+            Some(RotationStep::Refused)
+        } else if next.replaces {
+            Some(RotationStep::Replace)
+        } else {
+            Some(RotationStep::Trust)
+        };
+        let has_same = authorities.contains(&old.authorities) && old.authorities.contains(&authorities);
+        if has_same && !authorities.is_empty() {
+            // Another order or comment isn't worth a restart.
+            copy(applied, wanted, self.authorities);
+        } else if !next.old_authorities.is_empty() {
+            let pem = ByteString(authorities.to_pem().into_bytes());
+            wanted.insert(self.authorities.to_owned(), pem);
+        }
+        if !next.replaces {
+            for (certificate, key, _) in self.certificates {
+                copy(applied, wanted, certificate);
+                copy(applied, wanted, key);
+            }
+        }
+        step
+    }
+}
+
+fn copy(from: &SecretData, to: &mut SecretData, key: &str) {
+    if let Some(value) = from.get(key) {
+        to.insert(key.to_owned(), value.clone());
+    }
+}
+
+/// The certificates of a port, and whom its users trust.
+struct PortCertificates {
+    authorities: Bundle,
+    /// With their private keys.
+    certificates: Vec<(Bundle, ByteString, Role)>,
+    /// The certificates of servers must be valid for these.
+    hosts: Vec<String>,
+    /// Whether those of peers must lead to them, too.
+    leads_to_hosts: bool,
+}
+
+impl PortCertificates {
+    /// `None` if one is missing.
+    fn read(port: &Port, data: &SecretData) -> Option<Self> {
+        let certificates = port.certificates.iter().map(|(certificate, key, role)| {
+            let certificate = Bundle::new(&data.get(*certificate)?.0);
+            Some((certificate, data.get(*key)?.clone(), *role))
+        });
+        Some(Self {
+            authorities: Bundle::new(&data.get(port.authorities)?.0),
+            certificates: certificates.collect::<Option<_>>()?,
+            hosts: Vec::new(),
+            leads_to_hosts: false,
+        })
+    }
+
+    /// Whether someone who trusts `authorities` accepts all certificates.
+    fn fit(&self, authorities: &Bundle, now: i64) -> bool {
+        let are_accepted = self.certificates.iter().all(|(certificate, key, role)| {
+            let leaf = certificate.leaf();
+            let is_usable = leaf.is_some_and(|leaf| leaf.has_key(&key.0) && leaf.may_be(*role));
+            let accepted = certificate.accepted_by(authorities);
+            is_usable && accepted.is_some_and(|accepted| accepted.contains(&now))
+        });
+        let are_found = !self.leads_to_hosts || self.lead_to(&self.hosts);
+        are_accepted && are_found && self.hosts.iter().all(|host| self.serve(host))
+    }
+
+    /// Whether peers accept the certificates from these hosts.
+    fn lead_to(&self, hosts: &[String]) -> bool {
+        self.certificates.iter().all(|(certificate, _, role)| {
+            *role != Role::Peer || certificate.leaf().is_some_and(|leaf| leaf.leads_to(hosts))
+        })
+    }
+
+    /// Whether the certificates of servers are valid for a host.
+    fn serve(&self, host: &str) -> bool {
+        self.certificates.iter().all(|(certificate, _, role)| {
+            *role == Role::Client || certificate.leaf().is_some_and(|leaf| leaf.is_valid_for(host))
+        })
+    }
+
+    /// That of the certificate which expires first, or whose CA does.
+    fn validity(&self) -> Option<Range<i64>> {
+        let validities = self.certificates.iter().filter_map(|(certificate, ..)| {
+            let accepted = certificate.accepted_by(&self.authorities);
+            accepted.or_else(|| Some(certificate.leaf()?.validity()))
+        });
+        validities.min_by_key(|validity| validity.end)
+    }
+
+    /// Whether a certificate can't do without one of `authorities`.
+    fn need(&self, authorities: &Bundle, others: &Bundle) -> bool {
+        self.certificates.iter().any(|(certificate, ..)| {
+            certificate.accepted_by(authorities).is_some() && certificate.accepted_by(others).is_none()
+        })
+    }
+}
+
+/// What the members can have now.
+struct Next {
+    /// Whether they get the new certificates.
+    replaces: bool,
+    /// Those that are trusted beside the new ones.
+    old_authorities: Bundle,
+}
+
+fn next(old: &PortCertificates, new: &PortCertificates, updated: MembersUpdated, now: i64) -> Next {
+    let trusted_by_all = if updated.authorities {
+        old.authorities.clone()
+    } else {
+        // A member that didn't trust these couldn't reach the others.
+        old.authorities
+            .filter(|authority| old.need(authority, &Bundle::default()))
+    };
+    let expires_soon = !old.fit(&old.authorities, now + LAST_MOMENT) && new.fit(&new.authorities, now);
+    let replaces = new.fit(&trusted_by_all, now) || expires_soon || !old.fit(&old.authorities, now);
+    let old_authorities = old.authorities.filter(|authority| {
+        // Clients may have certificates of any of them, so an empty file must not drop one.
+        let is_needed = new.authorities.is_empty()
+            || !updated.certificates
+            || old.need(authority, &new.authorities)
+            || (replaces && new.need(authority, &new.authorities));
+        let is_valid = authority
+            .leaf()
+            .is_some_and(|authority| authority.validity().contains(&now));
+        is_needed && is_valid && !new.authorities.contains(authority)
+    });
+    Next {
+        replaces,
+        old_authorities,
+    }
+}
+
+#[cfg(test)]
+mod tests;
