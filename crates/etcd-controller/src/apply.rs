@@ -168,7 +168,7 @@ pub async fn apply(
         changes.add(apply_record(context, caches, &caches.members, member, has_run(ordinal)).await?);
     }
     end_rolling_updates(context, caches, etcd, stateful_set).await?;
-    make_way(context, caches, etcd, stateful_set).await?;
+    delete_stateful_set_for_resize(context, caches, etcd, stateful_set).await?;
     changes.add(apply_child(context, &caches.stateful_sets, stateful_set).await?);
     remove_orphans(context, caches, etcd, objects).await?;
     Ok(changes)
@@ -333,7 +333,7 @@ async fn end_rolling_updates(
 }
 
 /// Deletes the StatefulSet without its pods, if only a new one can have the wanted size of volumes.
-async fn make_way(
+async fn delete_stateful_set_for_resize(
     context: &Context,
     caches: &Caches,
     etcd: &Etcd,

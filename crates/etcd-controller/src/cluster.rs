@@ -144,7 +144,7 @@ pub struct Tls {
     /// keys of [`api::steward::auth`].
     pub steward: SecretData,
     /// Set if the sources of these lack something while certificates are renewed: the stewards keep what they have.
-    pub keeps_steward: bool,
+    pub keeps_steward_secret: bool,
 }
 
 /// How etcd serves its peers.
@@ -223,7 +223,8 @@ impl Tls {
     }
 
     pub(crate) fn peer_progress(&self) -> Progress {
-        self.peer_switch().map_or(Progress::Done, Progress::MembersFollow)
+        self.peer_switch()
+            .map_or(Progress::Done, Progress::WaitingForMembers)
     }
 
     /// Whether the members don't have the certificates yet that the spec names.
@@ -237,7 +238,7 @@ impl Tls {
         match &self.rotation {
             // A refused certificate waits for the user, and `TLSReady` shows it.
             Some(rotation) if rotation.step != RotationStep::Refused => {
-                Progress::MembersFollow(rotation.to_string())
+                Progress::WaitingForMembers(rotation.to_string())
             }
             _ => Progress::Done,
         }

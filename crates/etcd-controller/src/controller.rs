@@ -30,14 +30,14 @@ use crate::{
         dereference::{DereferenceError, Referenced, dereference},
     },
     operation::{clear_operation_annotation, requested_operation},
-    pending_update::{self, Due, Request, next_window},
+    pending_update::{self, Due, RequestedUpdate, next_window},
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     progress::Progress,
     report::{self, ReconcileOutcome},
     rollout::limit::RolloutLimit,
     tls::{
         condition,
-        druid_ca::{CertificateError, Certificates},
+        druid_ca::{CertificateError, DruidCa},
         metrics::CertificateMetrics,
         renewal,
         secrets::{client_tls, etcd_tls},
@@ -121,7 +121,7 @@ pub struct EtcdController {
     pub context: Context,
     pub config: Config,
     pub caches: Caches,
-    pub certificates: Certificates,
+    pub druid_ca: DruidCa,
     pub stewards: Arc<dyn StewardCalls>,
     pub(crate) metrics: CertificateMetrics,
     pub(crate) snapshot_attempts: SnapshotAttempts,
@@ -206,7 +206,7 @@ impl EtcdController {
             return (renewed.and(result), tls_ready);
         }
         if result.is_err() {
-            self.follow_authority(etcd).await;
+            self.sync_ca_bundle(etcd).await;
         }
         (result, tls_ready)
     }
@@ -214,7 +214,7 @@ impl EtcdController {
     /// Renews certificates while the spec isn't reconciled. Returns whether somebody may be about to correct them.
     async fn reconcile_certificates(&self, etcd: &Etcd) -> Result<bool, ReconcileError> {
         if !self.can_renew_certificates(etcd) {
-            self.certificates.follow_authority(etcd).await?;
+            self.druid_ca.sync_ca_bundle(etcd).await?;
             return Ok(false);
         }
         let requested = self.request_certificates(etcd).await;
@@ -229,9 +229,9 @@ impl EtcdController {
         renewed.map(|()| may_be_corrected)
     }
 
-    /// Replacing the authority of this installation waits for the stewards of all Etcds, also of those with errors.
-    async fn follow_authority(&self, etcd: &Etcd) {
-        if let Err(error) = self.certificates.follow_authority(etcd).await {
+    /// Replacing the CA of this installation waits for the stewards of all Etcds, also of those with errors.
+    async fn sync_ca_bundle(&self, etcd: &Etcd) {
+        if let Err(error) = self.druid_ca.sync_ca_bundle(etcd).await {
             let error = error_chain(&error);
             warn!(error, "failed to renew the certificates of the stewards");
         }
@@ -282,7 +282,7 @@ impl EtcdController {
         if cluster.replicas > 0 {
             progress = progress.and(cluster.tls.peer_progress());
         }
-        let request = Request::of(
+        let request = RequestedUpdate::of(
             etcd,
             is_observed(etcd),
             &cluster.images.etcd,
@@ -317,7 +317,7 @@ impl EtcdController {
         &self,
         etcd: &Etcd,
         wanted: &mut StatefulSet,
-        request: &Request,
+        request: &RequestedUpdate,
     ) -> Result<(), ReconcileError> {
         let mut existing = self.caches.stateful_set(etcd);
         let is_applied = existing
@@ -342,14 +342,14 @@ impl EtcdController {
 
     /// Renews certificates although the spec isn't reconciled: they expire all the same. Also returns their condition.
     async fn renew_certificates(&self, etcd: &Etcd) -> (Result<(), ReconcileError>, Option<Condition>) {
-        let etcd = renewal::with_certificates_alone(etcd);
+        let etcd = renewal::only_tls_settings(etcd);
         let (cluster, tls_ready) = self.validate(&etcd, validate_renewal).await;
         let renewed = match cluster {
             Ok(cluster) => self.apply_certificates(&etcd, &cluster).await,
             Err(error) => Err(error),
         };
         if renewed.is_err() {
-            self.follow_authority(&etcd).await;
+            self.sync_ca_bundle(&etcd).await;
         }
         (renewed, tls_ready)
     }
@@ -365,7 +365,7 @@ impl EtcdController {
     /// Has all Secrets of the Etcd read again.
     pub(crate) fn forget_secrets(&self, etcd: &Etcd) {
         self.caches.recent_secrets.forget(etcd);
-        self.certificates
+        self.druid_ca
             .forget(&etcd.namespace().unwrap_or_default(), &etcd.name_any());
     }
 
@@ -394,11 +394,11 @@ impl EtcdController {
                 apply_secret(&self.context, &secret, applied.as_ref()).await?;
             }
         }
-        if tls.keeps_steward {
-            return Ok(self.certificates.follow_authority(etcd).await?);
+        if tls.keeps_steward_secret {
+            return Ok(self.druid_ca.sync_ca_bundle(etcd).await?);
         }
         let is_new = observed_generation(etcd).is_none();
-        Ok(self.certificates.apply_for_cluster(cluster, is_new).await?)
+        Ok(self.druid_ca.apply_for_cluster(cluster, is_new).await?)
     }
 
     /// Publishes an Event if objects were missing although the spec had been reconciled before.
@@ -475,7 +475,7 @@ fn may_grow(etcd: &Etcd, cluster: &ValidatedCluster, progress: &Progress, versio
     let keeps_founders = !cluster.has_formed && u32::try_from(etcd.spec.replicas) != Ok(cluster.replicas);
     let is_possible = matches!(
         progress,
-        Progress::Done | Progress::MembersFollow(_) | Progress::Blocked { .. }
+        Progress::Done | Progress::WaitingForMembers(_) | Progress::Blocked { .. }
     );
     !keeps_founders && is_possible && matches!(version_change, Progress::Done | Progress::Blocked { .. })
 }

@@ -1,7 +1,7 @@
 //! The etcd-controller creates the objects of each Etcd, and keeps them as its spec wants them.
 //!
 //! `controller` has the steps in their order: `dereference` reads what an Etcd refers to, `validate` checks
-//! it, `build` builds the objects, `apply` and `certificates` apply them, `report` builds the status. `scaling`
+//! it, `build` builds the objects, `apply` and `druid_ca` apply them, `report` builds the status. `scaling`
 //! changes the number of members, `version_change` the minor version of etcd, `rollout` replaces pods whose template is
 //! outdated, and `lost_volumes` gives members new volumes.
 
@@ -48,7 +48,7 @@ use crate::{
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     rollout::limit::RolloutLimit,
     tls::{
-        druid_ca::{Certificates, replacement::Rotation},
+        druid_ca::{DruidCa, replacement::CaReplacement},
         metrics::CertificateMetrics,
     },
 };
@@ -110,11 +110,11 @@ pub async fn run_with(
     config: Config,
     stewards: Arc<dyn StewardCalls>,
 ) -> anyhow::Result<()> {
-    let certificates = Certificates::load_or_create(context.client.clone(), &context.namespace).await?;
+    let druid_ca = DruidCa::load_or_create(context.client.clone(), &context.namespace).await?;
     let (controller, caches) = watches(&context);
-    let controller = controller.reconcile_all_on(certificates.changes());
-    let rotation = Rotation {
-        certificates: certificates.clone(),
+    let controller = controller.reconcile_all_on(druid_ca.changes());
+    let rotation = CaReplacement {
+        druid_ca: druid_ca.clone(),
         caches: caches.clone(),
         context: context.clone(),
     };
@@ -125,7 +125,7 @@ pub async fn run_with(
         rollout_limit: RolloutLimit::new(config.max_concurrent_rollouts),
         config,
         caches,
-        certificates,
+        druid_ca,
         stewards,
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
@@ -165,8 +165,11 @@ fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) {
         // Members renew their Leases every few seconds. Only what they record there matters, and deletions.
         leases: owned!(report::watched_part_of_lease),
         members: {
-            let (store, changed) =
-                cache::watch_children(Api::all(client.clone()), readiness, report::watched_part);
+            let (store, changed) = cache::watch_children(
+                Api::all(client.clone()),
+                readiness,
+                report::watched_part_of_member,
+            );
             // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
             controller = controller.watches_stream(changed, |member| {
                 let etcd = member.labels().get(labels::OWNED_BY)?;

@@ -13,7 +13,7 @@ use kube::{
 use operator::{RequestError, request_error};
 use serde_json::json;
 
-use crate::pki::ca_set::AuthorityRequest;
+use crate::pki::ca_set::CaRequest;
 
 /// The annotation that requests a reconcile, in either spelling.
 pub fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
@@ -21,10 +21,10 @@ pub fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
 }
 
 /// What is requested for the CAs that Druid makes for this Etcd, and the value of the annotation.
-pub(crate) fn requested_of_authorities(etcd: &Etcd) -> Option<(AuthorityRequest, &'static str)> {
+pub(crate) fn requested_ca_operation(etcd: &Etcd) -> Option<(CaRequest, &'static str)> {
     let requests = [
-        (AuthorityRequest::Rotate, OPERATION_ROTATE_CA),
-        (AuthorityRequest::DropOld, OPERATION_DROP_OLD_CA),
+        (CaRequest::Rotate, OPERATION_ROTATE_CA),
+        (CaRequest::DropOld, OPERATION_DROP_OLD_CA),
     ];
     requests
         .into_iter()

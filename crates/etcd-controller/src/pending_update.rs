@@ -18,7 +18,7 @@ use crate::operation::requested_operation;
 
 /// What users have requested, and the StatefulSet may not have yet.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct RequestedUpdate {
     /// The generation of the Etcd.
     generation: String,
     /// Whether the spec has changed since it was last applied, or somebody requests a reconcile.
@@ -27,7 +27,7 @@ pub(crate) struct Request {
     etcd_image: Option<String>,
 }
 
-impl Request {
+impl RequestedUpdate {
     /// `is_observed`: whether the spec was reconciled completely. The StatefulSet of an earlier version of
     /// Druid doesn't have its generation.
     pub(crate) fn of(
@@ -69,8 +69,8 @@ impl Request {
     }
 }
 
-/// Marks the StatefulSet if only Druid has changed its template. [`Request::record`] comes before.
-pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, request: &Request) {
+/// Marks the StatefulSet if only Druid has changed its template. [`RequestedUpdate::record`] comes before.
+pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, request: &RequestedUpdate) {
     if is_pending(wanted, existing, request) {
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         annotations.insert(UPDATE_PENDING.to_owned(), String::new());
@@ -78,7 +78,11 @@ pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, req
 }
 
 /// Whether the StatefulSet is to be marked.
-pub(crate) fn is_pending(wanted: &StatefulSet, existing: Option<&StatefulSet>, request: &Request) -> bool {
+pub(crate) fn is_pending(
+    wanted: &StatefulSet,
+    existing: Option<&StatefulSet>,
+    request: &RequestedUpdate,
+) -> bool {
     existing.is_some_and(|existing| {
         if request.includes_template(wanted) {
             false
@@ -187,7 +191,7 @@ mod tests {
             (Some(set(None, false, 3)), new, false, false),
         ] {
             let mut wanted = set(template, false, 0);
-            let request = Request {
+            let request = RequestedUpdate {
                 generation: "2".to_owned(),
                 is_new,
                 etcd_image: None,
@@ -219,7 +223,7 @@ mod tests {
             }
             let mut etcd = generation(3);
             let found = |etcd: &Etcd| {
-                let request = Request::of(etcd, is_observed, "etcd:3.6", Some(&existing));
+                let request = RequestedUpdate::of(etcd, is_observed, "etcd:3.6", Some(&existing));
                 (request.is_new, request.has_etcd_image())
             };
             assert_eq!(found(&etcd), expected, "{applied:?} {awaited:?} {is_observed}");
@@ -246,7 +250,7 @@ mod tests {
             // The default image of Druid. It is only applied when the maintenance window is open.
             (4, "etcd:3.7", "4", "etcd:3.7", true),
         ] {
-            let request = Request::of(&generation(spec), false, wanted_image, existing.as_ref());
+            let request = RequestedUpdate::of(&generation(spec), false, wanted_image, existing.as_ref());
             let mut wanted = set(Some(&format!("{druid} {image}")), false, 3);
             request.record(&mut wanted, image);
             mark(&mut wanted, existing.as_ref(), &request);

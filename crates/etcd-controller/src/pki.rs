@@ -1,7 +1,7 @@
 //! Creates and checks certificates: those with which Druid's own processes authenticate to each other, and those of etcd
 //! that an Etcd leaves to Druid.
 //!
-//! For the first, a single authority, whose key stays in the controllers' namespace, signs a server certificate for the
+//! For the first, a single CA, whose key stays in the controllers' namespace, signs a server certificate for the
 //! stewards of each Etcd, a client certificate for the users of each Etcd, and one for each controller that calls stewards.
 
 pub mod ca_set;
@@ -152,7 +152,7 @@ impl Authority {
         })
     }
 
-    /// The authority of a certificate and key that were created before.
+    /// The CA of a certificate and key that were created before.
     pub fn load(certified: CertifiedKey) -> Result<Self, PkiError> {
         issuer(&certified)?;
         let certificate = Bundle::new(certified.certificate.as_bytes());
@@ -175,7 +175,7 @@ impl Authority {
         let issuer = issuer(&self.certified)?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = params(&spec.common_name, LEAF_VALIDITY, now)?;
-        // While an authority is replaced, both have the same name. Some clients need this to find the right one.
+        // While a CA is replaced, both have the same name. Some clients need this to find the right one.
         params.use_authority_key_identifier_extension = true;
         params.subject_alt_names = spec
             .names
@@ -197,7 +197,7 @@ impl Authority {
         })
     }
 
-    /// Whether a certificate is signed by this authority, has the names of `spec`, and is in the first two
+    /// Whether a certificate is signed by this CA, has the names of `spec`, and is in the first two
     /// thirds of its validity. `now` is in seconds since 1970.
     pub fn is_current(&self, certificate: &str, spec: &CertificateSpec, now: i64) -> bool {
         let (certificate, own) = (Bundle::new(certificate.as_bytes()), self.bundle());
@@ -226,9 +226,9 @@ pub(crate) fn first_two_thirds(validity: &Range<i64>) -> Range<i64> {
     validity.start..validity.start + (validity.end - validity.start) / 3 * 2
 }
 
-fn issuer(authority: &CertifiedKey) -> Result<Issuer<'static, KeyPair>, PkiError> {
-    let key = KeyPair::from_pem(&authority.key)?;
-    Ok(Issuer::from_ca_cert_pem(&authority.certificate, key)?)
+fn issuer(ca: &CertifiedKey) -> Result<Issuer<'static, KeyPair>, PkiError> {
+    let key = KeyPair::from_pem(&ca.key)?;
+    Ok(Issuer::from_ca_cert_pem(&ca.certificate, key)?)
 }
 
 fn params(common_name: &str, validity: Duration, now: Timestamp) -> Result<CertificateParams, PkiError> {
@@ -280,20 +280,20 @@ mod tests {
 
     #[test]
     fn a_certificate_is_current_for_two_thirds_of_its_validity() {
-        let authority = Authority::create().unwrap();
+        let ca = Authority::create().unwrap();
         let spec = CertificateSpec::steward("t1", "lab");
-        let certified = authority.issue(&spec).unwrap();
-        assert!(authority.is_current(&certified.certificate, &spec, now()));
+        let certified = ca.issue(&spec).unwrap();
+        assert!(ca.is_current(&certified.certificate, &spec, now()));
         let days = |n: i64| now() + n * 86_400;
-        assert!(authority.is_current(&certified.certificate, &spec, days(240)));
-        assert!(!authority.is_current(&certified.certificate, &spec, days(250)));
+        assert!(ca.is_current(&certified.certificate, &spec, days(240)));
+        assert!(!ca.is_current(&certified.certificate, &spec, days(250)));
     }
 
     #[test]
     fn a_certificate_of_another_authority_or_name_is_not_current() {
-        let authority = Authority::create().unwrap();
-        let certified = authority.issue(&CertificateSpec::client("t1", "lab")).unwrap();
-        assert!(!authority.is_current(
+        let ca = Authority::create().unwrap();
+        let certified = ca.issue(&CertificateSpec::client("t1", "lab")).unwrap();
+        assert!(!ca.is_current(
             &certified.certificate,
             &CertificateSpec::client("t2", "lab"),
             now()
@@ -303,8 +303,8 @@ mod tests {
             &CertificateSpec::client("t1", "lab"),
             now()
         ));
-        assert!(!authority.is_current("no pem", &CertificateSpec::client("t1", "lab"), now()));
-        let loaded = Authority::load(authority.certified_key().clone()).unwrap();
+        assert!(!ca.is_current("no pem", &CertificateSpec::client("t1", "lab"), now()));
+        let loaded = Authority::load(ca.certified_key().clone()).unwrap();
         assert!(loaded.is_current(
             &certified.certificate,
             &CertificateSpec::client("t1", "lab"),

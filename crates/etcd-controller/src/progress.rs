@@ -8,7 +8,7 @@ use steward_client::StewardError;
 /// Watches report most changes that a step waits for, but not those in etcd.
 const CONTINUE_AFTER: Duration = Duration::from_secs(2);
 /// Reports of the members wake the controller. This is for one that was missed, and for Secrets that are corrected.
-const FOLLOW_WITHIN: Duration = Duration::from_mins(1);
+const RECHECK_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Progress {
     /// The same, and no pod is replaced meanwhile: its template is about to change again.
     Preparing(String),
     /// The next step follows when the members have followed this one, which their EtcdMembers show.
-    MembersFollow(String),
+    WaitingForMembers(String),
     /// cert-manager issues no new certificates, and the existing ones stay in use.
     NotRenewed {
         /// The reason of the error.
@@ -40,7 +40,7 @@ impl Progress {
         let urgency = |progress: &Self| match progress {
             Self::Done => 0,
             Self::NotRenewed { .. } => 1,
-            Self::MembersFollow(_) => 2,
+            Self::WaitingForMembers(_) => 2,
             Self::InProgress(_) => 3,
             Self::Preparing(_) => 4,
             Self::Blocked { .. } => 5,
@@ -72,7 +72,7 @@ impl Progress {
     pub(crate) fn continue_after(&self) -> Option<Duration> {
         match self {
             Self::Done => None,
-            Self::MembersFollow(_) | Self::NotRenewed { .. } => Some(FOLLOW_WITHIN),
+            Self::WaitingForMembers(_) | Self::NotRenewed { .. } => Some(RECHECK_AFTER),
             Self::InProgress(_) | Self::Preparing(_) => Some(CONTINUE_AFTER),
             Self::Blocked { .. } => Some(RETRY_AFTER),
         }

@@ -67,7 +67,7 @@ impl ReconcileOutcome {
                 Progress::Done
                 | Progress::InProgress(_)
                 | Progress::Preparing(_)
-                | Progress::MembersFollow(_),
+                | Progress::WaitingForMembers(_),
             ) => None,
             Self::ConfigurationRefused { description } => Some((MEMBER_CANNOT_FOLLOW, description)),
             Self::Failed { code, description }
@@ -104,11 +104,11 @@ pub fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
 pub fn watched_part_of_lease(lease: &Guarded<Lease>) -> impl PartialEq + use<> {
     let record = member_record::choose(None::<Guarded<EtcdMember>>, lease.0.as_ref().ok());
     let has_status = lease.0.as_ref().is_ok_and(member_record::has_status);
-    (has_status, record.as_ref().map(watched_part))
+    (has_status, record.as_ref().map(watched_part_of_member))
 }
 
 /// The part of an EtcdMember whose changes wake this controller.
-pub fn watched_part(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
+pub fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
     let status = member.0.as_ref().ok().and_then(|member| member.status.as_ref());
     let decodable = member.0.is_ok();
     let recorded = status.map(|status| (status.cluster_id.is_some(), status.peer_tls_enabled));
@@ -251,7 +251,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
         ReconcileOutcome::Unfinished(
             Progress::InProgress(description)
             | Progress::Preparing(description)
-            | Progress::MembersFollow(description),
+            | Progress::WaitingForMembers(description),
         ) => (LastOperationState::Processing, description.as_str()),
         ReconcileOutcome::Skipped | ReconcileOutcome::Unfinished(Progress::Done) => {
             (LastOperationState::Processing, "")

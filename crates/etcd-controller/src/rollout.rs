@@ -26,7 +26,7 @@ use steward_client::{StewardError, locator};
 use tracing::info;
 
 use self::{
-    decision::{Step, next_step},
+    decision::{RolloutStep, next_step},
     limit::Cause,
     member::{Health, Member, STUCK_AFTER, add_answers, is_restarting, observe},
 };
@@ -90,7 +90,7 @@ impl EtcdController {
         let records = decoded(self.caches.members_of(etcd));
         let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
         let mut are_asked = false;
-        if matches!(next_step(&members), Step::ReplaceServing(_)) {
+        if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
             if let Permission::Later(pause) = self.permission(etcd, &set, &members, replaces_serving)? {
                 self.pause_rollout(etcd);
                 return Ok(pause);
@@ -102,8 +102,8 @@ impl EtcdController {
             }
         }
         match next_step(&members) {
-            Step::Done => Ok(None),
-            Step::WaitFor(other) => {
+            RolloutStep::Done => Ok(None),
+            RolloutStep::WaitFor(other) => {
                 info!(member = other.name, health = ?other.health, "a rollout waits for a member");
                 let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
                 Ok(if are_asked {
@@ -112,16 +112,16 @@ impl EtcdController {
                     may_get_stuck.then_some(STUCK_AFTER)
                 })
             }
-            Step::ReplaceBroken(member) => {
+            RolloutStep::ReplaceBroken(member) => {
                 let why = why_broken(pod_of(etcd, &pods, member), member);
                 self.replace(etcd, &pods, member, &why).await?;
                 Ok(Some(NEXT_STEP_AFTER))
             }
-            Step::ReplaceServing(member) if members.len() == 1 => {
+            RolloutStep::ReplaceServing(member) if members.len() == 1 => {
                 self.replace(etcd, &pods, member, "it is the only member").await?;
                 Ok(Some(NEXT_STEP_AFTER))
             }
-            Step::ReplaceServing(member) => {
+            RolloutStep::ReplaceServing(member) => {
                 let pause = self.replace_serving(etcd, &pods, &members, member).await?;
                 Ok(Some(pause))
             }

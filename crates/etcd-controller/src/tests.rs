@@ -36,7 +36,7 @@ use crate::{
     observe::dereference::dereference,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     rollout::limit::RolloutLimit,
-    tls::{druid_ca::Certificates, metrics::CertificateMetrics},
+    tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
 };
 
 fn etcd(name: &str, replicas: u32) -> Value {
@@ -120,7 +120,7 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         ),
         config,
         caches: server.caches(),
-        certificates: Certificates::load_or_create(client, "druid").await.unwrap(),
+        druid_ca: DruidCa::load_or_create(client, "druid").await.unwrap(),
         stewards,
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
@@ -349,12 +349,12 @@ async fn certificates_are_renewed_while_the_spec_is_suspended() {
     assert_eq!(copied_certificate(), "b2xk");
 
     put_certificates(&server, "bmV3");
-    let suspended = |authority: &str| {
+    let suspended = |ca: &str| {
         let mut etcd = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
         etcd["metadata"]["annotations"] = json!({annotation::SUSPEND_SPEC_RECONCILE: ""});
         etcd["metadata"]["generation"] = json!(3);
         etcd["spec"]["etcd"]["quota"] = json!("4Gi");
-        etcd["spec"]["etcd"]["peerUrlTls"]["tlsCASecretRef"]["name"] = json!(authority);
+        etcd["spec"]["etcd"]["peerUrlTls"]["tlsCASecretRef"]["name"] = json!(ca);
         server.put::<Etcd>(etcd);
     };
     // Secrets that only a newer spec names must not be used yet.

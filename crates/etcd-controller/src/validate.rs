@@ -230,7 +230,7 @@ fn tls(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
         applied_client_secret: applied(names::client_tls_secret),
         rotation: None,
         validities: Vec::new(),
-        keeps_steward: steward.is_none(),
+        keeps_steward_secret: steward.is_none(),
         steward: steward.unwrap_or_default(),
     };
     rotation::stage(etcd, referenced, &mut tls);

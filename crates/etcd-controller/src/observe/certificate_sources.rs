@@ -13,7 +13,7 @@ pub(crate) struct PortSources {
     /// The field of the spec.
     pub(crate) field: &'static str,
     /// Whom both sides of a connection trust.
-    pub(crate) authorities: ValueSource,
+    pub(crate) cas: ValueSource,
     pub(crate) server: CertificateSource,
     /// With which Druid connects. If there is none, it uses the server's.
     pub(crate) client: Option<CertificateSource>,
@@ -40,7 +40,7 @@ impl PortSources {
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &String> {
         let certificates = [Some(&self.server), self.client.as_ref()].into_iter().flatten();
         let certificates = certificates.filter_map(|source| source.secret.as_ref());
-        certificates.chain(&self.authorities.secret)
+        certificates.chain(&self.cas.secret)
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn of_client_port(etcd: &Etcd) -> Option<PortSources> {
     } else {
         PortSources {
             field,
-            authorities: authorities(config.tls_ca_secret_ref.as_ref()),
+            cas: cas(config.tls_ca_secret_ref.as_ref()),
             server: named(config.server_tls_secret_ref.as_ref()),
             client: config
                 .client_tls_secret_ref
@@ -78,7 +78,7 @@ pub(crate) fn of_peer_port(etcd: &Etcd) -> Option<PortSources> {
     } else {
         PortSources {
             field,
-            authorities: authorities(config.tls_ca_secret_ref.as_ref()),
+            cas: cas(config.tls_ca_secret_ref.as_ref()),
             server: named(config.server_tls_secret_ref.as_ref()),
             client: None,
         }
@@ -90,7 +90,7 @@ pub(crate) fn of_steward_port(etcd: &Etcd) -> Option<PortSources> {
     let config = etcd.spec.backup.tls.as_ref()?;
     Some(PortSources {
         field: "spec.backup.tls",
-        authorities: authorities(Some(&config.tls_ca_secret_ref)),
+        cas: cas(Some(&config.tls_ca_secret_ref)),
         server: named(Some(&config.server_tls_secret_ref)),
         client: None,
     })
@@ -100,7 +100,7 @@ pub(crate) fn of_steward_port(etcd: &Etcd) -> Option<PortSources> {
 fn issued_port(field: &'static str, server: String, client: Option<CertificateSource>) -> PortSources {
     PortSources {
         field,
-        authorities: ValueSource {
+        cas: ValueSource {
             secret: Some(server.clone()),
             key: "ca.crt".to_owned(),
         },
@@ -118,7 +118,7 @@ fn managed_port(
 ) -> PortSources {
     PortSources {
         field,
-        authorities: ValueSource {
+        cas: ValueSource {
             secret: Some(names::managed_tls_secret(&etcd.name_any())),
             key: ca.to_owned(),
         },
@@ -135,7 +135,7 @@ fn managed(etcd: &Etcd, (certificate, key): (&'static str, &'static str)) -> Cer
     }
 }
 
-fn authorities(reference: Option<&SecretKeyReference>) -> ValueSource {
+fn cas(reference: Option<&SecretKeyReference>) -> ValueSource {
     ValueSource {
         secret: reference.and_then(|reference| reference.name.clone()),
         key: reference

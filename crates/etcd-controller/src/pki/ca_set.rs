@@ -1,4 +1,4 @@
-//! An authority, and those that it replaces. Both sides of a connection follow each change at a time of their own, so a
+//! A CA, and those that it replaces. Both sides of a connection follow each change at a time of their own, so a
 //! replacement takes steps, and processes that differ by one step accept each other. Pure.
 
 use jiff::Timestamp;
@@ -11,13 +11,13 @@ use super::{
 const OLD_TRUSTED_FOR: i64 = 7 * 24 * 60 * 60;
 /// In seconds. The process may end after it has carried out a request, and before it has removed it.
 const SAME_REQUEST: i64 = 10 * 60;
-/// In seconds. Until all trust a new authority, certificates of the old one are only renewed so long before they expire.
+/// In seconds. Until all trust a new CA, certificates of the old one are only renewed so long before they expire.
 const LAST_MOMENT: i64 = 24 * 60 * 60;
 
 /// What users can request by annotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuthorityRequest {
-    /// Replace the authority.
+pub enum CaRequest {
+    /// Replace the CA.
     Rotate,
     /// Stop to trust the old ones as soon as nobody needs them.
     DropOld,
@@ -25,39 +25,38 @@ pub enum AuthorityRequest {
 
 /// A step of a replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
-    /// Everybody is to trust the new authority too. Existing certificates stay in use.
+pub enum CaStep {
+    /// Everybody is to trust the new CA too. Existing certificates stay in use.
     Trust,
-    /// Everybody is to get certificates of the new authority. The old ones are still trusted.
+    /// Everybody is to get certificates of the new CA. The old ones are still trusted.
     Replace,
 }
 
-/// The authority that signs new certificates, and all that are trusted.
+/// The CA that signs new certificates, and all that are trusted.
 #[derive(Debug, Clone)]
-pub struct Authorities {
+pub struct CaSet {
     signing: Authority,
     /// The first one has signed the certificates in use, which tells the steps apart.
     trusted: Bundle,
 }
 
-impl Authorities {
-    /// Continues with what was stored. Creates an authority if that one has lived for two thirds of its validity, if its
+impl CaSet {
+    /// Continues with what was stored. Creates a CA if that one has lived for two thirds of its validity, if its
     /// key is missing, or on request.
     pub(crate) fn renewed(
         stored: Option<CertifiedKey>,
         trusted: &Bundle,
-        request: Option<AuthorityRequest>,
+        request: Option<CaRequest>,
         now: Timestamp,
     ) -> Result<Self, PkiError> {
         let second = now.as_second();
         let is_valid = |one: &Bundle| one.leaf().is_some_and(|leaf| second < leaf.validity().end);
         let trusted = trusted.filter(is_valid);
         let stored = stored.and_then(|stored| Authority::load(stored).ok());
-        let stored = stored.filter(|authority| {
-            let has_just_replaced =
-                age(authority, now) < SAME_REQUEST && !authority.bundle().contains(&trusted);
-            let is_requested = request == Some(AuthorityRequest::Rotate) && !has_just_replaced;
-            second < first_two_thirds(&authority.validity()).end && !is_requested
+        let stored = stored.filter(|ca| {
+            let has_just_replaced = age(ca, now) < SAME_REQUEST && !ca.bundle().contains(&trusted);
+            let is_requested = request == Some(CaRequest::Rotate) && !has_just_replaced;
+            second < first_two_thirds(&ca.validity()).end && !is_requested
         });
         let signing = stored.map_or_else(|| Authority::create_at(now), Ok)?;
         let own = signing.bundle();
@@ -70,55 +69,55 @@ impl Authorities {
     }
 
     /// The step that is under way.
-    pub fn step(&self) -> Option<Step> {
+    pub fn step(&self) -> Option<CaStep> {
         let own = self.signing.bundle();
         if own.contains(&self.trusted) {
             None
         } else if self.trusted.begins_with(&own) {
-            Some(Step::Replace)
+            Some(CaStep::Replace)
         } else {
-            Some(Step::Trust)
+            Some(CaStep::Trust)
         }
     }
 
     /// What follows when everybody has done the present step.
     #[must_use]
-    pub fn next(mut self, request: Option<AuthorityRequest>, now: Timestamp) -> Self {
+    pub fn next(mut self, request: Option<CaRequest>, now: Timestamp) -> Self {
         let own = self.signing.bundle();
         match self.step() {
-            Some(Step::Trust) => {
+            Some(CaStep::Trust) => {
                 let others = self.trusted.filter(|one| !own.contains(one));
                 self.trusted = own.and(&others);
             }
-            Some(Step::Replace) if self.may_drop_old(request, now) => self.trusted = own,
+            Some(CaStep::Replace) if self.may_drop_old(request, now) => self.trusted = own,
             _ => {}
         }
         self
     }
 
-    /// The same for clients that read files only when they start: they have a week to trust the new authority, and another
+    /// The same for clients that read files only when they start: they have a week to trust the new CA, and another
     /// one to get a certificate of it.
     #[must_use]
-    pub(crate) fn next_for_clients(self, request: Option<AuthorityRequest>, now: Timestamp) -> Self {
-        let weeks = if self.step() == Some(Step::Trust) { 1 } else { 2 };
+    pub(crate) fn next_for_clients(self, request: Option<CaRequest>, now: Timestamp) -> Self {
+        let weeks = if self.step() == Some(CaStep::Trust) { 1 } else { 2 };
         let is_over = age(&self.signing, now) >= weeks * OLD_TRUSTED_FOR;
-        if is_over || request == Some(AuthorityRequest::DropOld) {
+        if is_over || request == Some(CaRequest::DropOld) {
             self.next(request, now)
         } else {
             self
         }
     }
 
-    /// Whether the old authorities have been trusted for long enough.
-    pub fn may_drop_old(&self, request: Option<AuthorityRequest>, now: Timestamp) -> bool {
-        request == Some(AuthorityRequest::DropOld) || age(&self.signing, now) >= OLD_TRUSTED_FOR
+    /// Whether the old CAs have been trusted for long enough.
+    pub fn may_drop_old(&self, request: Option<CaRequest>, now: Timestamp) -> bool {
+        request == Some(CaRequest::DropOld) || age(&self.signing, now) >= OLD_TRUSTED_FOR
     }
 
     pub fn signing(&self) -> &Authority {
         &self.signing
     }
 
-    /// The certificates of all trusted authorities.
+    /// The certificates of all trusted CAs.
     pub fn trusted(&self) -> String {
         self.trusted.to_pem()
     }
@@ -133,7 +132,7 @@ impl Authorities {
         let stays = |existing: &CertifiedKey| {
             self.signing
                 .is_current(&existing.certificate, spec, now.as_second())
-                || (self.step() == Some(Step::Trust) && self.is_accepted(&existing.certificate, spec, now))
+                || (self.step() == Some(CaStep::Trust) && self.is_accepted(&existing.certificate, spec, now))
         };
         match existing.filter(stays) {
             Some(existing) => Ok(existing),
@@ -150,9 +149,9 @@ impl Authorities {
 }
 
 /// In seconds.
-fn age(authority: &Authority, now: Timestamp) -> i64 {
+fn age(ca: &Authority, now: Timestamp) -> i64 {
     let skew = i64::try_from(MAX_CLOCK_SKEW.as_secs()).unwrap_or(0);
-    now.as_second() - authority.validity().start - skew
+    now.as_second() - ca.validity().start - skew
 }
 
 #[cfg(test)]
@@ -171,29 +170,29 @@ mod tests {
         now() + (days * 24).hours()
     }
 
-    fn first() -> Authorities {
-        Authorities::renewed(None, &Bundle::default(), None, now()).unwrap()
+    fn first() -> CaSet {
+        CaSet::renewed(None, &Bundle::default(), None, now()).unwrap()
     }
 
     /// As another process finds them in a Secret.
-    fn renewed(stored: &Authorities, request: Option<AuthorityRequest>, now: Timestamp) -> Authorities {
+    fn renewed(stored: &CaSet, request: Option<CaRequest>, now: Timestamp) -> CaSet {
         let trusted = Bundle::new(stored.trusted().as_bytes());
         let certified = stored.signing.certified_key().clone();
-        Authorities::renewed(Some(certified), &trusted, request, now).unwrap()
+        CaSet::renewed(Some(certified), &trusted, request, now).unwrap()
     }
 
     fn spec() -> CertificateSpec {
         CertificateSpec::steward("main", "ns")
     }
 
-    /// An authority signs for ten years.
+    /// A CA signs for ten years.
     #[test]
     fn an_authority_is_replaced_after_two_thirds_of_its_life() {
         let first = first();
         assert_eq!(first.step(), None);
         assert_eq!(renewed(&first, None, later(2400)).trusted(), first.trusted());
         let replaced = renewed(&first, None, later(2440));
-        assert_eq!(replaced.step(), Some(Step::Trust));
+        assert_eq!(replaced.step(), Some(CaStep::Trust));
         assert!(replaced.trusted().starts_with(&first.trusted()));
         assert_eq!(
             renewed(&replaced, None, later(2441)).trusted(),
@@ -211,12 +210,12 @@ mod tests {
             ..first.signing.certified_key().clone()
         };
         for stored in [None, Some(mismatched)] {
-            let replaced = Authorities::renewed(stored, &trusted, None, now()).unwrap();
-            assert_eq!(replaced.step(), Some(Step::Trust));
+            let replaced = CaSet::renewed(stored, &trusted, None, now()).unwrap();
+            assert_eq!(replaced.step(), Some(CaStep::Trust));
         }
-        let request = Some(AuthorityRequest::Rotate);
+        let request = Some(CaRequest::Rotate);
         let replaced = renewed(&first, request, now());
-        assert_eq!(replaced.step(), Some(Step::Trust));
+        assert_eq!(replaced.step(), Some(CaStep::Trust));
         assert_eq!(
             renewed(&replaced, request, now()).trusted(),
             replaced.trusted(),
@@ -232,13 +231,11 @@ mod tests {
     #[test]
     fn processes_that_differ_by_one_step_accept_each_other() {
         let mut steps = vec![(first(), None)];
-        let certify = |authorities: &Authorities, existing, now| {
-            authorities.current_or_new(existing, &spec(), now).unwrap()
-        };
+        let certify = |cas: &CaSet, existing, now| cas.current_or_new(existing, &spec(), now).unwrap();
         steps[0].1 = Some(certify(&steps[0].0, None, now()));
         for day in 0..3 {
             let (before, certificate) = steps.last().unwrap().clone();
-            let request = (day == 0).then_some(AuthorityRequest::Rotate);
+            let request = (day == 0).then_some(CaRequest::Rotate);
             let next = if day == 0 {
                 renewed(&before, request, later(day))
             } else {
@@ -247,8 +244,8 @@ mod tests {
             let certificate = certify(&next, certificate, later(8 * day));
             steps.push((next, Some(certificate)));
         }
-        let found: Vec<_> = steps.iter().map(|(authorities, _)| authorities.step()).collect();
-        assert_eq!(found, [None, Some(Step::Trust), Some(Step::Replace), None]);
+        let found: Vec<_> = steps.iter().map(|(cas, _)| cas.step()).collect();
+        assert_eq!(found, [None, Some(CaStep::Trust), Some(CaStep::Replace), None]);
         assert_ne!(steps[0].0.trusted(), steps[3].0.trusted());
         for pair in steps.windows(2) {
             for (one, other) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
@@ -261,20 +258,23 @@ mod tests {
 
     #[test]
     fn old_authorities_are_trusted_for_a_week_or_until_a_request() {
-        let replacing = renewed(&first(), Some(AuthorityRequest::Rotate), now()).next(None, now());
-        assert_eq!(replacing.step(), Some(Step::Replace));
-        assert_eq!(replacing.clone().next(None, later(6)).step(), Some(Step::Replace));
+        let replacing = renewed(&first(), Some(CaRequest::Rotate), now()).next(None, now());
+        assert_eq!(replacing.step(), Some(CaStep::Replace));
+        assert_eq!(
+            replacing.clone().next(None, later(6)).step(),
+            Some(CaStep::Replace)
+        );
         assert_eq!(replacing.clone().next(None, later(7)).step(), None);
-        let request = Some(AuthorityRequest::DropOld);
+        let request = Some(CaRequest::DropOld);
         assert_eq!(replacing.next(request, now()).step(), None);
     }
 
-    /// The others don't trust the new authority yet.
+    /// The others don't trust the new CA yet.
     #[test]
     fn certificates_stay_until_all_trust_the_new_authority() {
         let first = first();
         let old = first.current_or_new(None, &spec(), now()).unwrap();
-        let trusting = renewed(&first, Some(AuthorityRequest::Rotate), now());
+        let trusting = renewed(&first, Some(CaRequest::Rotate), now());
         let in_use = |day| {
             let certified = trusting.current_or_new(Some(old.clone()), &spec(), later(day));
             certified.unwrap().certificate == old.certificate

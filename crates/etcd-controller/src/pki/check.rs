@@ -21,7 +21,7 @@ pub(crate) enum CertificateFault {
     Invalid,
     Expired,
     KeyMismatch,
-    UnknownAuthority,
+    UnknownCa,
     NameMissing,
     UsageMissing,
     ExpiresSoon,
@@ -29,7 +29,7 @@ pub(crate) enum CertificateFault {
 
 /// How a certificate is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum CertificateRole {
     Server,
     Client,
     /// As both.
@@ -43,7 +43,7 @@ impl CertificateFault {
             Self::Invalid => condition::INVALID,
             Self::Expired => condition::EXPIRED,
             Self::KeyMismatch => condition::KEY_MISMATCH,
-            Self::UnknownAuthority => condition::UNKNOWN_AUTHORITY,
+            Self::UnknownCa => condition::UNKNOWN_AUTHORITY,
             Self::NameMissing => condition::NAME_MISSING,
             Self::UsageMissing => condition::USAGE_MISSING,
             Self::ExpiresSoon => condition::EXPIRES_SOON,
@@ -51,7 +51,7 @@ impl CertificateFault {
     }
 }
 
-/// The certificates of a PEM file: a certificate with its intermediate authorities, or trusted authorities.
+/// The certificates of a PEM file: a certificate with its intermediate CAs, or trusted CAs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bundle(Vec<CertificateDer<'static>>);
 
@@ -109,18 +109,16 @@ impl Bundle {
         self.0.is_empty()
     }
 
-    /// When someone who trusts `authorities` accepts the first certificate, in seconds since 1970: as long as it, the
-    /// authority, and the intermediate ones between them are valid. `None` if no authority has signed it.
-    pub(crate) fn accepted_by(&self, authorities: &Self) -> Option<Range<i64>> {
-        let (chain, authorities) = (self.certificates(), authorities.certificates());
+    /// When someone who trusts `cas` accepts the first certificate, in seconds since 1970: as long as it, the
+    /// CA, and the intermediate ones between them are valid. `None` if no CA has signed it.
+    pub(crate) fn accepted_by(&self, cas: &Self) -> Option<Range<i64>> {
+        let (chain, cas) = (self.certificates(), cas.certificates());
         let mut signed = chain.first()?;
         let mut accepted = validity(signed);
         for _ in 0..chain.len() {
-            let signers = authorities
-                .iter()
-                .filter(|authority| has_signed(authority, signed));
-            if let Some(authority) = signers.map(validity).max_by_key(|validity| validity.end) {
-                return Some(common(&accepted, &authority));
+            let signers = cas.iter().filter(|ca| has_signed(ca, signed));
+            if let Some(ca) = signers.map(validity).max_by_key(|validity| validity.end) {
+                return Some(common(&accepted, &ca));
             }
             signed = chain[1..]
                 .iter()
@@ -140,19 +138,19 @@ fn common(one: &Range<i64>, other: &Range<i64>) -> Range<i64> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
-fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
-    authority.subject() == certificate.issuer()
-        && match certificate.verify_signature(Some(authority.public_key())) {
+fn has_signed(ca: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    ca.subject() == certificate.issuer()
+        && match certificate.verify_signature(Some(ca.public_key())) {
             Ok(()) => true,
             // etcd may still know the algorithm.
-            Err(X509Error::SignatureUnsupportedAlgorithm) => may_have_signed(authority, certificate),
+            Err(X509Error::SignatureUnsupportedAlgorithm) => may_have_signed(ca, certificate),
             Err(_) => false,
         }
 }
 
-/// Whether the certificate names the key of the authority, or one of them has no identifier of that key.
-fn may_have_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
-    let mut extensions = authority.iter_extensions();
+/// Whether the certificate names the key of the CA, or one of them has no identifier of that key.
+fn may_have_signed(ca: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    let mut extensions = ca.iter_extensions();
     let own = extensions.find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(key) => Some(key.0),
         _ => None,
@@ -197,16 +195,16 @@ impl Leaf<'_> {
     }
 
     /// Whether it may be used like this. One that lists no usages may be used for everything.
-    pub(crate) fn may_be(&self, role: Role) -> bool {
+    pub(crate) fn may_be(&self, role: CertificateRole) -> bool {
         let Ok(Some(usages)) = self.0.extended_key_usage() else {
             return true;
         };
         let usages = usages.value;
         let (server, client) = (usages.any || usages.server_auth, usages.any || usages.client_auth);
         match role {
-            Role::Server => server,
-            Role::Client => client,
-            Role::Peer => server && client,
+            CertificateRole::Server => server,
+            CertificateRole::Client => client,
+            CertificateRole::Peer => server && client,
         }
     }
 

@@ -25,7 +25,7 @@ use operator::{
 use steward_client::{locator, members::remove_member};
 use tracing::info;
 
-use self::decision::{Size, Step, next_step};
+use self::decision::{ScalingStep, Size, next_step};
 use crate::{
     cluster::ValidatedCluster,
     controller::{EtcdController, ReconcileError, is_observed},
@@ -46,13 +46,13 @@ impl EtcdController {
         cluster.replicas = size.running;
         cluster.accepts_clients = size.wanted > 0;
         let progress = match next_step(size) {
-            Step::Run(replicas) => {
+            ScalingStep::Run(replicas) => {
                 cluster.replicas = replicas;
                 progress_with(size, replicas)
             }
-            Step::Remove(ordinal) => self.remove_last(etcd, cluster, ordinal).await?,
-            Step::Hibernate => self.hibernate(etcd, cluster).await?,
-            Step::Refuse => {
+            ScalingStep::Remove(ordinal) => self.remove_last(etcd, cluster, ordinal).await?,
+            ScalingStep::Hibernate => self.hibernate(etcd, cluster).await?,
+            ScalingStep::Refuse => {
                 return Err(ValidateError::NotFormed {
                     replicas: size.wanted,
                     running: size.running,
@@ -207,11 +207,11 @@ fn progress_with(size: Size, replicas: u32) -> Progress {
             "the cluster wakes up with its {replicas} members, before it is scaled in"
         ))
     } else if replicas == 0 {
-        Progress::MembersFollow(
+        Progress::WaitingForMembers(
             "the members haven't formed a cluster yet, and start over when all pods are gone".to_owned(),
         )
     } else {
-        Progress::MembersFollow(format!(
+        Progress::WaitingForMembers(format!(
             "the first {replicas} members form the cluster, before it is scaled out to {}",
             size.wanted
         ))

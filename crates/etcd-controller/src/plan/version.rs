@@ -16,7 +16,7 @@ use steward_client::{
 };
 
 use self::{
-    decision::{Situation, Step, next_step},
+    decision::{Situation, VersionStep, next_step},
     raft_snapshots::RaftSnapshots,
 };
 use super::{scaling::replicas, snapshot::Purpose};
@@ -39,7 +39,7 @@ const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
 
 impl EtcdController {
     /// Prepares the change to the wanted version of etcd. Until that is done, `cluster` gets the image that its pods
-    /// have. `is_requested`: see [`Request`](crate::pending_update::Request).
+    /// have. `is_requested`: see [`RequestedUpdate`](crate::pending_update::RequestedUpdate).
     pub(crate) async fn change_version(
         &self,
         etcd: &Etcd,
@@ -71,7 +71,7 @@ impl EtcdController {
             self.raft_snapshots.forget(&uid);
         }
         let mut step = next_step(&situation);
-        if step == Step::CancelDowngrade {
+        if step == VersionStep::CancelDowngrade {
             let progress = self.cancel_downgrade(etcd).await;
             if progress != Progress::Done {
                 cluster.images.etcd = image;
@@ -81,11 +81,11 @@ impl EtcdController {
             situation.members.downgrade_target = None;
             step = next_step(&situation);
         }
-        if step == Step::Apply {
+        if step == VersionStep::Apply {
             return Ok(Progress::Done);
         }
         let progress = self.prepare(etcd, wanted, step).await;
-        if progress == Progress::Done && step != Step::Keep {
+        if progress == Progress::Done && step != VersionStep::Keep {
             let note = format!("the members change to etcd {wanted}, one after the other");
             let events = &self.context.events;
             events.normal(etcd, "Update", "UpdatingEtcd", note).await;
@@ -110,19 +110,19 @@ impl EtcdController {
         Ok(images.max_by_key(|image| EtcdVersion::of_image(image)))
     }
 
-    async fn prepare(&self, etcd: &Etcd, wanted: EtcdVersion, step: Step) -> Progress {
+    async fn prepare(&self, etcd: &Etcd, wanted: EtcdVersion, step: VersionStep) -> Progress {
         match step {
-            Step::Apply | Step::Keep | Step::CancelDowngrade => Progress::Done,
-            Step::WakeUp => Progress::InProgress(format!(
+            VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
+            VersionStep::WakeUp => Progress::InProgress(format!(
                 "the members start with their old version first, to convert their data for etcd {wanted}"
             )),
-            Step::AwaitData => Progress::Preparing(format!(
+            VersionStep::AwaitData => Progress::Preparing(format!(
                 "before the members change to etcd {wanted}, the last update of etcd has to end"
             )),
-            Step::Update => self.take_snapshot_before(etcd, wanted).await,
-            Step::StoreRaftSnapshots => self.store_raft_snapshots(etcd, wanted).await,
-            Step::TakeBack => self.enable_downgrade(etcd, wanted).await,
-            Step::Downgrade => match self.take_snapshot_before(etcd, wanted).await {
+            VersionStep::Update => self.take_snapshot_before(etcd, wanted).await,
+            VersionStep::StoreRaftSnapshots => self.store_raft_snapshots(etcd, wanted).await,
+            VersionStep::TakeBack => self.enable_downgrade(etcd, wanted).await,
+            VersionStep::Downgrade => match self.take_snapshot_before(etcd, wanted).await {
                 Progress::Done => self.enable_downgrade(etcd, wanted).await,
                 unfinished => unfinished,
             },

@@ -4,7 +4,7 @@ use super::member::{Health, Member};
 
 /// The next step of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step<'a> {
+pub(super) enum RolloutStep<'a> {
     /// No pod has an older template.
     Done,
     /// Replace a pod that the cluster doesn't depend on.
@@ -17,22 +17,22 @@ pub(super) enum Step<'a> {
 
 /// Broken pods come first, and at once: they may wait for exactly this template. A pod that serves is replaced
 /// only while all other members serve, the leader's last.
-pub(super) fn next_step(members: &[Member]) -> Step<'_> {
+pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     let outdated = || members.iter().filter(|member| member.is_outdated);
     let with = |health| outdated().find(|member| member.health == health);
     if let Some(broken) = with(Health::NotRunning) {
-        return Step::ReplaceBroken(broken);
+        return RolloutStep::ReplaceBroken(broken);
     }
     if let Some(stuck) = with(Health::Stuck)
         && can_spare_stuck_member(members)
     {
-        return Step::ReplaceBroken(stuck);
+        return RolloutStep::ReplaceBroken(stuck);
     }
     let Some(next) = outdated().min_by_key(|member| (member.is_leader(), member.ordinal)) else {
-        return Step::Done;
+        return RolloutStep::Done;
     };
     let missing = members.iter().find(|member| member.health != Health::Serving);
-    missing.map_or(Step::ReplaceServing(next), Step::WaitFor)
+    missing.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
 /// The etcd of a stuck member may still vote. So the others must have a quorum without it, unless no member
@@ -77,10 +77,10 @@ mod tests {
 
     fn decide(text: &str) -> String {
         match next_step(&parse(text)) {
-            Step::Done => "done".to_owned(),
-            Step::ReplaceBroken(member) => format!("broken {}", member.ordinal),
-            Step::ReplaceServing(member) => format!("serving {}", member.ordinal),
-            Step::WaitFor(member) => format!("wait {}", member.ordinal),
+            RolloutStep::Done => "done".to_owned(),
+            RolloutStep::ReplaceBroken(member) => format!("broken {}", member.ordinal),
+            RolloutStep::ReplaceServing(member) => format!("serving {}", member.ordinal),
+            RolloutStep::WaitFor(member) => format!("wait {}", member.ordinal),
         }
     }
 
@@ -132,7 +132,7 @@ mod tests {
         ] {
             assert_eq!(decide(members), expected, "{members}");
         }
-        assert_eq!(next_step(&[]), Step::Done);
+        assert_eq!(next_step(&[]), RolloutStep::Done);
     }
 
     /// All situations of three members, each with and without an outdated pod.
@@ -149,16 +149,16 @@ mod tests {
                 others.filter(|member| member.health == Health::Serving).count()
             };
             match next_step(&members) {
-                Step::ReplaceServing(member) => {
+                RolloutStep::ReplaceServing(member) => {
                     assert!(member.is_outdated && others_serve(member) == 2, "{text:?}");
                 }
-                Step::ReplaceBroken(member) => {
+                RolloutStep::ReplaceBroken(member) => {
                     assert!(member.is_outdated && member.health != Health::Serving, "{text:?}");
                     let may_vote = member.health == Health::Stuck;
                     assert!(!may_vote || others_serve(member) != 1, "{text:?}");
                 }
-                Step::WaitFor(member) => assert!(member.health != Health::Serving, "{text:?}"),
-                Step::Done => assert!(!members.iter().any(|member| member.is_outdated), "{text:?}"),
+                RolloutStep::WaitFor(member) => assert!(member.health != Health::Serving, "{text:?}"),
+                RolloutStep::Done => assert!(!members.iter().any(|member| member.is_outdated), "{text:?}"),
             }
         }
     }

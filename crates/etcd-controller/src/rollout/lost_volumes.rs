@@ -26,7 +26,7 @@ use service::{Reason as _, backoff, error_chain};
 use steward_client::{locator, members::remove_member};
 use tracing::info;
 
-use self::decision::{Member, Step, next_step};
+use self::decision::{MemberVolume, VolumeStep, next_step};
 use crate::{
     controller::{EtcdController, ReconcileError},
     observe::pods::runs_steward,
@@ -62,27 +62,28 @@ impl EtcdController {
         let pods = self.list_pods(etcd).await?;
         let members = self.observe_volumes(etcd, replicas(&set), &pods).await?;
         let step = next_step(&members, wait, Timestamp::now());
-        self.carry_out(etcd, &pods, step).await?;
+        self.execute(etcd, &pods, step).await?;
         Ok(match step {
-            Step::Done | Step::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
-            Step::WaitUntil(time) => Some(backoff::until(time)),
-            Step::Keep(_) => None,
-            Step::Record(_) | Step::Forget(_) | Step::DeletePod(_) | Step::Replace(_) => {
-                Some(NEXT_STEP_AFTER)
-            }
+            VolumeStep::Done | VolumeStep::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
+            VolumeStep::WaitUntil(time) => Some(backoff::until(time)),
+            VolumeStep::Keep(_) => None,
+            VolumeStep::Record(_)
+            | VolumeStep::Forget(_)
+            | VolumeStep::DeletePod(_)
+            | VolumeStep::Replace(_) => Some(NEXT_STEP_AFTER),
         })
     }
 
-    async fn carry_out(&self, etcd: &Etcd, pods: &[Pod], step: Step<'_>) -> Result<(), ReconcileError> {
+    async fn execute(&self, etcd: &Etcd, pods: &[Pod], step: VolumeStep<'_>) -> Result<(), ReconcileError> {
         match step {
-            Step::Done | Step::WaitFor(_) | Step::WaitUntil(_) => {}
-            Step::Record(member) => {
+            VolumeStep::Done | VolumeStep::WaitFor(_) | VolumeStep::WaitUntil(_) => {}
+            VolumeStep::Record(member) => {
                 self.record_loss(etcd, member, Some(Timestamp::now())).await?;
                 let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
                 self.warn_about(etcd, member, "VolumeLost", note).await;
             }
-            Step::Forget(member) => self.record_loss(etcd, member, None).await?,
-            Step::Keep(member) => {
+            VolumeStep::Forget(member) => self.record_loss(etcd, member, None).await?,
+            VolumeStep::Keep(member) => {
                 let note = format!(
                     "the lost volume of {} isn't replaced: no member that serves belongs to the same cluster, so it \
                      may have the only copy of the data",
@@ -90,14 +91,19 @@ impl EtcdController {
                 );
                 self.warn_about(etcd, member, "LostVolumeKept", note).await;
             }
-            Step::DeletePod(member) => self.delete_pod_of(etcd, pods, member).await?,
-            Step::Replace(member) => self.replace_volume(etcd, pods, member).await?,
+            VolumeStep::DeletePod(member) => self.delete_pod_of(etcd, pods, member).await?,
+            VolumeStep::Replace(member) => self.replace_volume(etcd, pods, member).await?,
         }
         Ok(())
     }
 
     /// The removal comes first, because it fails if the other members have no quorum.
-    async fn replace_volume(&self, etcd: &Etcd, pods: &[Pod], member: &Member) -> Result<(), ReconcileError> {
+    async fn replace_volume(
+        &self,
+        etcd: &Etcd,
+        pods: &[Pod],
+        member: &MemberVolume,
+    ) -> Result<(), ReconcileError> {
         let own_pod = names::pod(&etcd.name_any(), member.ordinal);
         let stewards: Vec<_> = pods
             .iter()
@@ -124,12 +130,17 @@ impl EtcdController {
         Ok(())
     }
 
-    async fn warn_about(&self, etcd: &Etcd, member: &Member, reason: &str, note: String) {
+    async fn warn_about(&self, etcd: &Etcd, member: &MemberVolume, reason: &str, note: String) {
         let events = self.context.events.related_to(reference(etcd, member));
         events.warning(etcd, ACTION, reason, note).await;
     }
 
-    async fn delete_pod_of(&self, etcd: &Etcd, pods: &[Pod], member: &Member) -> Result<(), RequestError> {
+    async fn delete_pod_of(
+        &self,
+        etcd: &Etcd,
+        pods: &[Pod],
+        member: &MemberVolume,
+    ) -> Result<(), RequestError> {
         let name = names::pod(&etcd.name_any(), member.ordinal);
         if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
             self.delete_pod(pod).await?;
@@ -141,7 +152,7 @@ impl EtcdController {
     async fn record_loss(
         &self,
         etcd: &Etcd,
-        member: &Member,
+        member: &MemberVolume,
         since: Option<Timestamp>,
     ) -> Result<(), RequestError> {
         let record = json!({annotation::VOLUME_LOST_SINCE: since.map(|since| since.to_string())});
@@ -157,7 +168,7 @@ fn lacks_members(set: &StatefulSet) -> bool {
 }
 
 /// What Events are related to, so that those about several members aren't counted as one.
-fn reference(etcd: &Etcd, member: &Member) -> ObjectReference {
+fn reference(etcd: &Etcd, member: &MemberVolume) -> ObjectReference {
     let member = ObjectRef::<EtcdMember>::new(&member.name);
     member.within(&etcd.namespace().unwrap_or_default()).into()
 }

@@ -19,7 +19,7 @@ use crate::{
 
 const PORTS: [&str; 2] = ["clientUrlTls", "peerUrlTls"];
 
-fn issue(authority: &Authority) -> CertifiedKey {
+fn issue(ca: &Authority) -> CertifiedKey {
     let names = [
         "main-local",
         "main-client.ns.svc",
@@ -31,17 +31,17 @@ fn issue(authority: &Authority) -> CertifiedKey {
         names: names.map(str::to_owned).to_vec(),
         usage: Usage::Server,
     };
-    authority.issue(&spec).unwrap()
+    ca.issue(&spec).unwrap()
 }
 
-fn pem(authority: &Authority) -> &str {
-    &authority.certified_key().certificate
+fn pem(ca: &Authority) -> &str {
+    &ca.certified_key().certificate
 }
 
 /// Writes the Secrets of [`tls`].
-fn provide(server: &Server, authority: &Authority, certified: &CertifiedKey) {
+fn provide(server: &Server, ca: &Authority, certified: &CertifiedKey) {
     for (name, data) in [
-        ("ca", vec![("ca.crt", pem(authority))]),
+        ("ca", vec![("ca.crt", pem(ca))]),
         (
             "server",
             vec![
@@ -59,9 +59,9 @@ fn provide(server: &Server, authority: &Authority, certified: &CertifiedKey) {
 }
 
 /// Three members that run with certificates for some of [`PORTS`].
-async fn running(ports: &[&str], authority: &Authority) -> Arc<Server> {
+async fn running(ports: &[&str], ca: &Authority) -> Arc<Server> {
     let server = Server::new();
-    provide(&server, authority, &issue(authority));
+    provide(&server, ca, &issue(ca));
     let mut manifest = etcd("main", 3);
     for port in ports {
         manifest["spec"]["etcd"][port] = tls();
@@ -86,11 +86,11 @@ fn follow(server: &Server, ordinals: &[u32]) {
     let hash = |keys: &[&str]| certificates_hash(keys.iter().filter_map(|key| applied(server, key)));
     let config = server.get::<Etcd>("main").unwrap().spec.etcd;
     let (clients, peers) = (config.client_url_tls.is_some(), config.peer_url_tls.is_some());
-    let authorities = [(clients, keys::CLIENT_CA), (peers, keys::PEER_CA)];
-    let authorities = authorities
+    let cas = [(clients, keys::CLIENT_CA), (peers, keys::PEER_CA)];
+    let cas = cas
         .into_iter()
         .filter_map(|(is_used, key)| is_used.then_some(key));
-    let authorities: Vec<_> = authorities.collect();
+    let cas: Vec<_> = cas.collect();
     for ordinal in ordinals {
         let name = format!("main-{ordinal}");
         let mut member = serde_json::to_value(server.get::<EtcdMember>(&name).unwrap()).unwrap();
@@ -98,7 +98,7 @@ fn follow(server: &Server, ordinals: &[u32]) {
             "id": "a1", "clusterID": "c1",
             "clientTLSEnabled": clients, "peerTLSEnabled": peers,
             "observedConfigHash": member["metadata"]["annotations"][annotation::WANTED_CONFIG_HASH],
-            "observedTLSHash": hash(&authorities),
+            "observedTLSHash": hash(&cas),
             "observedCertificatesHash": hash(&keys::CERTIFICATES),
         });
         server.put::<EtcdMember>(member);
@@ -167,11 +167,11 @@ async fn tls_06_ca_and_certificate_are_replaced_in_one_edit() {
 /// TLS-04: only a new CA needs all members.
 #[tokio::test]
 async fn tls_04_a_renewed_certificate_does_not_wait_for_a_missing_member() {
-    let authority = Authority::create().unwrap();
-    let server = running(&PORTS, &authority).await;
+    let ca = Authority::create().unwrap();
+    let server = running(&PORTS, &ca).await;
     server.put::<EtcdMember>(member(1, "u2"));
-    let certified = issue(&authority);
-    provide(&server, &authority, &certified);
+    let certified = issue(&ca);
+    provide(&server, &ca, &certified);
     reconcile(&server, "main", Config::default()).await.unwrap();
     for key in keys::CERTIFICATES {
         assert_eq!(applied(&server, key).as_ref(), Some(&certified.certificate));
@@ -206,14 +206,14 @@ async fn a_replacement_is_shown_without_a_reconcile_of_the_spec() {
 /// Certificates expire all the same.
 #[tokio::test]
 async fn certificates_are_renewed_although_the_spec_is_invalid() {
-    let authority = Authority::create().unwrap();
-    let server = running(&PORTS, &authority).await;
+    let ca = Authority::create().unwrap();
+    let server = running(&PORTS, &ca).await;
     let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
     manifest["metadata"]["generation"] = json!(3);
     manifest["spec"]["backup"] = json!({"fullSnapshotSchedule": "0 5-1 * * *"});
     server.put::<Etcd>(manifest);
-    let certified = issue(&authority);
-    provide(&server, &authority, &certified);
+    let certified = issue(&ca);
+    provide(&server, &ca, &certified);
     let error = reconcile(&server, "main", Config::default()).await.unwrap_err();
     assert_eq!(error.reason(), "InvalidSpec");
     assert!(
@@ -319,11 +319,11 @@ async fn tls_08_managed_authorities_are_replaced_on_request() {
 }
 
 /// Stores what cert-manager would for a Certificate.
-fn store_issued(server: &Server, name: &str, authority: &Authority) {
+fn store_issued(server: &Server, name: &str, ca: &Authority) {
     let mut requested = serde_json::to_value(server.get::<Certificate>(name).unwrap()).unwrap();
-    let certified = issue(authority);
+    let certified = issue(ca);
     let values = [
-        ("ca.crt", pem(authority)),
+        ("ca.crt", pem(ca)),
         ("tls.crt", &certified.certificate),
         ("tls.key", &certified.key),
     ];
@@ -343,7 +343,7 @@ async fn certificates_are_requested_from_an_issuer() {
     server.put::<Etcd>(manifest);
     assert_eq!(refused(&server, "main").await.0, "CertificatePending");
 
-    let authority = Authority::create().unwrap();
+    let ca = Authority::create().unwrap();
     for (name, expected) in [
         ("server", "main-client.ns.svc"),
         ("client", ""),
@@ -361,13 +361,13 @@ async fn certificates_are_requested_from_an_issuer() {
             expected.is_empty() || names.contains(&json!(expected)),
             "{requested}"
         );
-        store_issued(&server, &name, &authority);
+        store_issued(&server, &name, &ca);
     }
     reconcile(&server, "main", Config::default()).await.unwrap();
     let issued = server.get::<Secret>("main-issued-peer").unwrap();
     assert_eq!(issued.owner_references()[0].uid, "u2");
-    assert_eq!(applied(&server, keys::PEER_CA).as_deref(), Some(pem(&authority)));
-    assert_eq!(for_clients(&server)["ca.crt"].0, pem(&authority).as_bytes());
+    assert_eq!(applied(&server, keys::PEER_CA).as_deref(), Some(pem(&ca)));
+    assert_eq!(for_clients(&server)["ca.crt"].0, pem(&ca).as_bytes());
 
     let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
     manifest["metadata"]["generation"] = json!(3);
@@ -405,7 +405,7 @@ async fn authorities_of_a_deleted_etcd_are_not_used_again() {
 async fn a_lost_authority_of_the_installation_stays_trusted() {
     let server = Server::new();
     let load = async || {
-        Certificates::load_or_create(server.client(), "ns").await.unwrap();
+        DruidCa::load_or_create(server.client(), "ns").await.unwrap();
         ["druid-ca", "druid-etcd-controller-client"].map(|name| {
             let data = server.get::<Secret>(name).unwrap().data.unwrap();
             ["ca.crt", "tls.crt"].map(|key| String::from_utf8(data[key].0.clone()).unwrap())

@@ -46,8 +46,8 @@ fn switch_peer_tls(etcd: &mut Value, on: bool) {
 /// All members report that they run with their newest configuration.
 fn follow(server: &Server, members: u32) {
     let secret: Option<Secret> = server.get("main-etcd-tls");
-    let authority = secret.and_then(|secret| secret.data?.remove(keys::PEER_CA));
-    let loaded = certificates_hash(authority.map(|authority| authority.0));
+    let ca = secret.and_then(|secret| secret.data?.remove(keys::PEER_CA));
+    let loaded = certificates_hash(ca.map(|ca| ca.0));
     for ordinal in 0..members {
         let name = format!("main-{ordinal}");
         let mut member = serde_json::to_value(server.get::<EtcdMember>(&name).unwrap()).unwrap();
@@ -92,7 +92,7 @@ async fn peer_tls_of_a_formed_cluster_is_switched_in_steps() {
                 reconcile(&server, "main", Config::default()).await.unwrap();
                 assert_eq!(peer_tls(&server), (false, true, "Processing".to_owned()));
             }
-            // The second time, they drop the authority of peers that don't use TLS any more.
+            // The second time, they drop the CA of peers that don't use TLS any more.
             for _ in 0..2 {
                 follow(&server, members);
                 reconcile(&server, "main", Config::default()).await.unwrap();

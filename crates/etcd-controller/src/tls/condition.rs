@@ -18,16 +18,16 @@ use crate::{
         },
         dereference::Referenced,
     },
-    pki::check::{Bundle, CertificateFault, Leaf, Role, has_private_key},
+    pki::check::{Bundle, CertificateFault, CertificateRole, Leaf, has_private_key},
 };
 
 /// A certificate is about to expire if less than a tenth of its validity is left, but not earlier than this.
 const MAX_NOTICE_SECONDS: i64 = 14 * 24 * 60 * 60;
 
 /// Certificates of one port, and what that of its server must be valid for.
-struct Port {
+struct PortRequirements {
     sources: PortSources,
-    role: Role,
+    role: CertificateRole,
     hosts: Vec<String>,
     /// Members accept each other only if a name in the certificate leads to the address of the other, or is that of the
     /// address.
@@ -110,23 +110,27 @@ pub(crate) fn hosts(etcd: &Etcd) -> [Vec<String>; 2] {
     [clients, pods]
 }
 
-fn ports(etcd: &Etcd) -> Vec<Port> {
+fn ports(etcd: &Etcd) -> Vec<PortRequirements> {
     let [clients, peers] = hosts(etcd);
     let client_port = of_client_port(etcd);
     // Without another certificate, the steward uses the server's as a client.
     let is_client = client_port.as_ref().is_some_and(|port| port.client.is_none());
-    let role = if is_client { Role::Peer } else { Role::Server };
+    let role = if is_client {
+        CertificateRole::Peer
+    } else {
+        CertificateRole::Server
+    };
     let peer_tls = etcd.spec.etcd.peer_url_tls.as_ref();
     let skips_names = peer_tls.and_then(|tls| tls.skip_client_san_verification) == Some(true);
     let has_peers = peers.len() > 1 && !skips_names;
     let ports = [
         (client_port, role, clients, false),
-        (of_peer_port(etcd), Role::Peer, peers, has_peers),
-        (of_steward_port(etcd), Role::Server, Vec::new(), false),
+        (of_peer_port(etcd), CertificateRole::Peer, peers, has_peers),
+        (of_steward_port(etcd), CertificateRole::Server, Vec::new(), false),
     ];
     let ports = ports.into_iter();
     let ports = ports.filter_map(|(sources, role, hosts, looks_up_names)| {
-        Some(Port {
+        Some(PortRequirements {
             sources: sources?,
             role,
             hosts,
@@ -137,7 +141,7 @@ fn ports(etcd: &Etcd) -> Vec<Port> {
 }
 
 /// What is wrong, and when the first certificate expires.
-fn check_all(ports: &[Port], referenced: &Referenced) -> (Vec<(CertificateFault, String)>, i64) {
+fn check_all(ports: &[PortRequirements], referenced: &Referenced) -> (Vec<(CertificateFault, String)>, i64) {
     let (mut faults, mut first_expiry) = (Vec::new(), i64::MAX);
     for port in ports {
         let sources = &port.sources;
@@ -149,12 +153,12 @@ fn check_all(ports: &[Port], referenced: &Referenced) -> (Vec<(CertificateFault,
         };
         let client = sources.client.iter().map(|source| Required {
             source,
-            role: Role::Client,
+            role: CertificateRole::Client,
             hosts: &[],
             looks_up_names: false,
         });
         for required in [server].into_iter().chain(client) {
-            match check(referenced, &sources.authorities, &required) {
+            match check(referenced, &sources.cas, &required) {
                 Ok(expiry) => first_expiry = first_expiry.min(expiry),
                 Err((fault, text)) => faults.push((fault, format!("{}: {text}", sources.field))),
             }
@@ -166,7 +170,7 @@ fn check_all(ports: &[Port], referenced: &Referenced) -> (Vec<(CertificateFault,
 /// A certificate, and what it must be valid for.
 struct Required<'a> {
     source: &'a CertificateSource,
-    role: Role,
+    role: CertificateRole,
     hosts: &'a [String],
     looks_up_names: bool,
 }
@@ -192,7 +196,7 @@ fn check(
             (CertificateFault::Missing, text)
         })
     };
-    let authorities = Bundle::new(value(ca.secret.as_deref().unwrap_or_default(), &ca.key)?);
+    let cas = Bundle::new(value(ca.secret.as_deref().unwrap_or_default(), &ca.key)?);
     let (certificate, key) = (
         Bundle::new(value(name, source.certificate)?),
         value(name, source.key)?,
@@ -201,10 +205,10 @@ fn check(
     let Some(leaf) = certificate.leaf() else {
         return Err(fault((CertificateFault::Invalid, "can't be read".to_owned())));
     };
-    let accepted = check_use(&certificate, &leaf, key, &authorities, required).map_err(fault)?;
+    let accepted = check_use(&certificate, &leaf, key, &cas, required).map_err(fault)?;
     check_validity(&leaf.validity(), now).map_err(fault)?;
-    let by_authority = check_validity(&accepted, now);
-    by_authority.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))?;
+    let by_ca = check_validity(&accepted, now);
+    by_ca.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))?;
     Ok(accepted.end)
 }
 
@@ -213,7 +217,7 @@ fn check_use(
     certificate: &Bundle,
     leaf: &Leaf<'_>,
     key: &[u8],
-    authorities: &Bundle,
+    cas: &Bundle,
     required: &Required<'_>,
 ) -> Result<Range<i64>, (CertificateFault, String)> {
     if !has_private_key(key) {
@@ -224,15 +228,15 @@ fn check_use(
         let text = "doesn't belong to the key beside it".to_owned();
         return Err((CertificateFault::KeyMismatch, text));
     }
-    let Some(accepted) = certificate.accepted_by(authorities) else {
+    let Some(accepted) = certificate.accepted_by(cas) else {
         let text = "isn't signed by the CA".to_owned();
-        return Err((CertificateFault::UnknownAuthority, text));
+        return Err((CertificateFault::UnknownCa, text));
     };
     if !leaf.may_be(required.role) {
         let usages = match required.role {
-            Role::Server => "a server (serverAuth)",
-            Role::Client => "a client (clientAuth)",
-            Role::Peer => "a server and a client (serverAuth and clientAuth)",
+            CertificateRole::Server => "a server (serverAuth)",
+            CertificateRole::Client => "a client (clientAuth)",
+            CertificateRole::Peer => "a server and a client (serverAuth and clientAuth)",
         };
         let text = format!("must have the extended key usage of {usages}");
         return Err((CertificateFault::UsageMissing, text));

@@ -1,4 +1,4 @@
-//! Applies the Secrets with the certificates of Druid's own processes, and renews them in time. The authority
+//! Applies the Secrets with the certificates of Druid's own processes, and renews them in time. The CA
 //! and the certificates of controllers are in the controllers' namespace, those of an Etcd's stewards and
 //! users in its own.
 
@@ -24,12 +24,12 @@ use operator::{
 use service::Reason;
 use tokio::sync::watch;
 
-use self::secret::Missing;
+use self::secret::FindLagging;
 use super::secrets;
 use crate::{
     cluster::{SecretData, ValidatedCluster},
     ownership::{NotOwned, ownership},
-    pki::{CertificateSpec, CertifiedKey, PkiError, ca_set::Authorities},
+    pki::{CertificateSpec, CertifiedKey, PkiError, ca_set::CaSet},
 };
 
 const FIELD_MANAGER: &str = "etcd-controller";
@@ -75,89 +75,89 @@ impl Reason for CertificateError {
     }
 }
 
-/// Applies certificates that the authority of this installation signs.
+/// Applies certificates that the CA of this installation signs.
 #[derive(Clone)]
-pub struct Certificates {
+pub struct DruidCa {
     client: Client,
     applier: Applier,
     /// The namespace of the controllers.
     namespace: String,
-    authorities: watch::Sender<Authorities>,
+    cas: watch::Sender<CaSet>,
     /// When the certificates of an Etcd were last found to be current, by its namespace and name.
-    checked: Arc<Mutex<HashMap<String, Check>>>,
+    checked: Arc<Mutex<HashMap<String, LastCheck>>>,
 }
 
-struct Check {
+struct LastCheck {
     at: Instant,
     /// Hash of what the certificates of the Etcd are created from.
     inputs: String,
-    /// Hash of the authorities among that.
+    /// Hash of the CAs among that.
     trusted: String,
 }
 
-impl std::fmt::Debug for Certificates {
+impl std::fmt::Debug for DruidCa {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Certificates").finish_non_exhaustive()
     }
 }
 
-impl Certificates {
-    /// Loads the authority of this installation, or creates it, and applies the certificates of the
+impl DruidCa {
+    /// Loads the CA of this installation, or creates it, and applies the certificates of the
     /// controllers.
     pub async fn load_or_create(client: Client, namespace: &str) -> Result<Self, CertificateError> {
         let api = Api::<Secret>::namespaced(client.clone(), namespace);
         // What the stewards use isn't known yet.
-        let nobody = |_: &Authorities| vec!["all members".to_owned()];
+        let nobody = |_: &CaSet| vec!["all members".to_owned()];
         let advance = secret::advance(&api, namespace, &nobody).await?;
-        let certificates = Self {
+        let druid_ca = Self {
             applier: Applier::new(client.clone(), FIELD_MANAGER),
             client,
             namespace: namespace.to_owned(),
-            authorities: watch::Sender::new(advance.authorities.clone()),
+            cas: watch::Sender::new(advance.cas.clone()),
             checked: Arc::default(),
         };
-        certificates.apply_for_controllers(&advance.authorities).await?;
-        Ok(certificates)
+        druid_ca.apply_for_controllers(&advance.cas).await?;
+        Ok(druid_ca)
     }
 
-    /// Takes the next step of a replacement of the authority, if nobody is missing, and renews the certificates of the
+    /// Takes the next step of a replacement of the CA, if nobody is missing, and renews the certificates of the
     /// controllers. Returns who is missing.
-    async fn advance(&self, missing: &Missing<'_>) -> Result<Vec<String>, CertificateError> {
+    async fn advance(&self, missing: &FindLagging<'_>) -> Result<Vec<String>, CertificateError> {
         let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
         let advance = secret::advance(&api, &self.namespace, missing).await?;
-        // The controllers come first: a new Etcd gets a certificate of the new authority at once.
-        self.apply_for_controllers(&advance.authorities).await?;
-        self.authorities.send_if_modified(|current| {
-            let is_new = current.trusted() != advance.authorities.trusted();
-            *current = advance.authorities;
+        // The controllers come first: a new Etcd gets a certificate of the new CA at once.
+        self.apply_for_controllers(&advance.cas).await?;
+        self.cas.send_if_modified(|current| {
+            let is_new = current.trusted() != advance.cas.trusted();
+            *current = advance.cas;
             is_new
         });
         Ok(advance.waits_for)
     }
 
-    fn authorities(&self) -> Authorities {
-        self.authorities.borrow().clone()
+    fn cas(&self) -> CaSet {
+        self.cas.borrow().clone()
     }
 
     /// An item whenever the certificates of all Etcds have to be applied again.
     pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
-        stream::unfold(self.authorities.subscribe(), |mut changes| async {
+        stream::unfold(self.cas.subscribe(), |mut changes| async {
             changes.changed().await.ok()?;
             Some(((), changes))
         })
     }
 
     /// Applies the client certificates of the controllers.
-    async fn apply_for_controllers(&self, authorities: &Authorities) -> Result<(), CertificateError> {
+    async fn apply_for_controllers(&self, cas: &CaSet) -> Result<(), CertificateError> {
         for controller in names::STEWARD_CALLERS {
             let name = names::controller_client_secret(controller);
             let existing = self.read(&self.namespace, &name).await?;
-            let certified = authorities.current_or_new(
+            let certified = cas.current_or_new(
                 existing.as_ref().and_then(certified_key),
                 &CertificateSpec::controller(controller),
                 Timestamp::now(),
             )?;
-            let data = secrets::tls_data(&authorities.trusted(), &certified);
+            let data = secrets::tls_data(&cas.trusted(), &certified);
             let secret = secret_of_controllers(&self.namespace, &name, data);
             self.applier.apply(&secret, existing.as_ref()).await?;
         }
@@ -171,16 +171,16 @@ impl Certificates {
         is_new: bool,
     ) -> Result<(), CertificateError> {
         let (name, namespace) = (cluster.name.as_str(), cluster.namespace.as_str());
-        let authorities = self.authorities();
-        let ca = authorities.trusted();
+        let cas = self.cas();
+        let ca = cas.trusted();
         let inputs = hash(&(&cluster.uid, &cluster.tls.steward, &ca));
         let key = format!("{namespace}/{name}");
-        let is_checked = |check: &Check| check.inputs == inputs && check.at.elapsed() < RECHECK_AFTER;
+        let is_checked = |check: &LastCheck| check.inputs == inputs && check.at.elapsed() < RECHECK_AFTER;
         if self.checked().get(&key).is_some_and(is_checked) {
             return Ok(());
         }
         let certified = |existing: Option<&Secret>, spec: &CertificateSpec| {
-            authorities.current_or_new(existing.and_then(certified_key), spec, Timestamp::now())
+            cas.current_or_new(existing.and_then(certified_key), spec, Timestamp::now())
         };
         let [(client_secret, client), (steward_secret, steward)] = of_stewards(name, namespace);
         self.apply_for_etcd(cluster, is_new, &client_secret, |existing| {
@@ -198,14 +198,14 @@ impl Certificates {
     }
 
     /// Renews the certificates of an Etcd's stewards and users where nothing else of the Etcd can be applied: a replacement
-    /// of the authority waits for all stewards. Nothing is created.
-    pub async fn follow_authority(&self, etcd: &Etcd) -> Result<(), CertificateError> {
+    /// of the CA waits for all stewards. Nothing is created.
+    pub async fn sync_ca_bundle(&self, etcd: &Etcd) -> Result<(), CertificateError> {
         let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
-        let authorities = self.authorities();
-        let ca = authorities.trusted();
+        let cas = self.cas();
+        let ca = cas.trusted();
         let trusted = hash(&ca);
         let key = format!("{namespace}/{name}");
-        let is_checked = |check: &Check| check.trusted == trusted && check.at.elapsed() < RECHECK_AFTER;
+        let is_checked = |check: &LastCheck| check.trusted == trusted && check.at.elapsed() < RECHECK_AFTER;
         if self.checked().get(&key).is_some_and(is_checked) {
             return Ok(());
         }
@@ -214,7 +214,7 @@ impl Certificates {
             let Some(existing) = existing.filter(|existing| is_controlled_by(existing, etcd)) else {
                 continue;
             };
-            let certified = authorities.current_or_new(certified_key(&existing), &spec, Timestamp::now())?;
+            let certified = cas.current_or_new(certified_key(&existing), &spec, Timestamp::now())?;
             let renewed = secrets::with_certificate(&existing, &ca, &certified);
             self.applier.apply(&renewed, Some(&existing)).await?;
         }
@@ -224,7 +224,7 @@ impl Certificates {
     }
 
     fn remember(&self, key: String, inputs: String, trusted: String) {
-        let check = Check {
+        let check = LastCheck {
             at: Instant::now(),
             inputs,
             trusted,
@@ -263,12 +263,12 @@ impl Certificates {
         read(&Api::namespaced(self.client.clone(), namespace), name).await
     }
 
-    fn checked(&self) -> MutexGuard<'_, HashMap<String, Check>> {
+    fn checked(&self) -> MutexGuard<'_, HashMap<String, LastCheck>> {
         self.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The Secrets of an Etcd with certificates of the authority. The users' one comes first: when the stewards have followed a
+/// The Secrets of an Etcd with certificates of the CA. The users' one comes first: when the stewards have followed a
 /// change, their users have it too.
 fn of_stewards(etcd: &str, namespace: &str) -> [(String, CertificateSpec); 2] {
     [

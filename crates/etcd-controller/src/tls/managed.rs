@@ -20,11 +20,11 @@ use crate::{
     cluster::SecretData,
     controller::{EtcdController, ReconcileError},
     observe::dereference::Referenced,
-    operation::{clear, requested_of_authorities},
+    operation::{clear, requested_ca_operation},
     ownership::{Ownership, ownership},
     pki::{
         CertificateSpec, CertifiedKey, PkiError, Usage,
-        ca_set::{Authorities, AuthorityRequest},
+        ca_set::{CaRequest, CaSet},
         check::Bundle,
         first_two_thirds, pod_hosts, server_hosts,
     },
@@ -33,11 +33,11 @@ use crate::{
 /// The most members that an Etcd can have.
 const MAX_MEMBERS: u32 = 9;
 
-/// Certificates of one port that the same authority signs.
-struct Port {
-    /// Keys of the Secret for the authority and its private key. Only this controller reads them.
-    authority: (&'static str, &'static str),
-    /// The key for the authorities that both sides trust.
+/// Certificates of one port that the same CA signs.
+struct ManagedPort {
+    /// Keys of the Secret for the CA and its private key. Only this controller reads them.
+    ca: (&'static str, &'static str),
+    /// The key for the CAs that both sides trust.
     trusted: &'static str,
     /// Each with its keys.
     certificates: Vec<((&'static str, &'static str), CertificateSpec)>,
@@ -50,7 +50,7 @@ impl EtcdController {
         etcd: &Etcd,
         referenced: &mut Referenced,
     ) -> Result<(), ReconcileError> {
-        let request = requested_of_authorities(etcd);
+        let request = requested_ca_operation(etcd);
         let ports = ports(etcd);
         if ports.is_empty() {
             if let Some((_, operation)) = request {
@@ -69,8 +69,8 @@ impl EtcdController {
             .as_ref()
             .filter(is_own)
             .and_then(|secret| secret.data.as_ref());
-        let request_of_authorities = request.map(|(request, _)| request);
-        let data = renewed(&ports, stored, request_of_authorities, referenced.read_at);
+        let ca_request = request.map(|(request, _)| request);
+        let data = renewed(&ports, stored, ca_request, referenced.read_at);
         secret.data = Some(data.map_err(CertificateError::from)?);
         apply_secret(&self.context, &secret, existing.as_ref()).await?;
         referenced.secrets.insert(name, secret);
@@ -96,16 +96,16 @@ fn empty_secret(etcd: &Etcd) -> Secret {
     }
 }
 
-/// The ports whose certificates Druid makes. Each has an authority of its own: clients must not pass for members.
-fn ports(etcd: &Etcd) -> Vec<Port> {
+/// The ports whose certificates Druid makes. Each has a CA of its own: clients must not pass for members.
+fn ports(etcd: &Etcd) -> Vec<ManagedPort> {
     let (client_tls, peer_tls) = (
         etcd.spec.etcd.client_url_tls.as_ref(),
         etcd.spec.etcd.peer_url_tls.as_ref(),
     );
     let mut ports = Vec::new();
     if client_tls.is_some_and(|tls| tls.managed.is_some()) {
-        ports.push(Port {
-            authority: ("client-authority.crt", "client-authority.key"),
+        ports.push(ManagedPort {
+            ca: ("client-authority.crt", "client-authority.key"),
             trusted: tls::CLIENT_CA,
             certificates: vec![
                 (
@@ -117,8 +117,8 @@ fn ports(etcd: &Etcd) -> Vec<Port> {
         });
     }
     if peer_tls.is_some_and(|tls| tls.managed.is_some()) {
-        ports.push(Port {
-            authority: ("peer-authority.crt", "peer-authority.key"),
+        ports.push(ManagedPort {
+            ca: ("peer-authority.crt", "peer-authority.key"),
             trusted: tls::PEER_CA,
             certificates: vec![((tls::PEER_CERT, tls::PEER_KEY), peer_certificate(etcd))],
         });
@@ -179,9 +179,9 @@ fn host(url: &str) -> Option<String> {
 
 /// What the Secret is to contain.
 fn renewed(
-    ports: &[Port],
+    ports: &[ManagedPort],
     stored: Option<&SecretData>,
-    request: Option<AuthorityRequest>,
+    request: Option<CaRequest>,
     now: Timestamp,
 ) -> Result<SecretData, PkiError> {
     let stored = |(certificate, key): (&str, &str)| {
@@ -198,22 +198,22 @@ fn renewed(
     for port in ports {
         let trusted = stored((port.trusted, port.trusted)).map(|trusted| trusted.certificate);
         let trusted = Bundle::new(trusted.unwrap_or_default().as_bytes());
-        let authorities = Authorities::renewed(stored(port.authority), &trusted, request, now)?;
+        let cas = CaSet::renewed(stored(port.ca), &trusted, request, now)?;
         let next = if port.trusted == tls::CLIENT_CA {
-            Authorities::next_for_clients
+            CaSet::next_for_clients
         } else {
-            Authorities::next
+            CaSet::next
         };
         // The members take these steps one by one.
-        let authorities = next(next(authorities, request, now), request, now);
-        insert(port.trusted, &authorities.trusted());
-        let signing = authorities.signing().certified_key();
-        insert(port.authority.0, &signing.certificate);
-        insert(port.authority.1, &signing.key);
+        let cas = next(next(cas, request, now), request, now);
+        insert(port.trusted, &cas.trusted());
+        let signing = cas.signing().certified_key();
+        insert(port.ca.0, &signing.certificate);
+        insert(port.ca.1, &signing.key);
         for (keys, spec) in &port.certificates {
             let existing = stored(*keys);
             let spec = with_names_in_use(spec, existing.as_ref(), now);
-            let certified = authorities.current_or_new(existing, &spec, now)?;
+            let certified = cas.current_or_new(existing, &spec, now)?;
             insert(keys.0, &certified.certificate);
             insert(keys.1, &certified.key);
         }

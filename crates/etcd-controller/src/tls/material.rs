@@ -12,7 +12,7 @@ use operator::{
     store::{StoreMounts, StoreRole},
 };
 
-use super::rotation::{CLIENT_PORT, PEER_PORT, Port};
+use super::rotation::{CLIENT_PORT, PEER_PORT, PortKeys};
 use crate::{
     cluster::{PeerTls, SecretData},
     observe::{
@@ -93,7 +93,7 @@ pub(crate) fn etcd_tls(
 pub(crate) fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, ValidateError> {
     let mut data = SecretData::new();
     if let Some(port) = of_steward_port(etcd) {
-        referenced.copy_authorities(&mut data, &port, custom_tls::CA)?;
+        referenced.copy_cas(&mut data, &port, custom_tls::CA)?;
         referenced.copy_certificate(
             &mut data,
             port.field,
@@ -114,7 +114,7 @@ pub(crate) fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<Secret
 impl Referenced {
     fn copy_client_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
         let mut data = SecretData::new();
-        self.copy_authorities(&mut data, port, tls::CLIENT_CA)?;
+        self.copy_cas(&mut data, port, tls::CLIENT_CA)?;
         let keys = (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY);
         self.copy_certificate(&mut data, port.field, &port.server, keys)?;
         // The steward is a client of etcd; without a certificate of its own it uses the server's.
@@ -125,7 +125,7 @@ impl Referenced {
 
     fn copy_peer_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
         let mut data = SecretData::new();
-        self.copy_authorities(&mut data, port, tls::PEER_CA)?;
+        self.copy_cas(&mut data, port, tls::PEER_CA)?;
         let keys = (tls::PEER_CERT, tls::PEER_KEY);
         self.copy_certificate(&mut data, port.field, &port.server, keys)?;
         Ok(data)
@@ -133,7 +133,7 @@ impl Referenced {
 
     /// What the members keep in a renewal if the sources of a port lack something: what was applied last, if it is
     /// complete.
-    fn kept(&self, etcd: &Etcd, port: &Port) -> Option<SecretData> {
+    fn kept(&self, etcd: &Etcd, port: &PortKeys) -> Option<SecretData> {
         let applied = self.secrets.get(&names::etcd_tls_secret(&etcd.name_any()))?;
         if !self.is_renewal || !is_controlled_by(applied, etcd) {
             return None;
@@ -143,13 +143,8 @@ impl Referenced {
         port.keys().map(copy).collect()
     }
 
-    fn copy_authorities(
-        &self,
-        data: &mut SecretData,
-        port: &PortSources,
-        key: &str,
-    ) -> Result<(), ValidateError> {
-        let ValueSource { secret, key: source } = &port.authorities;
+    fn copy_cas(&self, data: &mut SecretData, port: &PortSources, key: &str) -> Result<(), ValidateError> {
+        let ValueSource { secret, key: source } = &port.cas;
         let name = secret.as_deref().ok_or(ValidateError::NoName(port.field))?;
         data.insert(key.to_owned(), self.value(port.field, name, source)?);
         Ok(())

@@ -12,7 +12,7 @@ use super::peer_switch;
 use crate::{cluster::PeerTls, observe::dereference::cluster_of};
 
 /// The Etcd without anything that its certificates don't depend on, and that may be invalid.
-pub(crate) fn with_certificates_alone(etcd: &Etcd) -> Etcd {
+pub(crate) fn only_tls_settings(etcd: &Etcd) -> Etcd {
     let (config, backup) = (&etcd.spec.etcd, &etcd.spec.backup);
     Etcd {
         metadata: etcd.metadata.clone(),

@@ -19,7 +19,7 @@ use super::condition;
 use crate::{
     cluster::{PeerTls, Rotation, RotationStep, SecretData, Tls},
     observe::dereference::{Referenced, serves_clients_with_tls},
-    pki::check::{Bundle, Role},
+    pki::check::{Bundle, CertificateRole},
 };
 
 /// In seconds. This long before the old certificates expire, the new ones are applied even if not all members are known
@@ -27,35 +27,39 @@ use crate::{
 const LAST_MOMENT: i64 = 60 * 60;
 
 /// Keys of the applied Secret for one port of etcd.
-pub(crate) struct Port {
-    authorities: &'static str,
+pub(crate) struct PortKeys {
+    cas: &'static str,
     /// Each with the key of its private key.
-    certificates: &'static [(&'static str, &'static str, Role)],
+    certificates: &'static [(&'static str, &'static str, CertificateRole)],
 }
 
-pub(crate) const CLIENT_PORT: Port = Port {
-    authorities: tls::CLIENT_CA,
+pub(crate) const CLIENT_PORT: PortKeys = PortKeys {
+    cas: tls::CLIENT_CA,
     certificates: &[
-        (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY, Role::Server),
-        (tls::CLIENT_CERT, tls::CLIENT_KEY, Role::Client),
+        (
+            tls::CLIENT_SERVER_CERT,
+            tls::CLIENT_SERVER_KEY,
+            CertificateRole::Server,
+        ),
+        (tls::CLIENT_CERT, tls::CLIENT_KEY, CertificateRole::Client),
     ],
 };
 
-pub(crate) const PEER_PORT: Port = Port {
-    authorities: tls::PEER_CA,
-    certificates: &[(tls::PEER_CERT, tls::PEER_KEY, Role::Peer)],
+pub(crate) const PEER_PORT: PortKeys = PortKeys {
+    cas: tls::PEER_CA,
+    certificates: &[(tls::PEER_CERT, tls::PEER_KEY, CertificateRole::Peer)],
 };
 
-const STEWARD_PORT: Port = Port {
-    authorities: custom_tls::CA,
-    certificates: &[(custom_tls::CERT, custom_tls::KEY, Role::Server)],
+const STEWARD_PORT: PortKeys = PortKeys {
+    cas: custom_tls::CA,
+    certificates: &[(custom_tls::CERT, custom_tls::KEY, CertificateRole::Server)],
 };
 
 /// Whether all members use what was applied last.
 #[derive(Debug, Clone, Copy)]
 struct MembersUpdated {
     /// Every etcd has loaded the CAs.
-    authorities: bool,
+    cas: bool,
     /// Every member uses the certificates.
     certificates: bool,
 }
@@ -84,9 +88,9 @@ pub(crate) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     // While the configuration is unknown, nobody is known to have updated.
     let cluster = cluster.unwrap_or_default();
     let members = Members::of(&cluster, referenced);
-    let loaded = authorities_hash(applied, cluster.client_tls, PeerTls::of(&cluster));
+    let loaded = cas_hash(applied, cluster.client_tls, PeerTls::of(&cluster));
     let updated = MembersUpdated {
-        authorities: members.all_have(loaded_authorities, &loaded),
+        cas: members.all_have(loaded_cas, &loaded),
         certificates: members.all_have(used_certificates, &used_hash(applied)),
     };
     let now = referenced.read_at.as_second();
@@ -103,15 +107,14 @@ pub(crate) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     let steps = ports.filter_map(|(_, port, hosts)| port.stage(applied, &mut tls.etcd, &hosts, updated, now));
     let step = steps.min();
 
-    let loaded = authorities_hash(&tls.etcd, tls.client, tls.peer);
-    let is_outdated =
-        |status: &EtcdMemberStatus| loaded_authorities(status).is_some_and(|hash| hash != loaded);
+    let loaded = cas_hash(&tls.etcd, tls.client, tls.peer);
+    let is_outdated = |status: &EtcdMemberStatus| loaded_cas(status).is_some_and(|hash| hash != loaded);
     let step = step.or_else(|| members.any(is_outdated).then_some(RotationStep::Load));
     tls.rotation = step.map(|step| Rotation {
         step,
         waits_for: match step {
             RotationStep::Replace => members.without(used_certificates, &used_hash(&tls.etcd)),
-            _ => members.without(loaded_authorities, &loaded),
+            _ => members.without(loaded_cas, &loaded),
         },
     });
 }
@@ -159,7 +162,7 @@ pub(crate) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
 }
 
 /// `None` if its etcd has never run.
-fn loaded_authorities(status: &EtcdMemberStatus) -> Option<&str> {
+fn loaded_cas(status: &EtcdMemberStatus) -> Option<&str> {
     status.observed_config_hash.as_ref()?;
     Some(status.observed_tls_hash.as_deref().unwrap_or_default())
 }
@@ -169,7 +172,7 @@ fn used_certificates(status: &EtcdMemberStatus) -> Option<&str> {
 }
 
 /// What members report that have loaded the CAs in `data`, as their configuration names them.
-fn authorities_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
+fn cas_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
     let client = client_tls.then_some(tls::CLIENT_CA);
     let peer = (peer_tls != PeerTls::Off).then_some(tls::PEER_CA);
     let keys = client.into_iter().chain(peer);
@@ -182,11 +185,11 @@ fn used_hash(data: &SecretData) -> String {
     certificates_hash(values.map(|value| &value.0))
 }
 
-impl Port {
+impl PortKeys {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
         let certificates = self.certificates.iter();
         let certificates = certificates.flat_map(|(certificate, key, _)| [*certificate, *key]);
-        certificates.chain([self.authorities])
+        certificates.chain([self.cas])
     }
 
     /// Changes `wanted` to what the members can have now. `None` if that is all. `hosts` are those that servers need in
@@ -206,23 +209,23 @@ impl Port {
         new.hosts = hosts.iter().filter(|host| old.serve(host)).cloned().collect();
         new.leads_to_hosts = hosts.len() > 1 && old.lead_to(hosts);
         let next = next(&old, &new, updated, now);
-        let authorities = new.authorities.and(&next.old_authorities);
-        let step = if next.replaces && next.old_authorities.is_empty() {
+        let cas = new.cas.and(&next.old_cas);
+        let step = if next.replaces && next.old_cas.is_empty() {
             None
-        } else if !new.fit(&new.authorities, now) {
+        } else if !new.fit(&new.cas, now) {
             Some(RotationStep::Refused)
         } else if next.replaces {
             Some(RotationStep::Replace)
         } else {
             Some(RotationStep::Trust)
         };
-        let has_same = authorities.contains(&old.authorities) && old.authorities.contains(&authorities);
-        if has_same && !authorities.is_empty() {
+        let has_same = cas.contains(&old.cas) && old.cas.contains(&cas);
+        if has_same && !cas.is_empty() {
             // Another order or comment isn't worth a restart.
-            copy(applied, wanted, self.authorities);
-        } else if !next.old_authorities.is_empty() {
-            let pem = ByteString(authorities.to_pem().into_bytes());
-            wanted.insert(self.authorities.to_owned(), pem);
+            copy(applied, wanted, self.cas);
+        } else if !next.old_cas.is_empty() {
+            let pem = ByteString(cas.to_pem().into_bytes());
+            wanted.insert(self.cas.to_owned(), pem);
         }
         if !next.replaces {
             for (certificate, key, _) in self.certificates {
@@ -242,9 +245,9 @@ fn copy(from: &SecretData, to: &mut SecretData, key: &str) {
 
 /// The certificates of a port, and whom its users trust.
 struct PortCertificates {
-    authorities: Bundle,
+    cas: Bundle,
     /// With their private keys.
-    certificates: Vec<(Bundle, ByteString, Role)>,
+    certificates: Vec<(Bundle, ByteString, CertificateRole)>,
     /// The certificates of servers must be valid for these.
     hosts: Vec<String>,
     /// Whether those of peers must lead to them, too.
@@ -253,25 +256,25 @@ struct PortCertificates {
 
 impl PortCertificates {
     /// `None` if one is missing.
-    fn read(port: &Port, data: &SecretData) -> Option<Self> {
+    fn read(port: &PortKeys, data: &SecretData) -> Option<Self> {
         let certificates = port.certificates.iter().map(|(certificate, key, role)| {
             let certificate = Bundle::new(&data.get(*certificate)?.0);
             Some((certificate, data.get(*key)?.clone(), *role))
         });
         Some(Self {
-            authorities: Bundle::new(&data.get(port.authorities)?.0),
+            cas: Bundle::new(&data.get(port.cas)?.0),
             certificates: certificates.collect::<Option<_>>()?,
             hosts: Vec::new(),
             leads_to_hosts: false,
         })
     }
 
-    /// Whether someone who trusts `authorities` accepts all certificates.
-    fn fit(&self, authorities: &Bundle, now: i64) -> bool {
+    /// Whether someone who trusts `cas` accepts all certificates.
+    fn fit(&self, cas: &Bundle, now: i64) -> bool {
         let are_accepted = self.certificates.iter().all(|(certificate, key, role)| {
             let leaf = certificate.leaf();
             let is_usable = leaf.is_some_and(|leaf| leaf.has_key(&key.0) && leaf.may_be(*role));
-            let accepted = certificate.accepted_by(authorities);
+            let accepted = certificate.accepted_by(cas);
             is_usable && accepted.is_some_and(|accepted| accepted.contains(&now))
         });
         let are_found = !self.leads_to_hosts || self.lead_to(&self.hosts);
@@ -281,30 +284,30 @@ impl PortCertificates {
     /// Whether peers accept the certificates from these hosts.
     fn lead_to(&self, hosts: &[String]) -> bool {
         self.certificates.iter().all(|(certificate, _, role)| {
-            *role != Role::Peer || certificate.leaf().is_some_and(|leaf| leaf.leads_to(hosts))
+            *role != CertificateRole::Peer || certificate.leaf().is_some_and(|leaf| leaf.leads_to(hosts))
         })
     }
 
     /// Whether the certificates of servers are valid for a host.
     fn serve(&self, host: &str) -> bool {
         self.certificates.iter().all(|(certificate, _, role)| {
-            *role == Role::Client || certificate.leaf().is_some_and(|leaf| leaf.is_valid_for(host))
+            *role == CertificateRole::Client || certificate.leaf().is_some_and(|leaf| leaf.is_valid_for(host))
         })
     }
 
     /// That of the certificate which expires first, or whose CA does.
     fn validity(&self) -> Option<Range<i64>> {
         let validities = self.certificates.iter().filter_map(|(certificate, ..)| {
-            let accepted = certificate.accepted_by(&self.authorities);
+            let accepted = certificate.accepted_by(&self.cas);
             accepted.or_else(|| Some(certificate.leaf()?.validity()))
         });
         validities.min_by_key(|validity| validity.end)
     }
 
-    /// Whether a certificate can't do without one of `authorities`.
-    fn need(&self, authorities: &Bundle, others: &Bundle) -> bool {
+    /// Whether a certificate can't do without one of `cas`.
+    fn need(&self, cas: &Bundle, others: &Bundle) -> bool {
         self.certificates.iter().any(|(certificate, ..)| {
-            certificate.accepted_by(authorities).is_some() && certificate.accepted_by(others).is_none()
+            certificate.accepted_by(cas).is_some() && certificate.accepted_by(others).is_none()
         })
     }
 }
@@ -314,34 +317,28 @@ struct Next {
     /// Whether they get the new certificates.
     replaces: bool,
     /// Those that are trusted beside the new ones.
-    old_authorities: Bundle,
+    old_cas: Bundle,
 }
 
 fn next(old: &PortCertificates, new: &PortCertificates, updated: MembersUpdated, now: i64) -> Next {
-    let trusted_by_all = if updated.authorities {
-        old.authorities.clone()
+    let trusted_by_all = if updated.cas {
+        old.cas.clone()
     } else {
         // A member that didn't trust these couldn't reach the others.
-        old.authorities
-            .filter(|authority| old.need(authority, &Bundle::default()))
+        old.cas.filter(|ca| old.need(ca, &Bundle::default()))
     };
-    let expires_soon = !old.fit(&old.authorities, now + LAST_MOMENT) && new.fit(&new.authorities, now);
-    let replaces = new.fit(&trusted_by_all, now) || expires_soon || !old.fit(&old.authorities, now);
-    let old_authorities = old.authorities.filter(|authority| {
+    let expires_soon = !old.fit(&old.cas, now + LAST_MOMENT) && new.fit(&new.cas, now);
+    let replaces = new.fit(&trusted_by_all, now) || expires_soon || !old.fit(&old.cas, now);
+    let old_cas = old.cas.filter(|ca| {
         // Clients may have certificates of any of them, so an empty file must not drop one.
-        let is_needed = new.authorities.is_empty()
+        let is_needed = new.cas.is_empty()
             || !updated.certificates
-            || old.need(authority, &new.authorities)
-            || (replaces && new.need(authority, &new.authorities));
-        let is_valid = authority
-            .leaf()
-            .is_some_and(|authority| authority.validity().contains(&now));
-        is_needed && is_valid && !new.authorities.contains(authority)
+            || old.need(ca, &new.cas)
+            || (replaces && new.need(ca, &new.cas));
+        let is_valid = ca.leaf().is_some_and(|ca| ca.validity().contains(&now));
+        is_needed && is_valid && !new.cas.contains(ca)
     });
-    Next {
-        replaces,
-        old_authorities,
-    }
+    Next { replaces, old_cas }
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ pub fn with_certificate(existing: &Secret, ca: &str, certified: &CertifiedKey) -
     }
 }
 
-/// A certificate, its key and its authority, under the keys of a Secret of type `kubernetes.io/tls`.
+/// A certificate, its key and its CA, under the keys of a Secret of type `kubernetes.io/tls`.
 pub fn tls_data(ca: &str, certified: &CertifiedKey) -> SecretData {
     let bytes = |text: &str| ByteString(text.as_bytes().to_vec());
     SecretData::from([

@@ -16,7 +16,7 @@ pub(super) struct Size {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ScalingStep {
     /// Run so many members.
     Run(u32),
     /// Remove the member with this ordinal, the last one, from the cluster, then delete its pod.
@@ -33,17 +33,17 @@ pub(super) enum Step {
 /// Until the cluster has formed, the number of members that run stays as it is: etcd derives the cluster's ID from the
 /// list of its first members, so with two lists there would be two clusters. If the spec needs another list, all members
 /// stop first.
-pub(super) fn next_step(size: Size) -> Step {
+pub(super) fn next_step(size: Size) -> ScalingStep {
     let present = size.running.max(size.recorded);
     match size.wanted {
-        0 if size.has_formed && size.running > 0 => Step::Hibernate,
-        0 => Step::Run(0),
-        wanted if !size.has_formed && wanted < size.running => Step::Refuse,
-        _ if size.must_start_over => Step::Run(0),
-        _ if !size.has_formed && size.running > 0 => Step::Run(size.running),
-        wanted if !size.has_formed || wanted >= present => Step::Run(wanted),
-        _ if size.running == 0 => Step::Run(present),
-        _ => Step::Remove(present - 1),
+        0 if size.has_formed && size.running > 0 => ScalingStep::Hibernate,
+        0 => ScalingStep::Run(0),
+        wanted if !size.has_formed && wanted < size.running => ScalingStep::Refuse,
+        _ if size.must_start_over => ScalingStep::Run(0),
+        _ if !size.has_formed && size.running > 0 => ScalingStep::Run(size.running),
+        wanted if !size.has_formed || wanted >= present => ScalingStep::Run(wanted),
+        _ if size.running == 0 => ScalingStep::Run(present),
+        _ => ScalingStep::Remove(present - 1),
     }
 }
 
@@ -70,43 +70,43 @@ mod tests {
         };
         for (size, expected) in [
             // Not formed yet: at first there is nothing, then the members start.
-            (new(3, 0, 0), Step::Run(3)),
-            (new(3, 3, 3), Step::Run(3)),
-            (new(5, 3, 3), Step::Run(3)),
-            (new(5, 3, 5), Step::Run(3)),
-            (new(1, 3, 3), Step::Refuse),
+            (new(3, 0, 0), ScalingStep::Run(3)),
+            (new(3, 3, 3), ScalingStep::Run(3)),
+            (new(5, 3, 3), ScalingStep::Run(3)),
+            (new(5, 3, 5), ScalingStep::Run(3)),
+            (new(1, 3, 3), ScalingStep::Refuse),
             // Created without members, or hibernated before it had formed.
-            (new(0, 0, 0), Step::Run(0)),
-            (new(0, 3, 3), Step::Run(0)),
-            (new(1, 0, 3), Step::Run(1)),
-            (new(5, 0, 3), Step::Run(5)),
+            (new(0, 0, 0), ScalingStep::Run(0)),
+            (new(0, 3, 3), ScalingStep::Run(0)),
+            (new(1, 0, 3), ScalingStep::Run(1)),
+            (new(5, 0, 3), ScalingStep::Run(5)),
             // The members get other peer URLs, or pods of earlier ones still terminate.
-            (other_list(3, 3, 3), Step::Run(0)),
-            (other_list(5, 3, 3), Step::Run(0)),
-            (other_list(1, 3, 3), Step::Refuse),
-            (other_list(1, 0, 3), Step::Run(0)),
-            (other_list(0, 3, 3), Step::Run(0)),
-            (formed(3, 3, 3), Step::Run(3)),
+            (other_list(3, 3, 3), ScalingStep::Run(0)),
+            (other_list(5, 3, 3), ScalingStep::Run(0)),
+            (other_list(1, 3, 3), ScalingStep::Refuse),
+            (other_list(1, 0, 3), ScalingStep::Run(0)),
+            (other_list(0, 3, 3), ScalingStep::Run(0)),
+            (formed(3, 3, 3), ScalingStep::Run(3)),
             // Scaling out.
-            (formed(5, 3, 3), Step::Run(5)),
+            (formed(5, 3, 3), ScalingStep::Run(5)),
             // Scaling in: the last member leaves, then its pod and its EtcdMember are deleted.
-            (formed(1, 3, 3), Step::Remove(2)),
-            (formed(1, 2, 3), Step::Remove(2)),
-            (formed(1, 2, 2), Step::Remove(1)),
-            (formed(1, 1, 2), Step::Remove(1)),
-            (formed(1, 1, 1), Step::Run(1)),
+            (formed(1, 3, 3), ScalingStep::Remove(2)),
+            (formed(1, 2, 3), ScalingStep::Remove(2)),
+            (formed(1, 2, 2), ScalingStep::Remove(1)),
+            (formed(1, 1, 2), ScalingStep::Remove(1)),
+            (formed(1, 1, 1), ScalingStep::Run(1)),
             // Somebody has deleted the last EtcdMember, or has scaled the StatefulSet.
-            (formed(1, 3, 1), Step::Remove(2)),
-            (formed(3, 5, 3), Step::Remove(4)),
+            (formed(1, 3, 1), ScalingStep::Remove(2)),
+            (formed(3, 5, 3), ScalingStep::Remove(4)),
             // Scaling in is taken back before and after the last pod is gone.
-            (formed(3, 3, 3), Step::Run(3)),
-            (formed(3, 2, 3), Step::Run(3)),
+            (formed(3, 3, 3), ScalingStep::Run(3)),
+            (formed(3, 2, 3), ScalingStep::Run(3)),
             // Hibernating and waking up, also with fewer members than before, and in the middle of scaling in.
-            (formed(0, 3, 3), Step::Hibernate),
-            (formed(0, 0, 3), Step::Run(0)),
-            (formed(3, 0, 3), Step::Run(3)),
-            (formed(5, 0, 3), Step::Run(5)),
-            (formed(1, 0, 3), Step::Run(3)),
+            (formed(0, 3, 3), ScalingStep::Hibernate),
+            (formed(0, 0, 3), ScalingStep::Run(0)),
+            (formed(3, 0, 3), ScalingStep::Run(3)),
+            (formed(5, 0, 3), ScalingStep::Run(5)),
+            (formed(1, 0, 3), ScalingStep::Run(3)),
         ] {
             assert_eq!(next_step(size), expected, "{size:?}");
         }
@@ -127,11 +127,11 @@ mod tests {
                     };
                     for _ in 0..20 {
                         match next_step(size) {
-                            Step::Run(members) => {
+                            ScalingStep::Run(members) => {
                                 assert!(members >= size.running.max(size.recorded).min(wanted), "{size:?}");
                                 (size.running, size.recorded) = (members, members.max(size.recorded));
                             }
-                            Step::Remove(last) => {
+                            ScalingStep::Remove(last) => {
                                 assert!(last >= wanted && last + 1 >= size.running, "{size:?}");
                                 (size.running, size.recorded) = (size.running.min(last), last);
                             }

@@ -28,7 +28,7 @@ pub(super) struct Situation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum VersionStep {
     /// New pods may get the wanted image.
     Apply,
     /// They still get the image that the others have.
@@ -64,7 +64,7 @@ impl Situation {
     }
 }
 
-pub(super) fn next_step(situation: &Situation) -> Step {
+pub(super) fn next_step(situation: &Situation) -> VersionStep {
     let (has_pods, wants_pods) = (situation.has_pods, situation.wants_pods);
     let members = &situation.members;
     let wanted = situation.wanted.release();
@@ -74,35 +74,35 @@ pub(super) fn next_step(situation: &Situation) -> Step {
     if wanted > applied && members.lowest.release() >= wanted {
         // No member runs the earlier version. This comes before a downgrade is cancelled: afterwards, that couldn't read
         // the data any more.
-        Step::Apply
+        VersionStep::Apply
     } else if wanted > applied && situation.stores_raft_snapshots() {
-        Step::StoreRaftSnapshots
+        VersionStep::StoreRaftSnapshots
     } else if has_pods && wants_pods && members.downgrade_target.is_some_and(is_obsolete) {
-        Step::CancelDowngrade
+        VersionStep::CancelDowngrade
     } else if wanted == applied {
-        Step::Apply
+        VersionStep::Apply
     } else if !situation.can_change {
-        Step::Keep
+        VersionStep::Keep
     } else if wanted < applied && members.highest.release() <= wanted {
         // No member has come to run the later version.
-        Step::Apply
+        VersionStep::Apply
     } else if wanted > applied && !has_pods && !situation.needs_raft_snapshots() {
         // The final snapshot has the newest state.
-        Step::Apply
+        VersionStep::Apply
     } else if !wants_pods || !situation.is_due {
-        Step::Keep
+        VersionStep::Keep
     } else if !has_pods {
-        Step::WakeUp
+        VersionStep::WakeUp
     } else if wanted < applied && members.lowest.release() <= wanted {
-        Step::TakeBack
+        VersionStep::TakeBack
     } else if wanted < applied {
-        Step::Downgrade
+        VersionStep::Downgrade
     } else if members.oldest_data.is_some_and(is_behind) {
-        Step::AwaitData
+        VersionStep::AwaitData
     } else if situation.needs_raft_snapshots() && situation.raft_snapshots.is_none() {
-        Step::StoreRaftSnapshots
+        VersionStep::StoreRaftSnapshots
     } else {
-        Step::Update
+        VersionStep::Update
     }
 }
 
@@ -137,16 +137,16 @@ mod tests {
     #[test]
     fn the_next_step_of_each_change() {
         for (lowest, highest, applied, wanted, expected) in [
-            ("3.5.30", "3.5.30", "3.5.30", "3.5.35", Step::Apply),
-            ("3.5.30", "3.5.30", "3.5.30", "3.6.16", Step::Update),
-            ("3.5.30", "3.5.30", "latest", "3.6.16", Step::Update),
+            ("3.5.30", "3.5.30", "3.5.30", "3.5.35", VersionStep::Apply),
+            ("3.5.30", "3.5.30", "3.5.30", "3.6.16", VersionStep::Update),
+            ("3.5.30", "3.5.30", "latest", "3.6.16", VersionStep::Update),
             // Some members have followed.
-            ("3.5.30", "3.6.16", "3.6.16", "3.6.16", Step::Apply),
-            ("3.5.30", "3.6.16", "3.6.16", "3.5.30", Step::TakeBack),
+            ("3.5.30", "3.6.16", "3.6.16", "3.6.16", VersionStep::Apply),
+            ("3.5.30", "3.6.16", "3.6.16", "3.5.30", VersionStep::TakeBack),
             // The image was wrong, and never ran.
-            ("3.5.30", "3.5.30", "3.6.99", "3.5.30", Step::Apply),
-            ("3.6.16", "3.6.16", "3.6.16", "3.5.30", Step::Downgrade),
-            ("3.5.30", "3.6.16", "3.5.30", "3.5.30", Step::Apply),
+            ("3.5.30", "3.5.30", "3.6.99", "3.5.30", VersionStep::Apply),
+            ("3.6.16", "3.6.16", "3.6.16", "3.5.30", VersionStep::Downgrade),
+            ("3.5.30", "3.6.16", "3.5.30", "3.5.30", VersionStep::Apply),
         ] {
             let found = next_step(&situation(lowest, highest, applied, wanted));
             assert_eq!(found, expected, "{lowest} {highest} {applied} {wanted}");
@@ -158,11 +158,11 @@ mod tests {
         let update = || situation("3.5.30", "3.5.30", "3.5.30", "3.6.16");
         let downgrade = || situation("3.6.16", "3.6.16", "3.6.16", "3.5.30");
         for (has_pods, wants_pods, is_due, updated, downgraded) in [
-            (true, true, false, Step::Keep, Step::Keep),
+            (true, true, false, VersionStep::Keep, VersionStep::Keep),
             // It hibernates, sleeps, and wakes up.
-            (true, false, true, Step::Keep, Step::Keep),
-            (false, false, true, Step::Apply, Step::Keep),
-            (false, true, true, Step::Apply, Step::WakeUp),
+            (true, false, true, VersionStep::Keep, VersionStep::Keep),
+            (false, false, true, VersionStep::Apply, VersionStep::Keep),
+            (false, true, true, VersionStep::Apply, VersionStep::WakeUp),
         ] {
             for (situation, expected) in [(update(), updated), (downgrade(), downgraded)] {
                 let situation = Situation {
@@ -185,7 +185,7 @@ mod tests {
                 has_pods,
                 ..situation("3.5.30", "3.5.30", "3.5.30", "3.7.0")
             };
-            assert_eq!(next_step(&situation), Step::Keep);
+            assert_eq!(next_step(&situation), VersionStep::Keep);
         }
     }
 
@@ -193,13 +193,13 @@ mod tests {
     #[test]
     fn a_downgrade_that_is_taken_back_is_cancelled() {
         for (lowest, applied, wanted, expected) in [
-            ("3.6.16", "3.6.16", "3.6.16", Step::CancelDowngrade),
-            ("3.5.30", "3.5.30", "3.6.16", Step::CancelDowngrade),
-            ("3.6.16", "3.6.16", "3.7.0", Step::CancelDowngrade),
+            ("3.6.16", "3.6.16", "3.6.16", VersionStep::CancelDowngrade),
+            ("3.5.30", "3.5.30", "3.6.16", VersionStep::CancelDowngrade),
+            ("3.6.16", "3.6.16", "3.7.0", VersionStep::CancelDowngrade),
             // No member has followed.
-            ("3.6.16", "3.5.30", "3.6.16", Step::Apply),
-            ("3.6.16", "3.6.16", "3.5.30", Step::Downgrade),
-            ("3.5.30", "3.5.30", "3.5.30", Step::Apply),
+            ("3.6.16", "3.5.30", "3.6.16", VersionStep::Apply),
+            ("3.6.16", "3.6.16", "3.5.30", VersionStep::Downgrade),
+            ("3.5.30", "3.5.30", "3.5.30", VersionStep::Apply),
         ] {
             let mut situation = situation(lowest, "3.6.16", applied, wanted);
             situation.members.downgrade_target = Some(version("3.5.0"));
@@ -211,7 +211,10 @@ mod tests {
     #[test]
     fn the_next_update_waits_until_the_data_is_that_of_the_last() {
         let mut situation = situation("3.6.16", "3.6.16", "3.6.16", "3.7.0");
-        for (data, expected) in [("3.5.0", Step::AwaitData), ("3.6.0", Step::StoreRaftSnapshots)] {
+        for (data, expected) in [
+            ("3.5.0", VersionStep::AwaitData),
+            ("3.6.0", VersionStep::StoreRaftSnapshots),
+        ] {
             situation.members.oldest_data = Some(version(data));
             assert_eq!(next_step(&situation), expected);
         }
@@ -222,15 +225,39 @@ mod tests {
     fn etcd_3_7_gets_no_log_of_3_5() {
         let (begun, stored) = (Some(RaftSnapshots::Begun), Some(RaftSnapshots::Stored));
         for (raft_snapshots, data, target, wanted, expected) in [
-            (None, "3.6.0", None, "3.7.0", Step::StoreRaftSnapshots),
-            (begun, "3.5.0", Some("3.5.0"), "3.7.0", Step::StoreRaftSnapshots),
-            (stored, "3.5.0", Some("3.5.0"), "3.7.0", Step::CancelDowngrade),
-            (stored, "3.5.0", None, "3.7.0", Step::AwaitData),
-            (stored, "3.6.0", None, "3.7.0", Step::Update),
+            (None, "3.6.0", None, "3.7.0", VersionStep::StoreRaftSnapshots),
+            (
+                begun,
+                "3.5.0",
+                Some("3.5.0"),
+                "3.7.0",
+                VersionStep::StoreRaftSnapshots,
+            ),
+            (
+                stored,
+                "3.5.0",
+                Some("3.5.0"),
+                "3.7.0",
+                VersionStep::CancelDowngrade,
+            ),
+            (stored, "3.5.0", None, "3.7.0", VersionStep::AwaitData),
+            (stored, "3.6.0", None, "3.7.0", VersionStep::Update),
             // The controller was started again.
-            (None, "3.5.0", Some("3.5.0"), "3.7.0", Step::CancelDowngrade),
+            (
+                None,
+                "3.5.0",
+                Some("3.5.0"),
+                "3.7.0",
+                VersionStep::CancelDowngrade,
+            ),
             // The user changes his mind.
-            (begun, "3.5.0", Some("3.5.0"), "3.6.16", Step::CancelDowngrade),
+            (
+                begun,
+                "3.5.0",
+                Some("3.5.0"),
+                "3.6.16",
+                VersionStep::CancelDowngrade,
+            ),
         ] {
             let mut situation = Situation {
                 raft_snapshots,
@@ -244,6 +271,6 @@ mod tests {
             has_pods: false,
             ..situation("3.6.16", "3.6.16", "3.6.16", "3.7.0")
         };
-        assert_eq!(next_step(&asleep), Step::WakeUp);
+        assert_eq!(next_step(&asleep), VersionStep::WakeUp);
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 /// A wanted member and its volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct MemberVolume {
     /// Its name in etcd, which the EtcdMember has too.
     pub(super) name: String,
     pub(super) ordinal: u32,
@@ -29,7 +29,7 @@ pub(super) enum Volume {
     Lost(String),
 }
 
-impl Member {
+impl MemberVolume {
     pub(super) fn why_lost(&self) -> &str {
         match &self.volume {
             Volume::Lost(why) => why,
@@ -39,60 +39,60 @@ impl Member {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step<'a> {
+pub(super) enum VolumeStep<'a> {
     /// No volume is lost.
     Done,
     /// Record since when the volume of this member is lost.
-    Record(&'a Member),
+    Record(&'a MemberVolume),
     /// The member serves again: remove that record.
-    Forget(&'a Member),
+    Forget(&'a MemberVolume),
     /// Delete the pod. The StatefulSet creates the claim again together with a new one.
-    DeletePod(&'a Member),
+    DeletePod(&'a MemberVolume),
     /// Remove the member from the cluster, and delete its claim and its pod.
-    Replace(&'a Member),
+    Replace(&'a MemberVolume),
     /// The volume may come back until then.
     WaitUntil(Timestamp),
     /// This member has a new volume, or its old one back, and has to serve first.
-    WaitFor(&'a Member),
+    WaitFor(&'a MemberVolume),
     /// No member that serves has the data of this one, so its volume may have the only copy.
-    Keep(&'a Member),
+    Keep(&'a MemberVolume),
 }
 
 /// Volumes are replaced one after the other, each after it was lost for `wait`; `None`: never. Whether the others have a
 /// quorum is decided by the steward that removes the member.
-pub(super) fn next_step(members: &[Member], wait: Option<Duration>, now: Timestamp) -> Step<'_> {
-    let is_lost = |member: &&Member| matches!(member.volume, Volume::Lost(_));
-    let is_recorded = |member: &&Member| member.lost_since.is_some();
+pub(super) fn next_step(members: &[MemberVolume], wait: Option<Duration>, now: Timestamp) -> VolumeStep<'_> {
+    let is_lost = |member: &&MemberVolume| matches!(member.volume, Volume::Lost(_));
+    let is_recorded = |member: &&MemberVolume| member.lost_since.is_some();
     let mut recorded = members.iter().filter(is_recorded);
     if let Some(back) = recorded.find(|member| member.serves) {
-        return Step::Forget(back);
+        return VolumeStep::Forget(back);
     }
     let Some(wait) = wait else {
-        return Step::Done;
+        return VolumeStep::Done;
     };
     if let Some(waiting) = members.iter().find(|member| member.volume == Volume::NoClaim) {
-        return Step::DeletePod(waiting);
+        return VolumeStep::DeletePod(waiting);
     }
     if let Some(new) = members.iter().filter(is_lost).find(|member| !is_recorded(member)) {
-        return Step::Record(new);
+        return VolumeStep::Record(new);
     }
     if let Some(other) = members.iter().filter(is_recorded).find(|member| !is_lost(member)) {
-        return Step::WaitFor(other);
+        return VolumeStep::WaitFor(other);
     }
-    let has_copy = |lost: &Member| {
+    let has_copy = |lost: &MemberVolume| {
         let mut others = members.iter().filter(|other| other.serves);
         lost.cluster_id.is_some() && others.any(|other| other.cluster_id == lost.cluster_id)
     };
     let lost = members.iter().filter(is_lost);
     let Some(first) = lost.min_by_key(|member| (!has_copy(member), member.lost_since)) else {
-        return Step::Done;
+        return VolumeStep::Done;
     };
     let since = first.lost_since.unwrap_or(now);
     match since.checked_add(wait) {
-        Ok(due) if due <= now && has_copy(first) => Step::Replace(first),
-        Ok(due) if due <= now => Step::Keep(first),
-        Ok(due) => Step::WaitUntil(due),
-        Err(_) => Step::Done,
+        Ok(due) if due <= now && has_copy(first) => VolumeStep::Replace(first),
+        Ok(due) if due <= now => VolumeStep::Keep(first),
+        Ok(due) => VolumeStep::WaitUntil(due),
+        Err(_) => VolumeStep::Done,
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
 
     /// Members as words: `ok` serves, `down` doesn't, `noclaim` and `lost` as the variants; then since when the volume
     /// is lost, in minutes, and `x` for data of another cluster or `-` for none.
-    fn parse(text: &str) -> Vec<Member> {
+    fn parse(text: &str) -> Vec<MemberVolume> {
         let member = |(ordinal, word): (usize, &str)| {
             let since = word.find(|c: char| c.is_ascii_digit());
             let (state, since) = word.split_at(since.unwrap_or(word.len()));
@@ -119,7 +119,7 @@ mod tests {
                     (!state.ends_with('-')).then_some("c1"),
                 ),
             };
-            Member {
+            MemberVolume {
                 name: format!("t1-{ordinal}"),
                 ordinal: u32::try_from(ordinal).unwrap(),
                 serves: state == "ok",
@@ -138,14 +138,14 @@ mod tests {
 
     fn decide(text: &str, wait: Option<Duration>) -> String {
         match next_step(&parse(text), wait, at(60)) {
-            Step::Done => "done".to_owned(),
-            Step::Record(member) => format!("record {}", member.ordinal),
-            Step::Forget(member) => format!("forget {}", member.ordinal),
-            Step::DeletePod(member) => format!("delete pod {}", member.ordinal),
-            Step::Replace(member) => format!("replace {}", member.ordinal),
-            Step::WaitUntil(time) => format!("until {}", time.as_second() / 60),
-            Step::WaitFor(member) => format!("wait for {}", member.ordinal),
-            Step::Keep(member) => format!("keep {}", member.ordinal),
+            VolumeStep::Done => "done".to_owned(),
+            VolumeStep::Record(member) => format!("record {}", member.ordinal),
+            VolumeStep::Forget(member) => format!("forget {}", member.ordinal),
+            VolumeStep::DeletePod(member) => format!("delete pod {}", member.ordinal),
+            VolumeStep::Replace(member) => format!("replace {}", member.ordinal),
+            VolumeStep::WaitUntil(time) => format!("until {}", time.as_second() / 60),
+            VolumeStep::WaitFor(member) => format!("wait for {}", member.ordinal),
+            VolumeStep::Keep(member) => format!("keep {}", member.ordinal),
         }
     }
 

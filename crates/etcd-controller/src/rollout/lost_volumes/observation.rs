@@ -17,7 +17,7 @@ use k8s_openapi::{
 use kube::{Api, ResourceExt as _, api::ListParams, core::Selector};
 use operator::{RequestError, cache::decoded, request_error};
 
-use super::decision::{Member, Volume};
+use super::decision::{MemberVolume, Volume};
 use crate::{
     controller::EtcdController,
     observe::pods::{pod_condition, runs_steward},
@@ -30,7 +30,7 @@ impl EtcdController {
         etcd: &Etcd,
         replicas: u32,
         pods: &[Pod],
-    ) -> Result<Vec<Member>, RequestError> {
+    ) -> Result<Vec<MemberVolume>, RequestError> {
         let records = decoded(self.caches.members_of(etcd));
         let prefix = etcd.spec.member_name_prefix.as_deref();
         let mut members = Vec::new();
@@ -49,7 +49,7 @@ impl EtcdController {
                 Some(_) => self.find_volume(etcd, ordinal).await?,
                 None => Volume::Usable,
             };
-            members.push(Member {
+            members.push(MemberVolume {
                 serves: pod
                     .and_then(|pod| pod_condition(pod, "Ready"))
                     .is_some_and(|ready| ready.status == "True"),

@@ -19,12 +19,12 @@ fn error_codes(server: &Server) -> Vec<String> {
 
 #[tokio::test]
 async fn a_stuck_issuer_only_stops_a_new_spec() {
-    let (server, authority) = (Server::new(), Authority::create().unwrap());
+    let (server, ca) = (Server::new(), Authority::create().unwrap());
     let mut manifest = etcd("main", 3);
     manifest["spec"]["etcd"] = json!({"peerUrlTls": {"issuerRef": {"name": "ca"}}});
     server.put::<Etcd>(manifest);
     assert_eq!(refused(&server, "main").await.0, "CertificatePending");
-    store_issued(&server, "main-issued-peer", &authority);
+    store_issued(&server, "main-issued-peer", &ca);
     reconcile(&server, "main", Config::default()).await.unwrap();
     assert_eq!(error_codes(&server), [""; 0]);
 
@@ -43,7 +43,7 @@ async fn a_stuck_issuer_only_stops_a_new_spec() {
     assert_eq!(refused(&server, "main").await.0, "CertificatePending");
     let paths = written(&server);
     assert!(paths.iter().all(|path| path.contains("/secrets/")), "{paths:?}");
-    store_issued(&server, "main-issued-peer", &authority);
+    store_issued(&server, "main-issued-peer", &ca);
     reconcile(&server, "main", Config::default()).await.unwrap();
     assert_eq!(error_codes(&server), [""; 0]);
 }
@@ -51,8 +51,8 @@ async fn a_stuck_issuer_only_stops_a_new_spec() {
 /// Without their certificate, the members would lose each other.
 #[tokio::test]
 async fn a_missing_secret_of_one_port_does_not_stop_the_renewal_of_others() {
-    let authority = Authority::create().unwrap();
-    let server = running(&PORTS, &authority).await;
+    let ca = Authority::create().unwrap();
+    let server = running(&PORTS, &ca).await;
     let mut copy = serde_json::to_value(server.get::<Secret>("ca").unwrap()).unwrap();
     copy["metadata"]["name"] = json!("client-ca");
     server.put::<Secret>(copy);
@@ -69,8 +69,8 @@ async fn a_missing_secret_of_one_port_does_not_stop_the_renewal_of_others() {
 
     server.remove::<Secret>("client-ca");
     server.remove::<Secret>("root");
-    let certified = issue(&authority);
-    provide(&server, &authority, &certified);
+    let certified = issue(&ca);
+    provide(&server, &ca, &certified);
     assert_eq!(refused(&server, "main").await.0, "SecretNotFound");
     assert_eq!(applied(&server, keys::PEER_CERT), Some(certified.certificate));
     assert_eq!(applied(&server, keys::CLIENT_SERVER_CERT), before);

@@ -207,11 +207,9 @@ fn a_chain_with_an_intermediate_authority_is_followed() {
         (&chain, &other, false),
         (&leaf.certificate, &root, false),
     ] {
-        let authorities = Bundle::new(authority.certified_key().certificate.as_bytes());
+        let cas = Bundle::new(authority.certified_key().certificate.as_bytes());
         assert_eq!(
-            Bundle::new(certificates.as_bytes())
-                .accepted_by(&authorities)
-                .is_some(),
+            Bundle::new(certificates.as_bytes()).accepted_by(&cas).is_some(),
             expected
         );
     }

@@ -1,4 +1,4 @@
-//! Replaces the authority of this installation while controllers and stewards call each other.
+//! Replaces the CA of this installation while controllers and stewards call each other.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use service::error_chain;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::{CertificateError, Certificates, secret::progress};
+use super::{CertificateError, DruidCa, secret::progress};
 use crate::{
     observe::caches::{Caches, cached},
-    pki::ca_set::Authorities,
+    pki::ca_set::CaSet,
 };
 
 /// The controllers' certificates are checked this often. They are renewed four months before they expire.
@@ -29,13 +29,13 @@ const MIN_STEP: Duration = Duration::from_secs(35);
 const SILENT_FOR: SignedDuration = SignedDuration::from_hours(1);
 
 /// The task that keeps the certificates of Druid's own processes current.
-pub(crate) struct Rotation {
-    pub(crate) certificates: Certificates,
+pub(crate) struct CaReplacement {
+    pub(crate) druid_ca: DruidCa,
     pub(crate) caches: Caches,
     pub(crate) context: Context,
 }
 
-impl Rotation {
+impl CaReplacement {
     /// Runs until the process ends.
     pub(crate) async fn run(self) {
         let only = watcher::Config::default().fields(&format!("metadata.name={}", names::DRUID_CA_SECRET));
@@ -44,7 +44,7 @@ impl Rotation {
         let mut changes = changes.default_backoff().touched_objects().boxed();
         let mut step_begun = Instant::now();
         loop {
-            let before = self.certificates.authorities().trusted();
+            let before = self.druid_ca.cas().trusted();
             let (waits_for, pause) = match self.advance(step_begun.elapsed() >= MIN_STEP).await {
                 Ok(waits_for) => (waits_for, RENEWAL_INTERVAL),
                 Err(error) => {
@@ -53,7 +53,7 @@ impl Rotation {
                     (Vec::new(), MIN_STEP)
                 }
             };
-            if self.certificates.authorities().trusted() != before {
+            if self.druid_ca.cas().trusted() != before {
                 step_begun = Instant::now();
             }
             tokio::select! {
@@ -70,21 +70,21 @@ impl Rotation {
     async fn advance(&self, may_continue: bool) -> Result<Vec<String>, CertificateError> {
         // Before the first listing, the caches lack members.
         let may_continue = may_continue && self.context.readiness.pending().is_empty();
-        let missing = |authorities: &Authorities| {
-            let mut missing = missing(&self.caches, authorities, Timestamp::now());
+        let missing = |cas: &CaSet| {
+            let mut missing = missing(&self.caches, cas, Timestamp::now());
             if missing.is_empty() && !may_continue {
                 missing.push("the controllers".to_owned());
             }
             missing
         };
-        let before = self.certificates.authorities();
-        let waits_for = self.certificates.advance(&missing).await?;
-        let after = self.certificates.authorities();
+        let before = self.druid_ca.cas();
+        let waits_for = self.druid_ca.advance(&missing).await?;
+        let after = self.druid_ca.cas();
         if after.trusted() != before.trusted() {
             let progress = progress(&after, &waits_for);
             let progress = progress.as_deref().unwrap_or("the old CA isn't trusted any more");
             info!(progress, "replacing the authority of this installation");
-            if let Some(secret) = self.certificates.read_authority().await? {
+            if let Some(secret) = self.druid_ca.read_ca_secret().await? {
                 let events = &self.context.events;
                 events.normal(&secret, "RotateCA", "CARotation", progress).await;
             }
@@ -94,22 +94,20 @@ impl Rotation {
 
     /// Returns when others are missing than before. Only caches are read.
     async fn wait_for_news(&self, waits_for: &[String]) {
-        let authorities = self.certificates.authorities();
+        let cas = self.druid_ca.cas();
         loop {
             sleep(MIN_STEP).await;
-            if authorities.step().is_some()
-                && missing(&self.caches, &authorities, Timestamp::now()) != waits_for
-            {
+            if cas.step().is_some() && missing(&self.caches, &cas, Timestamp::now()) != waits_for {
                 return;
             }
         }
     }
 }
 
-/// Stewards that haven't loaded what the authorities are now. Those that have never reported anything do so when they
+/// Stewards that haven't loaded what the CAs are now. Those that have never reported anything do so when they
 /// start.
-fn missing(caches: &Caches, authorities: &Authorities, now: Timestamp) -> Vec<String> {
-    let hash = certificates_hash([authorities.trusted()]);
+fn missing(caches: &Caches, cas: &CaSet, now: Timestamp) -> Vec<String> {
+    let hash = certificates_hash([cas.trusted()]);
     let members = caches.all_members();
     let missing = members.iter().filter(|member| {
         let has_loaded = match &member.0 {
@@ -147,8 +145,8 @@ fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> boo
     !hibernates && last_sign.is_none_or(|last| now.duration_since(last) < SILENT_FOR)
 }
 
-impl Certificates {
-    async fn read_authority(&self) -> Result<Option<Secret>, CertificateError> {
+impl DruidCa {
+    async fn read_ca_secret(&self) -> Result<Option<Secret>, CertificateError> {
         self.read(&self.namespace, names::DRUID_CA_SECRET).await
     }
 }

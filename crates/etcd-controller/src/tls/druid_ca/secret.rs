@@ -1,4 +1,4 @@
-//! The Secret `druid-ca`: the authority of this installation with its key, and all that are trusted. It is the whole state
+//! The Secret `druid-ca`: the CA of this installation with its key, and all that are trusted. It is the whole state
 //! of a replacement, which continues from there after a crash.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use super::{CertificateError, certified_key, failed, read, secret_of_controllers
 use crate::{
     cluster::SecretData,
     pki::{
-        ca_set::{Authorities, AuthorityRequest, Step},
+        ca_set::{CaRequest, CaSet, CaStep},
         check::Bundle,
     },
     tls::secrets::tls_data,
@@ -30,21 +30,21 @@ use crate::{
 const MAX_NAMES: usize = 5;
 
 /// Returns who hasn't got the present certificates yet.
-pub(super) type Missing<'a> = dyn Fn(&Authorities) -> Vec<String> + Send + Sync + 'a;
+pub(super) type FindLagging<'a> = dyn Fn(&CaSet) -> Vec<String> + Send + Sync + 'a;
 
 /// What one look at the Secret led to.
 pub(super) struct Advance {
-    pub(super) authorities: Authorities,
+    pub(super) cas: CaSet,
     /// Who is missing for the next step of a replacement.
     pub(super) waits_for: Vec<String>,
 }
 
-/// Takes the next step of a replacement if nobody is missing. Creates an authority if there is none, or if it has to be
+/// Takes the next step of a replacement if nobody is missing. Creates a CA if there is none, or if it has to be
 /// replaced. If two replicas do so at the same time, the first one wins.
 pub(super) async fn advance(
     api: &Api<Secret>,
     namespace: &str,
-    missing: &Missing<'_>,
+    missing: &FindLagging<'_>,
 ) -> Result<Advance, CertificateError> {
     loop {
         let now = Timestamp::now();
@@ -52,34 +52,31 @@ pub(super) async fn advance(
         let request = secret.as_ref().and_then(requested);
         let stored = secret.as_ref().and_then(certified_key);
         let trusted = trusted(api, secret.as_ref()).await?;
-        let mut authorities = Authorities::renewed(stored, &trusted, request, now)?;
-        let mut waits_for = missing(&authorities);
+        let mut cas = CaSet::renewed(stored, &trusted, request, now)?;
+        let mut waits_for = missing(&cas);
         if waits_for.is_empty() {
-            let before = authorities.step();
-            authorities = authorities.next(request, now);
-            if authorities.step() != before {
-                waits_for = missing(&authorities);
+            let before = cas.step();
+            cas = cas.next(request, now);
+            if cas.step() != before {
+                waits_for = missing(&cas);
             }
         }
-        let is_done = request != Some(AuthorityRequest::DropOld) || authorities.step().is_none();
-        let wanted = Wanted {
-            data: tls_data(&authorities.trusted(), authorities.signing().certified_key()),
-            progress: progress(&authorities, &waits_for),
+        let is_done = request != Some(CaRequest::DropOld) || cas.step().is_none();
+        let wanted = WantedSecret {
+            data: tls_data(&cas.trusted(), cas.signing().certified_key()),
+            progress: progress(&cas, &waits_for),
             clears_request: request.is_some() && is_done,
         };
         if wanted.write(api, namespace, secret.as_ref()).await? {
-            return Ok(Advance {
-                authorities,
-                waits_for,
-            });
+            return Ok(Advance { cas, waits_for });
         }
     }
 }
 
-fn requested(secret: &Secret) -> Option<AuthorityRequest> {
+fn requested(secret: &Secret) -> Option<CaRequest> {
     match secret.annotations().get(OPERATION)?.as_str() {
-        OPERATION_ROTATE_CA => Some(AuthorityRequest::Rotate),
-        OPERATION_DROP_OLD_CA => Some(AuthorityRequest::DropOld),
+        OPERATION_ROTATE_CA => Some(CaRequest::Rotate),
+        OPERATION_DROP_OLD_CA => Some(CaRequest::DropOld),
         _ => None,
     }
 }
@@ -100,10 +97,10 @@ async fn trusted(api: &Api<Secret>, secret: Option<&Secret>) -> Result<Bundle, C
 }
 
 /// For people who look at the Secret. `None` if nothing is being replaced.
-pub(super) fn progress(authorities: &Authorities, waits_for: &[String]) -> Option<String> {
-    let step = match authorities.step()? {
-        Step::Trust => "all stewards and controllers load the new CA beside the old one",
-        Step::Replace => {
+pub(super) fn progress(cas: &CaSet, waits_for: &[String]) -> Option<String> {
+    let step = match cas.step()? {
+        CaStep::Trust => "all stewards and controllers load the new CA beside the old one",
+        CaStep::Replace => {
             "all stewards and controllers get certificates of the new CA, and still trust the old one"
         }
     };
@@ -117,13 +114,13 @@ pub(super) fn progress(authorities: &Authorities, waits_for: &[String]) -> Optio
 }
 
 /// What the Secret is to contain.
-struct Wanted {
+struct WantedSecret {
     data: SecretData,
     progress: Option<String>,
     clears_request: bool,
 }
 
-impl Wanted {
+impl WantedSecret {
     /// Returns false if somebody else has changed the Secret meanwhile.
     async fn write(
         &self,

@@ -2,7 +2,7 @@ use jiff::ToSpan as _;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::tls::renewal::with_certificates_alone;
+use crate::tls::renewal::only_tls_settings;
 
 const CERTIFICATES: [(&str, &str); 3] = [
     (tls::CLIENT_CA, tls::CLIENT_SERVER_CERT),
@@ -24,7 +24,7 @@ fn after(days: i64) -> Timestamp {
     "2026-01-01T00:00:00Z".parse::<Timestamp>().unwrap() + (days * 24).hours()
 }
 
-fn renew(stored: Option<&SecretData>, request: Option<AuthorityRequest>, days: i64) -> SecretData {
+fn renew(stored: Option<&SecretData>, request: Option<CaRequest>, days: i64) -> SecretData {
     renewed(&ports(&etcd(&all())), stored, request, after(days)).unwrap()
 }
 
@@ -32,7 +32,7 @@ fn bundle(data: &SecretData, key: &str) -> Bundle {
     Bundle::new(&data[key].0)
 }
 
-/// TLS-08: all members' certificates are signed by the same authority. That of clients isn't accepted by peers.
+/// TLS-08: all members' certificates are signed by the same CA. That of clients isn't accepted by peers.
 #[test]
 fn tls_08_each_port_has_one_authority() {
     let data = renew(None, None, 0);
@@ -83,7 +83,7 @@ fn tls_10_hosts_of_additional_urls_stay() {
         json!([{"memberName": "main-0", "urls": ["https://lb.example.org:2380"]}]);
     let etcd = etcd(&config);
     assert!(peer_hosts(&etcd).contains(&"lb.example.org".to_owned()));
-    assert_eq!(peer_hosts(&with_certificates_alone(&etcd)), peer_hosts(&etcd));
+    assert_eq!(peer_hosts(&only_tls_settings(&etcd)), peer_hosts(&etcd));
 }
 
 /// TLS-10: the members leave a URL one after the other.
@@ -123,7 +123,7 @@ fn certificates_are_renewed_after_two_thirds_of_their_life() {
 #[test]
 fn replaced_authorities_of_peers_are_trusted_for_a_week() {
     let first = renew(None, None, 0);
-    for (days, request) in [(0, Some(AuthorityRequest::Rotate)), (2440, None)] {
+    for (days, request) in [(0, Some(CaRequest::Rotate)), (2440, None)] {
         let replaced = renew(Some(&first), request, days);
         assert_eq!(renew(Some(&replaced), request, days), replaced, "only once");
         let (old, new) = (bundle(&first, tls::PEER_CA), bundle(&replaced, tls::PEER_CA));
@@ -135,7 +135,7 @@ fn replaced_authorities_of_peers_are_trusted_for_a_week() {
             bundle(&later, tls::PEER_CA).contains(&old)
         };
         assert!(still_trusts(None, days + 6) && !still_trusts(None, days + 7));
-        assert!(!still_trusts(Some(AuthorityRequest::DropOld), days));
+        assert!(!still_trusts(Some(CaRequest::DropOld), days));
     }
 }
 
@@ -144,7 +144,7 @@ fn replaced_authorities_of_peers_are_trusted_for_a_week() {
 fn clients_have_a_week_for_the_new_authority_and_another_for_their_certificate() {
     let first = renew(None, None, 0);
     let aged = renew(Some(&first), None, 2400);
-    for (before, days, request) in [(first, 0, Some(AuthorityRequest::Rotate)), (aged, 2440, None)] {
+    for (before, days, request) in [(first, 0, Some(CaRequest::Rotate)), (aged, 2440, None)] {
         let old = bundle(&before, tls::CLIENT_CA);
         let trusting = renew(Some(&before), request, days);
         let both = bundle(&trusting, tls::CLIENT_CA);
@@ -154,7 +154,7 @@ fn clients_have_a_week_for_the_new_authority_and_another_for_their_certificate()
         assert_eq!(renew(Some(&replacing), None, days + 13), replacing);
         assert!(bundle(&replacing, tls::CLIENT_CA).contains(&old));
         let done = renew(Some(&replacing), None, days + 14);
-        let dropped = renew(Some(&trusting), Some(AuthorityRequest::DropOld), days);
+        let dropped = renew(Some(&trusting), Some(CaRequest::DropOld), days);
         for key in [tls::CLIENT_SERVER_CERT, tls::CLIENT_CERT] {
             assert_eq!(trusting[key], before[key]);
             assert_eq!(done[key], replacing[key]);
@@ -168,7 +168,7 @@ fn clients_have_a_week_for_the_new_authority_and_another_for_their_certificate()
     }
 }
 
-/// The key of an authority that nobody trusts any more must not lie around.
+/// The key of a CA that nobody trusts any more must not lie around.
 #[test]
 fn a_port_without_managed_certificates_has_none_in_the_secret() {
     let first = renew(None, None, 0);

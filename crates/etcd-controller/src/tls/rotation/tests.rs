@@ -1,4 +1,4 @@
-//! Certificates are written as `AB a`: the authorities A and B are trusted, and A has signed the certificate.
+//! Certificates are written as `AB a`: the CAs A and B are trusted, and A has signed the certificate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +12,21 @@ const HOSTS: [&str; 2] = ["main-local", "main-0.main-peer.ns.svc"];
 
 /// Certificates by their notation.
 struct Pki {
-    authorities: BTreeMap<char, Authority>,
-    /// `z` is another one of authority A, and `h` one that is valid for [`HOSTS`].
+    cas: BTreeMap<char, Authority>,
+    /// `z` is another one of CA A, and `h` one that is valid for [`HOSTS`].
     certificates: BTreeMap<char, (String, String)>,
 }
 
 impl Pki {
     fn new() -> Self {
-        let authorities = BTreeMap::from(['A', 'B'].map(|name| (name, Authority::create().unwrap())));
-        let issue = |authority: char, names: &[&str]| {
+        let cas = BTreeMap::from(['A', 'B'].map(|name| (name, Authority::create().unwrap())));
+        let issue = |ca: char, names: &[&str]| {
             let spec = CertificateSpec {
                 common_name: "etcd".to_owned(),
                 names: names.iter().map(ToString::to_string).collect(),
                 usage: Usage::Server,
             };
-            let certified = authorities[&authority].issue(&spec).unwrap();
+            let certified = cas[&ca].issue(&spec).unwrap();
             (certified.certificate, certified.key)
         };
         let certificates = BTreeMap::from([
@@ -35,19 +35,16 @@ impl Pki {
             ('z', issue('A', &[])),
             ('h', issue('A', &HOSTS)),
         ]);
-        Self {
-            authorities,
-            certificates,
-        }
+        Self { cas, certificates }
     }
 
-    fn secret(&self, port: &Port, notation: &str) -> SecretData {
-        let (authorities, certificate) = notation.split_once(' ').unwrap();
-        let authorities = authorities
+    fn secret(&self, port: &PortKeys, notation: &str) -> SecretData {
+        let (cas, certificate) = notation.split_once(' ').unwrap();
+        let cas = cas
             .chars()
-            .map(|name| self.authorities[&name].certified_key().certificate.as_str());
+            .map(|name| self.cas[&name].certified_key().certificate.as_str());
         let (certificate, key) = &self.certificates[&certificate.chars().next().unwrap()];
-        let mut data = BTreeMap::from([(port.authorities, authorities.collect::<String>())]);
+        let mut data = BTreeMap::from([(port.cas, cas.collect::<String>())]);
         for keys in port.certificates {
             data.extend([(keys.0, certificate.clone()), (keys.1, key.clone())]);
         }
@@ -56,12 +53,12 @@ impl Pki {
             .collect()
     }
 
-    fn notation(&self, port: &Port, data: &SecretData) -> String {
-        let trusted = Bundle::new(&data[port.authorities].0);
-        let is_trusted = |(_, authority): &(&char, &Authority)| {
-            trusted.contains(&Bundle::new(authority.certified_key().certificate.as_bytes()))
+    fn notation(&self, port: &PortKeys, data: &SecretData) -> String {
+        let trusted = Bundle::new(&data[port.cas].0);
+        let is_trusted = |(_, ca): &(&char, &Authority)| {
+            trusted.contains(&Bundle::new(ca.certified_key().certificate.as_bytes()))
         };
-        let trusted = self.authorities.iter().filter(is_trusted).map(|(name, _)| name);
+        let trusted = self.cas.iter().filter(is_trusted).map(|(name, _)| name);
         let used = &data[port.certificates[0].0].0;
         let used = self
             .certificates
@@ -75,7 +72,7 @@ fn now() -> i64 {
     Timestamp::now().as_second()
 }
 
-/// Whether the authorities are loaded, and whether the certificates are used.
+/// Whether the CAs are loaded, and whether the certificates are used.
 const UPDATES: [(bool, bool); 4] = [(true, true), (true, false), (false, true), (false, false)];
 
 /// Every combination of a change with what the members have updated: what they get, and the step.
@@ -114,12 +111,9 @@ fn what_the_members_get_depends_on_what_they_have_followed() {
         ("AB a", " a", ["AB a Refused"; 4]),
     ] {
         for port in [CLIENT_PORT, PEER_PORT] {
-            for ((authorities, certificates), expected) in UPDATES.into_iter().zip(expected) {
+            for ((cas, certificates), expected) in UPDATES.into_iter().zip(expected) {
                 let mut data = pki.secret(&port, wanted);
-                let updated = MembersUpdated {
-                    authorities,
-                    certificates,
-                };
+                let updated = MembersUpdated { cas, certificates };
                 let step = port.stage(&pki.secret(&port, applied), &mut data, &[], updated, now());
                 let step = step.map_or_else(String::new, |step| format!(" {step:?}"));
                 let found = pki.notation(&port, &data) + &step;
@@ -133,7 +127,7 @@ fn what_the_members_get_depends_on_what_they_have_followed() {
 fn expired_certificates_are_not_kept() {
     let pki = Pki::new();
     let nobody = MembersUpdated {
-        authorities: false,
+        cas: false,
         certificates: false,
     };
     for (seconds, expected) in [
@@ -154,7 +148,7 @@ fn expired_certificates_are_not_kept() {
 fn a_certificate_that_lacks_a_host_of_the_old_one_waits_until_that_expires() {
     let pki = Pki::new();
     let all = MembersUpdated {
-        authorities: true,
+        cas: true,
         certificates: true,
     };
     let hosts = HOSTS.map(str::to_owned);
@@ -188,7 +182,7 @@ fn a_certificate_that_lacks_a_host_of_the_old_one_waits_until_that_expires() {
 fn a_certificate_without_a_readable_key_is_not_used() {
     let pki = Pki::new();
     let all = MembersUpdated {
-        authorities: true,
+        cas: true,
         certificates: true,
     };
     let (applied, mut data) = (pki.secret(&PEER_PORT, "A a"), pki.secret(&PEER_PORT, "A z"));
@@ -202,7 +196,7 @@ fn a_certificate_without_a_readable_key_is_not_used() {
 fn the_order_of_authorities_does_not_matter() {
     let pki = Pki::new();
     let all = MembersUpdated {
-        authorities: true,
+        cas: true,
         certificates: true,
     };
     let (applied, mut data) = (pki.secret(&PEER_PORT, "AB a"), pki.secret(&PEER_PORT, "BA a"));
@@ -216,7 +210,7 @@ fn the_order_of_authorities_does_not_matter() {
 struct Pod {
     /// What the kubelet has written last.
     files: usize,
-    /// With which authorities etcd has started.
+    /// With which CAs etcd has started.
     loaded: usize,
     /// `files` and `loaded` as the etcd-controller knows them.
     reported: (usize, usize),
@@ -233,7 +227,7 @@ struct World {
 /// All that can happen while certificates are replaced, in any order.
 struct Model {
     pki: Pki,
-    port: Port,
+    port: PortKeys,
     secrets: Vec<SecretData>,
     staged: BTreeMap<(usize, usize, bool, bool), usize>,
     accepted: BTreeMap<(usize, usize), bool>,
@@ -242,7 +236,7 @@ struct Model {
 }
 
 impl Model {
-    fn new(port: Port, reports_late: bool) -> Self {
+    fn new(port: PortKeys, reports_late: bool) -> Self {
         Self {
             pki: Pki::new(),
             port,
@@ -266,18 +260,13 @@ impl Model {
     }
 
     fn reconcile(&mut self, world: World) -> World {
-        let (authorities, certificate) = (self.port.authorities, self.port.certificates[0].0);
+        let (cas, certificate) = (self.port.cas, self.port.certificates[0].0);
         let all = |is: &dyn Fn((usize, usize)) -> bool| world.pods.iter().all(|pod| is(pod.reported));
         let updated = MembersUpdated {
-            authorities: all(&|(_, loaded)| self.is_same(loaded, world.applied, authorities)),
+            cas: all(&|(_, loaded)| self.is_same(loaded, world.applied, cas)),
             certificates: all(&|(files, _)| self.is_same(files, world.applied, certificate)),
         };
-        let key = (
-            world.applied,
-            world.wanted,
-            updated.authorities,
-            updated.certificates,
-        );
+        let key = (world.applied, world.wanted, updated.cas, updated.certificates);
         let applied = self.staged.get(&key).copied().unwrap_or_else(|| {
             let mut data = self.secrets[world.wanted].clone();
             self.port
@@ -327,22 +316,17 @@ impl Model {
         next
     }
 
-    /// Whether someone with the authorities of one Secret accepts the certificates of another.
-    fn accepts(&mut self, authorities: usize, certificates: usize) -> bool {
+    /// Whether someone with the CAs of one Secret accepts the certificates of another.
+    fn accepts(&mut self, cas: usize, certificates: usize) -> bool {
         let (port, secrets) = (&self.port, &self.secrets);
-        *self
-            .accepted
-            .entry((authorities, certificates))
-            .or_insert_with(|| {
-                let authorities = PortCertificates::read(port, &secrets[authorities])
-                    .unwrap()
-                    .authorities;
-                let certificates = PortCertificates::read(port, &secrets[certificates]).unwrap();
-                certificates.fit(&authorities, now())
-            })
+        *self.accepted.entry((cas, certificates)).or_insert_with(|| {
+            let cas = PortCertificates::read(port, &secrets[cas]).unwrap().cas;
+            let certificates = PortCertificates::read(port, &secrets[certificates]).unwrap();
+            certificates.fit(&cas, now())
+        })
     }
 
-    /// etcd has loaded its authorities, and stewards read theirs for each connection.
+    /// etcd has loaded its CAs, and stewards read theirs for each connection.
     fn check(&mut self, world: World) {
         for (one, other) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
             let (one, other) = (world.pods[one], world.pods[other]);
