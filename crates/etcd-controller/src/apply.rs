@@ -1,105 +1,44 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
 pub(crate) mod recovery;
-pub(crate) mod recreation;
+mod recreation;
+mod update;
 
 use api::{
-    conditions::shared::UNDECODABLE,
     labels::{self, COMPONENT, component},
     member_record,
     v1alpha1::Etcd,
 };
-use k8s_openapi::api::{
-    apps::v1::StatefulSet,
-    coordination::v1::Lease,
-    core::v1::{Secret, ServiceAccount},
-};
+use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease, core::v1::ServiceAccount};
 use kube::{
     Api, ResourceExt as _,
     api::{Patch, PatchParams},
-    core::DeserializeGuard,
     runtime::reflector::Store,
 };
 use operator::{
     Context, RequestError,
-    apply::{APPLIED_HASH, Applicable, ApplyError, Change},
-    children::{Deletion, delete, delete_orphans, is_controlled_by},
+    apply::Change,
+    children::{delete_orphans, is_controlled_by},
     reconcile::Guarded,
     request_error,
 };
 use serde_json::json;
-use service::{Reason, Retry};
 
-use self::recreation::delete_if_resized;
+use self::{recreation::delete_stateful_set_for_resize, update::mark_pending_update};
 use crate::{
     build::Objects,
+    children::{Child, apply_child, existing_or_created, kind_and_name},
+    context::StepContext,
+    error::{ChildError, ReconcileError},
     observe::caches::{Caches, cached},
-    ownership::{NotOwned, Ownership, ownership},
+    plan::Planned,
 };
-
-/// Why applying a child of an Etcd failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ChildError {
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error(transparent)]
-    NotOwned(#[from] NotOwned),
-    /// Finalizers hold the object.
-    #[error("the earlier {0} is still being deleted")]
-    PredecessorLeft(String),
-    /// The pods are those of etcd-druid, or of another program.
-    #[error(
-        "StatefulSet {0} wasn't created by Druid, and this version doesn't take over the pods of another operator. \
-         Nothing is changed: leave the cluster to the operator that created it, and bring its data over by a backup"
-    )]
-    TakeoverUnsupported(String),
-    /// Another program has written the object, or a version of Druid with another schema.
-    #[error("{child} can't be decoded: {error}. Nothing of it is changed: correct it or delete it")]
-    Undecodable {
-        /// Kind and name.
-        child: String,
-        error: String,
-    },
-    /// What the member has recorded can't be read.
-    #[error(
-        "{member} can't be decoded: {error}. Nothing is changed before it is corrected; if it is \
-         deleted, it is created again, and its steward reports its status again"
-    )]
-    MemberUndecodable {
-        /// Kind and name.
-        member: String,
-        error: String,
-    },
-    #[error(transparent)]
-    Request(#[from] RequestError),
-}
-
-impl Reason for ChildError {
-    fn reason(&self) -> &'static str {
-        match self {
-            Self::Apply(error) if error.is_rejection() => "Rejected",
-            Self::Apply(_) => "ApiServer",
-            Self::NotOwned(_) => "NotOurs",
-            Self::PredecessorLeft(_) => "PredecessorLeft",
-            Self::TakeoverUnsupported(_) => "TakeoverUnsupported",
-            Self::Undecodable { .. } | Self::MemberUndecodable { .. } => UNDECODABLE,
-            Self::Request(error) => error.reason(),
-        }
-    }
-
-    fn retry(&self) -> Retry {
-        match self {
-            Self::MemberUndecodable { .. } => Retry::OnChange,
-            _ => Retry::Backoff,
-        }
-    }
-}
 
 /// What an apply has changed, as kinds and names.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Changes {
-    pub created: Vec<String>,
-    pub updated: Vec<String>,
+pub(crate) struct Changes {
+    pub(crate) created: Vec<String>,
+    pub(crate) updated: Vec<String>,
 }
 
 impl Changes {
@@ -111,19 +50,27 @@ impl Changes {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.created.is_empty() && self.updated.is_empty()
     }
 }
 
-/// An object that an Etcd can control.
-pub trait Child: Applicable + 'static {}
-
-impl<K: Applicable + 'static> Child for K {}
+/// Applies the objects that were built for a plan, and returns which of them have changed.
+pub(crate) async fn apply(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    planned: &Planned,
+    mut objects: Objects,
+) -> Result<Changes, ReconcileError> {
+    let Planned { plan, update, .. } = planned;
+    update.record(&mut objects.stateful_set, &plan.etcd_image);
+    mark_pending_update(ctx, etcd, &mut objects.stateful_set, update).await?;
+    Ok(apply_objects(ctx.operator, ctx.caches, etcd, &objects).await?)
+}
 
 /// Applies the objects and deletes those that aren't built any more. The StatefulSet comes last, because its
 /// pods need all others.
-pub async fn apply(
+async fn apply_objects(
     context: &Context,
     caches: &Caches,
     etcd: &Etcd,
@@ -192,43 +139,6 @@ fn with_pull_secrets_of_others(caches: &Caches, wanted: &ServiceAccount) -> Serv
     wanted
 }
 
-/// Applies a Secret. One of an earlier Etcd isn't deleted, because all of its content is replaced.
-pub async fn apply_secret(
-    context: &Context,
-    wanted: &Secret,
-    existing: Option<&Secret>,
-) -> Result<(), ChildError> {
-    if let Some(existing) = existing {
-        ownership(existing, wanted)?;
-    }
-    context.applier.apply(wanted, existing).await?;
-    Ok(())
-}
-
-/// Refuses a StatefulSet that another program has created. To be called before anything is written:
-/// server-side apply would leave the other program's containers and volumes beside Druid's, and no pod of
-/// such a mixture can run.
-pub async fn refuse_takeover(
-    context: &Context,
-    caches: &Caches,
-    wanted: &StatefulSet,
-) -> Result<(), ChildError> {
-    let existing = match cached_child(&caches.stateful_sets, wanted)? {
-        Some(existing) => Some(existing),
-        None => read(context, wanted).await?,
-    };
-    let existing = match existing {
-        Some(existing) => without_predecessor(context, existing, wanted).await?,
-        None => None,
-    };
-    match existing {
-        Some(set) if !set.annotations().contains_key(APPLIED_HASH) => {
-            Err(ChildError::TakeoverUnsupported(wanted.name_any()))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// A record that can't be decoded must not be treated as one that has recorded nothing.
 fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildError> {
     for member in caches.members_of(etcd) {
@@ -244,18 +154,6 @@ fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildErro
         }
     }
     Ok(())
-}
-
-async fn apply_child<K: Child>(
-    context: &Context,
-    store: &Store<Guarded<K>>,
-    wanted: &K,
-) -> Result<(String, Change), ChildError> {
-    let change = match existing_or_created(context, store, wanted).await? {
-        Some(existing) => context.applier.apply(wanted, Some(&existing)).await?,
-        None => Change::Created,
-    };
-    Ok((kind_and_name(wanted), change))
 }
 
 /// Applies the Lease of a member, which may report there.
@@ -332,23 +230,6 @@ async fn end_rolling_updates(
     Ok(())
 }
 
-/// Deletes the StatefulSet without its pods, if only a new one can have the wanted size of volumes.
-async fn delete_stateful_set_for_resize(
-    context: &Context,
-    caches: &Caches,
-    etcd: &Etcd,
-    wanted: &StatefulSet,
-) -> Result<(), ChildError> {
-    let existing = cached_child(&caches.stateful_sets, wanted)?;
-    let Some(existing) = existing.filter(|set| is_controlled_by(set, etcd)) else {
-        return Ok(());
-    };
-    match delete_if_resized(context, &existing, wanted).await? {
-        Deletion::Done => Ok(()),
-        Deletion::Pending => Err(ChildError::PredecessorLeft(kind_and_name(wanted))),
-    }
-}
-
 /// Whether a member has run before, even if its EtcdMember is gone. Scaling out creates EtcdMembers before
 /// pods, and only a member that has run has a holder in its Lease.
 fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> bool {
@@ -414,77 +295,4 @@ async fn keep_only<'a, K: Child + Send + Sync>(
     let wanted: Vec<_> = wanted.into_iter().map(kube::ResourceExt::name_any).collect();
     let labels = labels::of_etcd(&etcd.name_any());
     delete_orphans(&context.client, cache, etcd, &labels, &wanted).await
-}
-
-/// The object that exists under the name of a wanted one. If there is none, the wanted one is created.
-///
-/// An object that isn't cached may exist all the same: the cache only holds objects with Druid's label, and the newest
-/// ones may be missing. So it is read if it turns out that it can't be created.
-async fn existing_or_created<K: Child>(
-    context: &Context,
-    store: &Store<Guarded<K>>,
-    wanted: &K,
-) -> Result<Option<K>, ChildError> {
-    let mut found = cached_child(store, wanted)?;
-    loop {
-        if let Some(existing) = found
-            && let Some(existing) = without_predecessor(context, existing, wanted).await?
-        {
-            return Ok(Some(existing));
-        }
-        if context.applier.create(wanted).await? {
-            return Ok(None);
-        }
-        found = read(context, wanted).await?;
-        if found.is_none() {
-            // It is gone again, or 409 had another reason, which this reports.
-            context.applier.apply(wanted, None).await?;
-            return Ok(None);
-        }
-    }
-}
-
-/// The cached object of the name of a wanted one.
-fn cached_child<K: Child>(store: &Store<Guarded<K>>, wanted: &K) -> Result<Option<K>, ChildError> {
-    let cached = cached(store, &wanted.namespace().unwrap_or_default(), &wanted.name_any());
-    match cached.as_deref() {
-        Some(DeserializeGuard(Ok(existing))) => Ok(Some(existing.clone())),
-        Some(DeserializeGuard(Err(invalid))) => Err(ChildError::Undecodable {
-            child: kind_and_name(wanted),
-            error: invalid.error.clone(),
-        }),
-        None => Ok(None),
-    }
-}
-
-/// Returns the object if it is this Etcd's. One of an earlier Etcd of this name is deleted: what its members have
-/// recorded must not be taken for this Etcd's.
-async fn without_predecessor<K: Child>(
-    context: &Context,
-    existing: K,
-    wanted: &K,
-) -> Result<Option<K>, ChildError> {
-    match ownership(&existing, wanted)? {
-        Ownership::Current => Ok(Some(existing)),
-        Ownership::Predecessor => match delete(&context.client, &existing).await? {
-            Deletion::Done => Ok(None),
-            Deletion::Pending => Err(ChildError::PredecessorLeft(kind_and_name(wanted))),
-        },
-    }
-}
-
-async fn read<K: Child>(context: &Context, wanted: &K) -> Result<Option<K>, ChildError> {
-    let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
-    let child = kind_and_name(wanted);
-    match api.get_opt(&wanted.name_any()).await {
-        Err(kube::Error::SerdeError(error)) => Err(ChildError::Undecodable {
-            child,
-            error: error.to_string(),
-        }),
-        result => Ok(result.map_err(request_error(format!("read {child}")))?),
-    }
-}
-
-fn kind_and_name<K: Child>(object: &K) -> String {
-    format!("{} {}", K::kind(&()), object.name_any())
 }

@@ -1,4 +1,4 @@
-//! Builds all objects of a cluster from the validated cluster alone. Pure.
+//! Builds all objects of a cluster from the validated cluster and the plan. Pure.
 
 pub mod config;
 pub mod disruption_budget;
@@ -18,7 +18,10 @@ use k8s_openapi::api::{
 };
 use kube::api::ObjectMeta;
 
-use crate::cluster::{MemberObjects, ValidatedCluster};
+use crate::{
+    cluster::{MemberObjects, Plan, ValidatedCluster},
+    error::EncodeError,
+};
 
 /// The objects of a cluster, but for Secrets with certificates: those are renewed even while the spec isn't
 /// reconciled.
@@ -45,30 +48,30 @@ pub struct Objects {
 }
 
 /// Builds all objects.
-pub fn build(cluster: &ValidatedCluster) -> Result<Objects, config::EncodeError> {
+pub fn build(cluster: &ValidatedCluster, plan: &Plan) -> Result<Objects, EncodeError> {
     Ok(Objects {
         service_account: rbac::service_account(cluster),
-        role: rbac::role(cluster),
+        role: rbac::role(cluster, plan),
         role_binding: rbac::role_binding(cluster),
-        config_map: config::config_map(cluster)?,
+        config_map: config::planned_config_map(cluster, plan)?,
         peer_service: services::peer(cluster),
         client_service: services::client(cluster),
-        disruption_budget: disruption_budget::disruption_budget(cluster),
-        leases: (0..cluster.replicas)
-            .map(|ordinal| members::lease(cluster, ordinal))
+        disruption_budget: disruption_budget::disruption_budget(cluster, plan),
+        leases: (0..plan.replicas)
+            .map(|ordinal| members::lease(cluster, plan, ordinal))
             .collect(),
-        snapshot_leases: members::snapshot_leases(cluster),
-        member_objects: cluster.member_objects,
-        members: (0..cluster.replicas)
-            .filter(|_| cluster.member_objects.include_etcd_members())
-            .map(|ordinal| members::member(cluster, ordinal))
+        snapshot_leases: members::snapshot_leases(cluster, plan),
+        member_objects: plan.member_objects,
+        members: (0..plan.replicas)
+            .filter(|_| plan.member_objects.include_etcd_members())
+            .map(|ordinal| members::member(cluster, plan, ordinal))
             .collect(),
-        stateful_set: stateful_set::stateful_set(cluster),
+        stateful_set: stateful_set::stateful_set(cluster, plan),
     })
 }
 
 /// Metadata of an object that the Etcd controls.
-pub(crate) fn meta(cluster: &ValidatedCluster, component: &str, name: String) -> ObjectMeta {
+fn meta(cluster: &ValidatedCluster, component: &str, name: String) -> ObjectMeta {
     ObjectMeta {
         labels: Some(labels::of_component(&cluster.name, component, &name)),
         name: Some(name),

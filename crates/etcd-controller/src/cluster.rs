@@ -23,7 +23,7 @@ use k8s_openapi::{
 use operator::store::StoreMounts;
 use serde_json::{Map, Value};
 
-use crate::{Images, progress::Progress};
+use crate::{config::Images, progress::Progress};
 
 /// The data of a Secret.
 pub type SecretData = BTreeMap<String, ByteString>;
@@ -36,14 +36,8 @@ pub struct ValidatedCluster {
     pub uid: String,
     /// The Etcd as the controller of the objects.
     pub owner: OwnerReference,
-    /// Members to run now; 0 while the cluster hibernates. `scaling` sets it while it differs from the spec.
-    pub replicas: u32,
-    /// Members that vote, or will as soon as the cluster has formed, without the one that leaves.
-    pub voters: u32,
-    /// The ordinal of the member that scaling in removes.
-    pub leaving: Option<u32>,
-    /// Whether the client Service leads to the members.
-    pub accepts_clients: bool,
+    /// `spec.replicas`; 0 asks for hibernation. [`Plan::replicas`] is the number of members to run now.
+    pub wanted_replicas: u32,
     /// See [`names::member`].
     pub member_name_prefix: Option<String>,
     /// Whether members have formed the cluster already: new ones join them.
@@ -52,8 +46,7 @@ pub struct ValidatedCluster {
     pub is_forming: bool,
     /// The StatefulSet that was applied last.
     pub applied: Option<StatefulSet>,
-    /// Where the members report.
-    pub member_objects: MemberObjects,
+
     pub images: Images,
     pub ports: Ports,
     pub tls: Tls,
@@ -75,9 +68,45 @@ impl ValidatedCluster {
     pub fn member_name(&self, ordinal: u32) -> String {
         names::member(&self.name, self.member_name_prefix.as_deref(), ordinal)
     }
+
+    /// Whether the spec wants members that serve clients, and no hibernation.
+    pub fn wants_members(&self) -> bool {
+        self.wanted_replicas > 0
+    }
 }
 
-/// The kinds of objects in which members report. See [`crate::observe::member_objects`].
+/// What to apply in this reconcile. It differs from the [`ValidatedCluster`] while a change takes several steps.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// Number of members to run; 0 while the cluster hibernates.
+    pub replicas: u32,
+    /// Number of members that vote, or will as soon as the cluster has formed, without the one that leaves.
+    pub voters: u32,
+    /// The ordinal of the member that scaling in removes.
+    pub leaving: Option<u32>,
+    /// The image of etcd in the pod template.
+    pub etcd_image: String,
+    /// Size of the volumes that the StatefulSet creates, in bytes.
+    pub capacity: u64,
+    /// Where the members report.
+    pub member_objects: MemberObjects,
+}
+
+impl Plan {
+    /// The plan for a cluster in which no change is under way: everything is as the spec wants it.
+    pub fn settled(cluster: &ValidatedCluster) -> Self {
+        Self {
+            replicas: cluster.wanted_replicas,
+            voters: cluster.wanted_replicas,
+            leaving: None,
+            etcd_image: cluster.images.etcd.clone(),
+            capacity: cluster.volume.capacity,
+            member_objects: MemberObjects::default(),
+        }
+    }
+}
+
+/// The kinds of objects in which members report. The feature gate `EtcdMember` chooses them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MemberObjects {
     #[default]

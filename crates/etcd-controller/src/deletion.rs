@@ -9,7 +9,7 @@ use api::{
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
-    Api, Resource as _, ResourceExt as _,
+    Api, Client, Resource as _, ResourceExt as _,
     api::{DeleteParams, ListParams},
     runtime::controller::Action,
 };
@@ -18,14 +18,17 @@ use tokio::time::sleep;
 use tracing::info;
 
 use crate::{
-    controller::{EtcdController, ReconcileError},
-    observe::caches::cached,
-    report::ReconcileOutcome,
+    children::claims::delete_all_claims,
+    config::Config,
+    context::StepContext,
+    error::ReconcileError,
+    observe::{caches::cached, pods::list_pods},
+    report::{status::ReconcileOutcome, write_status},
     tls::condition,
 };
 
 /// Watches report when children are gone. This is for an event that was missed.
-const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+const RECHECK_AFTER: Duration = Duration::from_secs(30);
 /// No watch reports when pods without a StatefulSet are gone.
 const TERMINATION_INTERVAL: Duration = Duration::from_secs(2);
 /// The caches show a deletion so soon after its request. Each object that disappears triggers a reconcile, which would
@@ -36,125 +39,125 @@ const CACHE_DELAY: Duration = Duration::from_millis(50);
 /// references of its children.
 const ORPHAN_FINALIZER: &str = "orphan";
 
-impl EtcdController {
-    /// Deletes the StatefulSet with its pods, then what the members have recorded, and removes the finalizer once they are
-    /// gone. Kubernetes deletes all other children after the Etcd.
-    pub(crate) async fn delete(&self, etcd: &Etcd) -> Result<Action, ReconcileError> {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
-        if !etcd.finalizers().iter().any(|name| name == finalizer::DRUID) {
-            return Ok(Action::await_change());
-        }
-        self.forget_secrets(etcd);
-        self.metrics.forget(etcd);
-        let uid = etcd.uid().unwrap_or_default();
-        self.snapshot_attempts.forget(&uid);
-        self.raft_snapshots.forget(&uid);
-        self.rollout_limit.finish(&uid);
-        let set = cached(&self.caches.stateful_sets, &namespace, &name);
-        if self.keeps_children(etcd, set.as_deref()).await? {
-            self.release(etcd).await?;
-            info!("deleted; its children stay");
-            return Ok(Action::await_change());
-        }
-        if let Some(set) = set {
-            if set.meta().deletion_timestamp.is_none() {
-                let tls_ready = condition::reported(etcd);
-                self.write_status(etcd, &ReconcileOutcome::Deleting, tls_ready)
-                    .await?;
-                self.delete_stateful_set(&set).await?;
-                sleep(CACHE_DELAY).await;
-            }
-            return Ok(Action::requeue(RESYNC_INTERVAL));
-        }
-        let members = self.caches.etcd_members_of(etcd);
-        let leases = self.caches.record_leases_of(etcd);
-        let has_begun = |member: &Arc<Guarded<EtcdMember>>| member.meta().deletion_timestamp.is_some();
-        let are_deleted = members.iter().all(has_begun) && leases.is_empty();
-        if !are_deleted && self.delete_orphaned_pods(etcd).await? {
-            return Ok(Action::requeue(TERMINATION_INTERVAL));
-        }
-        // An Etcd that is created under this name afterwards must not find what these members have recorded.
-        if !members.is_empty() || !leases.is_empty() {
-            for lease in &leases {
-                children::delete(&self.context.client, &**lease).await?;
-            }
-            if !members.iter().all(has_begun) {
-                self.delete_etcd_members(etcd).await?;
-                sleep(CACHE_DELAY).await;
-            }
-            return Ok(Action::requeue(RESYNC_INTERVAL));
-        }
-        if etcd.spec.deletes_claims_when_deleted() {
-            self.delete_all_claims(etcd).await?;
-        }
-        self.release(etcd).await?;
-        info!("deleted; backups stay");
-        Ok(Action::await_change())
-    }
+/// Deletes the StatefulSet with its pods, then what the members have recorded, and removes the finalizer once they are
+/// gone. Kubernetes deletes all other children after the Etcd.
+pub(crate) async fn finalize(
+    ctx: StepContext<'_>,
+    config: &Config,
+    etcd: &Etcd,
+) -> Result<Action, ReconcileError> {
+    let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
 
-    async fn release(&self, etcd: &Etcd) -> Result<(), RequestError> {
-        let removed = finalizers::remove(&self.context.client, etcd, finalizer::DRUID).await;
-        removed.map(drop).map_err(request_error("remove the finalizer"))
+    let set = cached(&ctx.caches.stateful_sets, &namespace, &name);
+    if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
+        release(ctx.client(), etcd).await?;
+        info!("deleted; its children stay");
+        return Ok(Action::await_change());
     }
-
-    /// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have released its children already.
-    async fn keeps_children(
-        &self,
-        etcd: &Etcd,
-        set: Option<&Guarded<StatefulSet>>,
-    ) -> Result<bool, RequestError> {
-        if etcd.finalizers().iter().any(|name| name == ORPHAN_FINALIZER) {
-            return Ok(true);
+    if let Some(set) = set {
+        if set.meta().deletion_timestamp.is_none() {
+            let tls_ready = condition::reported(etcd);
+            write_status(ctx, config, etcd, &ReconcileOutcome::Deleting, tls_ready).await?;
+            delete_stateful_set(ctx.client(), &set).await?;
+            sleep(CACHE_DELAY).await;
         }
-        let Some(set) = set.filter(|set| set.meta().deletion_timestamp.is_none()) else {
-            return Ok(false);
-        };
-        // The cache may still have the owner.
-        let api =
-            Api::<StatefulSet>::namespaced(self.context.client.clone(), &set.namespace().unwrap_or_default());
-        let live = api.get_metadata_opt(&set.name_any()).await;
-        let live = live.map_err(request_error("read the StatefulSet"))?;
-        Ok(live.is_some_and(|set| children::controller_of(&set).is_none()))
+        return Ok(Action::requeue(RECHECK_AFTER));
     }
-
-    /// Pods outlive a StatefulSet that was deleted to enlarge its volumes. Returns whether there are any.
-    async fn delete_orphaned_pods(&self, etcd: &Etcd) -> Result<bool, RequestError> {
-        let mut pods = self.list_pods(etcd).await?;
-        pods.retain(|pod| children::controller_of(pod).is_none());
-        for pod in &pods {
-            if pod.metadata.deletion_timestamp.is_none() {
-                children::delete(&self.context.client, pod).await?;
-            }
+    let members = ctx.caches.etcd_members_of(etcd);
+    let leases = ctx.caches.record_leases_of(etcd);
+    let has_begun = |member: &Arc<Guarded<EtcdMember>>| member.meta().deletion_timestamp.is_some();
+    let are_deleted = members.iter().all(has_begun) && leases.is_empty();
+    if !are_deleted && delete_orphaned_pods(ctx.client(), etcd).await? {
+        return Ok(Action::requeue(TERMINATION_INTERVAL));
+    }
+    // An Etcd that is created under this name afterwards must not find what these members have recorded.
+    if !members.is_empty() || !leases.is_empty() {
+        for lease in &leases {
+            children::delete(ctx.client(), &**lease).await?;
         }
-        Ok(!pods.is_empty())
+        if !members.iter().all(has_begun) {
+            delete_etcd_members(ctx.client(), etcd).await?;
+            sleep(CACHE_DELAY).await;
+        }
+        return Ok(Action::requeue(RECHECK_AFTER));
     }
-
-    /// Deletes all EtcdMembers with one request, also those without an owner or that can't be decoded.
-    async fn delete_etcd_members(&self, etcd: &Etcd) -> Result<(), RequestError> {
-        let namespace = etcd.namespace().unwrap_or_default();
-        let api = Api::<Record>::namespaced(self.context.client.clone(), &namespace);
-        // The same objects as in the cache.
-        let selector = format!(
-            "{}={},{}={}",
-            labels::MANAGED_BY,
-            labels::MANAGED_BY_VALUE,
-            labels::OWNED_BY,
-            etcd.name_any()
-        );
-        let of_etcd = ListParams::default().labels(&selector);
-        info!("deleting the EtcdMembers");
-        let deleted = api.delete_collection(&DeleteParams::background(), &of_etcd).await;
-        deleted.map(drop).map_err(request_error("delete the EtcdMembers"))
+    if etcd.spec.deletes_claims_when_deleted() {
+        delete_all_claims(ctx.client(), etcd).await?;
     }
+    release(ctx.client(), etcd).await?;
+    info!("deleted; backups stay");
+    Ok(Action::await_change())
+}
 
-    /// Deletes in the foreground: the StatefulSet exists until its pods are gone.
-    async fn delete_stateful_set(&self, set: &Guarded<StatefulSet>) -> Result<(), RequestError> {
-        let namespace = set.namespace().unwrap_or_default();
-        let api = Api::<StatefulSet>::namespaced(self.context.client.clone(), &namespace);
-        match api.delete(&set.name_any(), &DeleteParams::foreground()).await {
-            Ok(_) => Ok(()),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(request_error("delete the StatefulSet")(error)),
+async fn release(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+    let removed = finalizers::remove(client, etcd, finalizer::DRUID).await;
+    removed.map(drop).map_err(request_error("remove the finalizer"))
+}
+
+/// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have released its children already.
+async fn keeps_children(
+    client: &Client,
+    etcd: &Etcd,
+    set: Option<&Guarded<StatefulSet>>,
+) -> Result<bool, RequestError> {
+    if etcd.finalizers().iter().any(|name| name == ORPHAN_FINALIZER) {
+        return Ok(true);
+    }
+    let Some(set) = set.filter(|set| set.meta().deletion_timestamp.is_none()) else {
+        return Ok(false);
+    };
+    // The cache may still have the owner.
+    let api = Api::<StatefulSet>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
+    let live = api.get_metadata_opt(&set.name_any()).await;
+    let live = live.map_err(request_error("read the StatefulSet"))?;
+    Ok(live.is_some_and(|set| children::controller_of(&set).is_none()))
+}
+
+/// Pods outlive a StatefulSet that was deleted to enlarge its volumes. Returns whether there are any.
+async fn delete_orphaned_pods(client: &Client, etcd: &Etcd) -> Result<bool, RequestError> {
+    let mut pods = list_pods(client, etcd).await?;
+    pods.retain(|pod| children::controller_of(pod).is_none());
+    for pod in &pods {
+        if pod.metadata.deletion_timestamp.is_none() {
+            children::delete(client, pod).await?;
         }
     }
+    Ok(!pods.is_empty())
+}
+
+/// Deletes all EtcdMembers with one request, also those without an owner or that can't be decoded.
+async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+    let namespace = etcd.namespace().unwrap_or_default();
+    let api = Api::<Record>::namespaced(client.clone(), &namespace);
+    // The same objects as in the cache.
+    let selector = format!(
+        "{}={},{}={}",
+        labels::MANAGED_BY,
+        labels::MANAGED_BY_VALUE,
+        labels::OWNED_BY,
+        etcd.name_any()
+    );
+    let of_etcd = ListParams::default().labels(&selector);
+    info!("deleting the EtcdMembers");
+    let deleted = api.delete_collection(&DeleteParams::background(), &of_etcd).await;
+    deleted.map(drop).map_err(request_error("delete the EtcdMembers"))
+}
+
+/// Deletes in the foreground: the StatefulSet exists until its pods are gone.
+async fn delete_stateful_set(client: &Client, set: &Guarded<StatefulSet>) -> Result<(), RequestError> {
+    let namespace = set.namespace().unwrap_or_default();
+    let api = Api::<StatefulSet>::namespaced(client.clone(), &namespace);
+    match api.delete(&set.name_any(), &DeleteParams::foreground()).await {
+        Ok(_) => Ok(()),
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(error) => Err(request_error("delete the StatefulSet")(error)),
+    }
+}
+
+/// The finalizer keeps the Etcd until its children are deleted.
+pub(crate) async fn ensure_finalizer(client: &Client, etcd: &Etcd) -> Result<(), ReconcileError> {
+    let etcd = finalizers::add(client, etcd, finalizer::DRUID)
+        .await
+        .map_err(request_error("add the finalizer"))?;
+    etcd.map(|_| ()).ok_or(ReconcileError::Gone)
 }

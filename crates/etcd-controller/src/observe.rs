@@ -1,8 +1,10 @@
-//! Reads the state of a cluster.
+//! Reads the state of a cluster, from the caches and from the API server. Nothing here writes.
 
-pub mod caches;
+pub(crate) mod caches;
 pub(crate) mod certificate_sources;
 pub mod dereference;
-pub mod member_objects;
+pub(crate) mod member_objects;
 pub(crate) mod pods;
-pub mod recent_secrets;
+pub(crate) mod recent_secrets;
+pub(crate) mod stateful_set;
+pub(crate) mod watches;

@@ -1,8 +1,11 @@
-//! The annotation with which users request a reconcile of the spec, or another CA.
+//! What users request of an Etcd, by annotation or with a new spec.
 
 use api::{
-    labels::annotation::{
-        OPERATION, OPERATION_DROP_OLD_CA, OPERATION_LEGACY, OPERATION_RECONCILE, OPERATION_ROTATE_CA,
+    labels::{
+        self,
+        annotation::{
+            OPERATION, OPERATION_DROP_OLD_CA, OPERATION_LEGACY, OPERATION_RECONCILE, OPERATION_ROTATE_CA,
+        },
     },
     v1alpha1::Etcd,
 };
@@ -12,11 +15,12 @@ use kube::{
 };
 use operator::{RequestError, request_error};
 use serde_json::json;
+use tracing::debug;
 
 use crate::pki::ca_set::CaRequest;
 
 /// The annotation that requests a reconcile, in either spelling.
-pub fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
+pub(crate) fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
     annotation_with(etcd, OPERATION_RECONCILE)
 }
 
@@ -40,7 +44,7 @@ fn annotation_with(etcd: &Etcd, operation: &str) -> Option<&'static str> {
 
 /// Removes the annotation after the reconcile that it requested. If the spec has changed since, the
 /// annotation stays for the next reconcile.
-pub async fn clear_operation_annotation(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+pub(crate) async fn clear_operation_annotation(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     clear(client, etcd, OPERATION_RECONCILE).await
 }
 
@@ -71,4 +75,32 @@ pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Resu
         }
     }
     Ok(())
+}
+
+/// Whether the spec must not be reconciled, and no pod be replaced.
+pub(crate) fn is_suspended(etcd: &Etcd) -> bool {
+    let annotation = labels::annotation::SUSPEND_SPEC_RECONCILE;
+    let is_suspended = etcd.annotations().contains_key(annotation);
+    if is_suspended {
+        debug!("suspended by annotation");
+    }
+    is_suspended
+}
+
+pub(crate) fn observed_generation(etcd: &Etcd) -> Option<i64> {
+    etcd.status.as_ref()?.observed_generation
+}
+
+/// Whether the current spec has been reconciled before.
+pub(crate) fn is_observed(etcd: &Etcd) -> bool {
+    let observed = observed_generation(etcd);
+    observed.is_some() && observed == etcd.metadata.generation
+}
+
+/// Whether the spec is reconciled now. Without `auto_reconcile`, an annotation has to request it. During a recovery,
+/// objects are repaired, but a new spec waits.
+pub(crate) fn may_reconcile_spec(etcd: &Etcd, auto_reconcile: bool) -> bool {
+    let is_new = observed_generation(etcd).is_none();
+    let is_wanted = auto_reconcile || is_new || requested_operation(etcd).is_some();
+    is_wanted && (etcd.recovery().is_none() || is_observed(etcd))
 }

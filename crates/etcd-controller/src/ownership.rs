@@ -1,7 +1,7 @@
 //! Who controls an object that has the name of a child of an Etcd. Server-side apply would make the Etcd its
 //! controller, and Kubernetes would delete it together with the Etcd, whoever created it. Pure.
 
-use api::labels;
+use api::{labels, v1alpha1::Etcd};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt as _};
 use operator::children::controller_of;
@@ -20,7 +20,7 @@ pub struct NotOwned {
 
 /// Which Etcd an existing object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ownership {
+pub(crate) enum Ownership {
     /// This one, which is its controller or may become it: the object has none, and the labels of this Etcd's
     /// children.
     Current,
@@ -29,7 +29,10 @@ pub enum Ownership {
 }
 
 /// Finds out which Etcd the object `existing` belongs to. `wanted` is what is built under the same name.
-pub fn ownership<K: Resource<DynamicType = ()>>(existing: &K, wanted: &K) -> Result<Ownership, NotOwned> {
+pub(crate) fn ownership<K: Resource<DynamicType = ()>>(
+    existing: &K,
+    wanted: &K,
+) -> Result<Ownership, NotOwned> {
     let not_owned = |cause: String| NotOwned {
         kind: K::kind(&()).into_owned(),
         name: wanted.name_any(),
@@ -63,6 +66,12 @@ fn same_labels(existing: &ObjectMeta, wanted: &ObjectMeta) -> bool {
         .all(|key| label(wanted, key).is_some() && label(existing, key) == label(wanted, key))
 }
 
+/// Whether Druid's finalizer holds the Etcd. It is added before the StatefulSet is created.
+pub(crate) fn has_finalizer(etcd: &Etcd) -> bool {
+    etcd.finalizers()
+        .iter()
+        .any(|name| name == labels::finalizer::DRUID)
+}
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::ServiceAccount;

@@ -5,18 +5,18 @@ use std::time::Duration;
 use service::{Reason, error_chain};
 use steward_client::StewardError;
 
-/// Watches report most changes that a step waits for, but not those in etcd.
+/// How often a step under way is checked: no watch reports changes within etcd.
 const CONTINUE_AFTER: Duration = Duration::from_secs(2);
-/// Reports of the members wake the controller. This is for one that was missed, and for Secrets that are corrected.
+/// How often a waiting change is checked, in case a member's report was missed or a Secret was corrected.
 const RECHECK_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Progress {
+pub(crate) enum Progress {
     Done,
     /// The next step follows. The text says what is under way.
-    InProgress(String),
-    /// The same, and no pod is replaced meanwhile: its template is about to change again.
+    UnderWay(String),
+    /// A step is under way, and no serving pod is replaced meanwhile: the template is about to change again.
     Preparing(String),
     /// The next step follows when the members have followed this one, which their EtcdMembers show.
     WaitingForMembers(String),
@@ -41,7 +41,7 @@ impl Progress {
             Self::Done => 0,
             Self::NotRenewed { .. } => 1,
             Self::WaitingForMembers(_) => 2,
-            Self::InProgress(_) => 3,
+            Self::UnderWay(_) => 3,
             Self::Preparing(_) => 4,
             Self::Blocked { .. } => 5,
         };
@@ -73,8 +73,11 @@ impl Progress {
         match self {
             Self::Done => None,
             Self::WaitingForMembers(_) | Self::NotRenewed { .. } => Some(RECHECK_AFTER),
-            Self::InProgress(_) | Self::Preparing(_) => Some(CONTINUE_AFTER),
+            Self::UnderWay(_) | Self::Preparing(_) => Some(CONTINUE_AFTER),
             Self::Blocked { .. } => Some(RETRY_AFTER),
         }
     }
 }
+
+/// Every Etcd is reconciled this often, because no watch reports changes of Secrets.
+pub(crate) const RESYNC_INTERVAL: Duration = Duration::from_mins(30);

@@ -1,380 +1,74 @@
-//! The part of an Etcd's status that the etcd-controller writes. Times only change together with something
-//! else, so that a reconcile without news writes nothing. Pure.
+//! Reports the outcome of a reconcile in the status of the Etcd, and in Events.
 
-use std::{collections::BTreeSet, sync::Arc};
+pub(crate) mod status;
 
-use api::{
-    conditions::member,
-    labels::{self, annotation},
-    member_record, names,
-    v1alpha1::{
-        Condition, Etcd, EtcdMember, EtcdMemberStatus, LastError, LastOperation, LastOperationState,
-        LastOperationType, MemberRole, find_condition,
-    },
+use api::v1alpha1::{Condition, Etcd};
+use kube::ResourceExt as _;
+use operator::{Context, cache::decoded};
+use service::{Reason as _, error_chain};
+use tracing::info;
+
+use self::status::ReconcileOutcome;
+use crate::{
+    apply::Changes, config::Config, context::StepContext, error::ReconcileError,
+    etcd_version::MemberVersions, operation::is_observed, progress::Progress, validate::version::target,
 };
-use jiff::Timestamp;
-use k8s_openapi::{api::coordination::v1::Lease, apimachinery::pkg::apis::meta::v1::Time};
-use kube::{Resource as _, ResourceExt as _};
-use operator::reconcile::Guarded;
-use serde_json::{Value, json};
 
-use crate::{etcd_version::EtcdVersion, progress::Progress};
-
-/// Fields of the status that this controller owns.
-pub const STATUS_FIELDS: &[&str] = &[
-    "observedGeneration",
-    "selector",
-    "etcd",
-    "memberRefs",
-    "lastOperation",
-    "lastErrors",
-    "targetVersion",
-    "conditions",
-];
-
-/// Code in `lastErrors`: a member can't run with its new configuration.
-const MEMBER_CANNOT_FOLLOW: &str = "MemberCannotFollow";
-
-/// How a reconcile ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReconcileOutcome {
-    Succeeded,
-    /// The Etcd is being deleted, and its pods still run.
-    Deleting,
-    /// The spec must not be reconciled now. Only conditions may have changed.
-    Skipped,
-    /// All objects are applied, and further steps follow.
-    Unfinished(Progress),
-    /// All objects are applied, but members refuse their new configuration.
-    ConfigurationRefused {
-        description: String,
-    },
-    Failed {
-        /// The reason of the error.
-        code: &'static str,
-        description: String,
-    },
-}
-
-impl ReconcileOutcome {
-    /// Code and description of the error, if there is one.
-    pub fn error(&self) -> Option<(&'static str, &str)> {
-        match self {
-            Self::Succeeded
-            | Self::Deleting
-            | Self::Skipped
-            | Self::Unfinished(
-                Progress::Done
-                | Progress::InProgress(_)
-                | Progress::Preparing(_)
-                | Progress::WaitingForMembers(_),
-            ) => None,
-            Self::ConfigurationRefused { description } => Some((MEMBER_CANNOT_FOLLOW, description)),
-            Self::Failed { code, description }
-            | Self::Unfinished(
-                Progress::Blocked { code, description } | Progress::NotRenewed { code, description },
-            ) => Some((code, description)),
-        }
-    }
-}
-
-/// The part of an Etcd whose changes wake this controller. Most of the status is written by controllers that follow it.
-pub fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
-    let meta = etcd.meta();
-    let status = etcd.0.as_ref().ok().and_then(|etcd| etcd.status.as_ref());
-    // The next step of a change follows when this one is reported.
-    let step = status
-        .and_then(|status| status.last_operation.as_ref())
-        .filter(|last| last.state == LastOperationState::Processing)
-        .map(|last| last.description.clone());
-    (
-        etcd.0.is_ok(),
-        meta.generation,
-        meta.annotations.clone(),
-        meta.deletion_timestamp.clone(),
-        status.and_then(|status| status.version.clone()),
-        status.and_then(|status| status.recovery.clone()),
-        step,
-        // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
-        status.is_some_and(|status| !status.last_errors.is_empty()),
-    )
-}
-
-/// The same for a Lease: what a member records there in place of an EtcdMember.
-pub fn watched_part_of_lease(lease: &Guarded<Lease>) -> impl PartialEq + use<> {
-    let record = member_record::choose(None::<Guarded<EtcdMember>>, lease.0.as_ref().ok());
-    let has_status = lease.0.as_ref().is_ok_and(member_record::has_status);
-    (has_status, record.as_ref().map(watched_part_of_member))
-}
-
-/// The part of an EtcdMember whose changes wake this controller.
-pub fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
-    let status = member.0.as_ref().ok().and_then(|member| member.status.as_ref());
-    let decodable = member.0.is_ok();
-    let recorded = status.map(|status| (status.cluster_id.is_some(), status.peer_tls_enabled));
-    // A rollout waits until members serve, have caught up, and don't restart.
-    let serves = status.map(|status| {
-        let is_true = |type_| find_condition(&status.conditions, type_).is_some_and(Condition::is_true);
-        let has_caught_up = status.behind.unwrap_or(0) == 0;
-        (is_true(member::READY), is_true(member::RESTARTING), has_caught_up)
-    });
-    let refusal = status
-        .and_then(configuration_refusal)
-        .map(|condition| condition.message.clone());
-    // Whether the member counts as a voter, and whether it may be removed.
-    let membership = [annotation::CREATE_AS_LEARNER, annotation::LEAVES_CLUSTER]
-        .map(|annotation| member.annotations().contains_key(annotation));
-    let is_learner = status.is_some_and(|status| status.role == Some(MemberRole::Learner));
-    let versions = status.map(|status| {
-        let EtcdMemberStatus {
-            etcd_version,
-            storage_version,
-            downgrade_target,
-            ..
-        } = status;
-        [etcd_version, storage_version, downgrade_target].map(Clone::clone)
-    });
-    // Steps of TLS wait until all members have followed.
-    let followed = status.map(|status| {
-        let certificates = (
-            status.observed_tls_hash.clone(),
-            status.observed_certificates_hash.clone(),
-        );
-        (
-            status.observed_config_hash.clone(),
-            certificates,
-            status.client_tls_enabled,
-        )
-    });
-    (
-        decodable,
-        recorded,
-        serves,
-        refusal,
-        membership,
-        [annotation::RECOVERY, annotation::WANTED_CONFIG_HASH]
-            .map(|key| member.annotations().get(key).cloned()),
-        (is_learner, followed, versions),
-    )
-}
-
-/// The condition with which a member reports that it can't run with its new configuration.
-fn configuration_refusal(status: &EtcdMemberStatus) -> Option<&Condition> {
-    let mut conditions = status.conditions.iter();
-    conditions.find(|condition| condition.reason == member::PEER_TLS_MISMATCH && !condition.is_true())
-}
-
-/// The outcome after everything has been applied.
-pub fn outcome_of_members(members: &[Arc<EtcdMember>]) -> ReconcileOutcome {
-    let refusals = members.iter().filter_map(|member| {
-        let condition = configuration_refusal(member.status.as_ref()?)?;
-        Some(format!("{}: {}", member.name_any(), condition.message))
-    });
-    let mut refusals: Vec<_> = refusals.collect();
-    refusals.sort();
-    if refusals.is_empty() {
-        return ReconcileOutcome::Succeeded;
-    }
-    ReconcileOutcome::ConfigurationRefused {
-        description: refusals.join("; "),
-    }
-}
-
-/// The fields of the status that this controller owns. `members` are the names of the EtcdMembers, unless the members
-/// report elsewhere; `target` is the version of etcd that they change to.
-pub fn status(
+/// Writes the status, and publishes an Event for an error that the status doesn't have yet.
+pub(crate) async fn report(
+    ctx: StepContext<'_>,
+    config: &Config,
     etcd: &Etcd,
-    members: Option<BTreeSet<String>>,
-    outcome: &ReconcileOutcome,
-    target: Option<EtcdVersion>,
+    result: &Result<Progress, ReconcileError>,
     tls_ready: Option<Condition>,
-) -> Value {
-    let previous = etcd.status.clone().unwrap_or_default();
-    let is_finished = matches!(
-        outcome,
-        ReconcileOutcome::Succeeded | ReconcileOutcome::ConfigurationRefused { .. }
-    );
-    let members = members.map_or_else(BTreeSet::new, |mut members| {
-        if is_finished {
-            // The cache may lack those that were just created.
-            let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
-            let wanted = 0..u32::try_from(etcd.spec.replicas).unwrap_or(0);
-            members.extend(wanted.map(|ordinal| names::member(&name, prefix, ordinal)));
+) -> Result<(), ReconcileError> {
+    let outcome = match result {
+        Ok(Progress::Done) => status::outcome_of_members(&decoded(ctx.caches.members_of(etcd))),
+        Ok(progress) => ReconcileOutcome::Unfinished(progress.clone()),
+        Err(error) => ReconcileOutcome::Failed {
+            code: error.reason(),
+            description: error_chain(error),
+        },
+    };
+    if let Some((code, description)) = outcome.error() {
+        let status = etcd.status.as_ref();
+        let mut reported = status.iter().flat_map(|status| &status.last_errors);
+        if reported.all(|error| error.description != description) {
+            let events = &ctx.operator.events;
+            events.warning(etcd, "Reconcile", code, description).await;
         }
-        members
+    }
+    write_status(ctx, config, etcd, &outcome, tls_ready).await
+}
+
+/// Publishes an Event if objects were missing although the spec had been reconciled before.
+pub(crate) async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
+    if !changes.is_empty() {
+        info!(created = ?changes.created, updated = ?changes.updated, "applied");
+    }
+    if is_observed(etcd) && !changes.created.is_empty() {
+        let note = format!("created missing objects: {}", changes.created.join(", "));
+        let events = &context.events;
+        events.normal(etcd, "Reconcile", "Repaired", note).await;
+    }
+}
+
+pub(crate) async fn write_status(
+    ctx: StepContext<'_>,
+    config: &Config,
+    etcd: &Etcd,
+    outcome: &ReconcileOutcome,
+    tls_ready: Option<Condition>,
+) -> Result<(), ReconcileError> {
+    let members = ctx.member_objects(etcd).include_etcd_members().then(|| {
+        let members = ctx.caches.etcd_members_of(etcd);
+        members.iter().map(|member| member.name_any()).collect()
     });
-    let generation = if is_finished {
-        etcd.metadata.generation
-    } else {
-        previous.observed_generation
-    };
-    let errors = match (outcome, outcome.error()) {
-        // Server-side apply removes fields that aren't repeated.
-        (ReconcileOutcome::Deleting | ReconcileOutcome::Skipped, _) => previous.last_errors.clone(),
-        (_, Some((code, description))) => vec![last_error(&previous.last_errors, code, description)],
-        (_, None) => Vec::new(),
-    };
-    let mut status = json!({
-        "selector": labels::selector(&labels::of_member_pods(&etcd.name_any())),
-        "etcd": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": names::stateful_set(&etcd.name_any())},
-        "memberRefs": members.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-        "lastOperation": last_operation(etcd, outcome),
-        "lastErrors": errors,
-        "conditions": Vec::from_iter(tls_ready),
-    });
-    // The API server refuses null here.
-    if let Some(generation) = generation {
-        status["observedGeneration"] = json!(generation);
-    }
-    if let Some(target) = target {
-        status["targetVersion"] = json!(target.to_string());
-    }
-    status
-}
-
-/// The last operation: the previous one as long as nothing but its time would change.
-fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
-    let status = etcd.status.as_ref();
-    let observed = status.and_then(|status| status.observed_generation);
-    let previous = status.and_then(|status| status.last_operation.as_ref());
-    let type_ = match outcome {
-        ReconcileOutcome::Deleting => LastOperationType::Delete,
-        _ if observed.is_none() => LastOperationType::Create,
-        _ => LastOperationType::Reconcile,
-    };
-    let (state, description) = match outcome {
-        ReconcileOutcome::Succeeded => (LastOperationState::Succeeded, "all objects match the spec"),
-        ReconcileOutcome::Deleting => (
-            LastOperationState::Processing,
-            "waiting for the pods to terminate",
-        ),
-        ReconcileOutcome::Unfinished(
-            Progress::InProgress(description)
-            | Progress::Preparing(description)
-            | Progress::WaitingForMembers(description),
-        ) => (LastOperationState::Processing, description.as_str()),
-        ReconcileOutcome::Skipped | ReconcileOutcome::Unfinished(Progress::Done) => {
-            (LastOperationState::Processing, "")
-        }
-        ReconcileOutcome::ConfigurationRefused { description }
-        | ReconcileOutcome::Unfinished(
-            Progress::Blocked { description, .. } | Progress::NotRenewed { description, .. },
-        )
-        | ReconcileOutcome::Failed { description, .. } => (LastOperationState::Error, description.as_str()),
-    };
-    // The first reconcile of a generation stays a `Create`, although those after it are of type `Reconcile`.
-    let has_succeeded_before = |last: &LastOperation| {
-        observed == etcd.metadata.generation
-            && last.state == LastOperationState::Succeeded
-            && state == LastOperationState::Succeeded
-    };
-    let is_same = |last: &LastOperation| {
-        (&last.type_, &last.state, last.description.as_str()) == (&type_, &state, description)
-    };
-    let is_kept = |last: &&LastOperation| {
-        *outcome == ReconcileOutcome::Skipped || has_succeeded_before(last) || is_same(last)
-    };
-    if let Some(last) = previous.filter(is_kept) {
-        return last.clone();
-    }
-    LastOperation {
-        type_,
-        state,
-        description: description.to_owned(),
-        run_id: operator::reconcile::run_id(),
-        last_update_time: Some(now()),
-    }
-}
-
-fn last_error(previous: &[LastError], code: &str, description: &str) -> LastError {
-    let same = previous
-        .iter()
-        .find(|error| error.code == code && error.description == description);
-    same.cloned().unwrap_or_else(|| LastError {
-        code: code.to_owned(),
-        description: description.to_owned(),
-        observed_at: Some(now()),
-    })
-}
-
-/// In whole seconds, as the API server stores times.
-fn now() -> Time {
-    let now = Timestamp::now();
-    Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn etcd(status: &Value) -> Etcd {
-        let manifest = json!({
-            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
-            "metadata": {"name": "t1", "namespace": "lab", "generation": 2},
-            "spec": {"labels": {}, "etcd": {}, "backup": {}, "replicas": 3},
-            "status": status,
-        });
-        serde_json::from_value(manifest).unwrap()
-    }
-
-    /// Otherwise each reconcile would write the status.
-    #[test]
-    fn the_same_outcome_yields_the_same_status() {
-        for outcome in [
-            ReconcileOutcome::Succeeded,
-            ReconcileOutcome::Failed {
-                code: "X",
-                description: "it failed".to_owned(),
-            },
-        ] {
-            let first = status(
-                &etcd(&json!({"observedGeneration": 1})),
-                None,
-                &outcome,
-                None,
-                None,
-            );
-            let mut again = status(&etcd(&first), None, &outcome, None, None);
-            if outcome == ReconcileOutcome::Succeeded {
-                again = status(&etcd(&again), None, &outcome, None, None);
-            }
-            assert_eq!(first, again, "{outcome:?}");
-        }
-    }
-
-    /// The API server refuses a status with null in place of a generation.
-    #[test]
-    fn a_failure_before_the_first_success_is_reported() {
-        let outcome = ReconcileOutcome::Failed {
-            code: "SecretNotFound",
-            description: "it failed".to_owned(),
-        };
-        let reported = status(&etcd(&json!({})), None, &outcome, None, None);
-        assert_eq!(reported["lastErrors"][0]["code"], "SecretNotFound");
-        let fields = reported.as_object().unwrap();
-        assert!(fields.values().all(|value| !value.is_null()), "{reported}");
-    }
-
-    #[test]
-    fn a_failure_keeps_the_observed_generation_and_success_clears_errors() {
-        let failed = status(
-            &etcd(&json!({"observedGeneration": 1})),
-            None,
-            &ReconcileOutcome::Failed {
-                code: "X",
-                description: "it failed".to_owned(),
-            },
-            None,
-            None,
-        );
-        assert_eq!(
-            (&failed["observedGeneration"], &failed["lastOperation"]["state"]),
-            (&json!(1), &json!("Error"))
-        );
-        let done = status(&etcd(&failed), None, &ReconcileOutcome::Succeeded, None, None);
-        assert_eq!(
-            (&done["observedGeneration"], &done["lastErrors"]),
-            (&json!(2), &json!([]))
-        );
-    }
+    let image = etcd.spec.etcd.image.as_ref().unwrap_or(&config.images.etcd);
+    let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
+    let target = versions.and_then(|running| target(&running, image));
+    let status = status::status(etcd, members, outcome, target, tls_ready);
+    let applier = &ctx.operator.applier;
+    applier.apply_status(etcd, &status, status::STATUS_FIELDS).await?;
+    Ok(())
 }

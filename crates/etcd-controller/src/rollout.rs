@@ -6,7 +6,7 @@
 
 mod decision;
 pub(crate) mod limit;
-pub(crate) mod lost_volumes;
+mod lost_volumes;
 mod member;
 
 use std::{sync::Arc, time::Duration};
@@ -19,25 +19,30 @@ use api::{
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Api, Resource as _, ResourceExt as _};
-use operator::{RequestError, cache::decoded, children::is_controlled_by, request_error};
+use operator::{Context, RequestError, cache::decoded, children::is_controlled_by, request_error};
 use serde_json::json;
 use service::{Reason as _, backoff, error_chain};
-use steward_client::{StewardError, locator};
+use steward_client::{StewardCalls, StewardError, locator};
 use tracing::info;
 
 use self::{
     decision::{RolloutStep, next_step},
-    limit::Cause,
+    limit::{Cause, RolloutLimit},
+    lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, add_answers, is_restarting, observe},
 };
 use crate::{
-    controller::{EtcdController, ReconcileError},
+    children::members::{annotate_member, delete_pod},
+    context::StepContext,
+    error::{ReconcileError, ValidateError},
     observe::{
-        caches::cached,
-        pods::{runs_steward, waiting_reason},
+        caches::{Caches, cached},
+        member_objects::read_records,
+        pods::{list_pods, runs_steward, waiting_reason},
     },
     pending_update::{Due, due, has_outdated_pods, is_marked},
-    validate::ValidateError,
+    plan::version::can_run_template,
+    progress::Progress,
 };
 
 /// After a step, the next one may be possible at once, if another pod is broken.
@@ -60,239 +65,258 @@ enum Permission {
     Later(Option<Duration>),
 }
 
-impl EtcdController {
-    /// Takes the next step of a rollout, if there is one. Returns when to continue if no watch may report what
-    /// it waits for. Without `replaces_serving`, it only replaces broken pods: the template is about to change again.
-    pub(crate) async fn roll_out(
-        &self,
-        etcd: &Etcd,
-        replaces_serving: bool,
-    ) -> Result<Option<Duration>, ReconcileError> {
-        let result = self.take_step(etcd, replaces_serving).await;
-        if let Err(ReconcileError::Steward(error)) = &result {
-            self.pause_rollout(etcd);
-            let note = format!("outdated pods aren't replaced yet: {}", error_chain(error));
-            let events = &self.context.events;
-            events.warning(etcd, "Update", error.reason(), note).await;
-        }
-        result
-    }
+/// Replaces the next outdated pod and the next lost volume, if there are any. `progress` is that of the spec. Returns
+/// when to continue if no watch may report what the replacements wait for.
+pub(crate) async fn roll_out(
+    ctx: StepContext<'_>,
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    progress: &Progress,
+) -> Result<Option<Duration>, ReconcileError> {
+    let replaces_serving = !matches!(progress, Progress::Preparing(_));
+    let pod = replace_outdated_pod(ctx, limit, etcd, replaces_serving).await;
+    // Also after an error: the rollout may wait for a member that has lost its volume.
+    let volume = replace_lost_volume(ctx, etcd).await;
+    Ok(pod?.into_iter().chain(volume?).min())
+}
 
-    async fn take_step(
-        &self,
-        etcd: &Etcd,
-        replaces_serving: bool,
-    ) -> Result<Option<Duration>, ReconcileError> {
-        let Some(Observed { set, pods }) = self.observe_rollout(etcd).await? else {
-            self.pause_rollout(etcd);
-            return Ok(None);
+/// Takes the next step of a rollout, if there is one. Returns when to continue if no watch may report what
+/// it waits for. Without `replaces_serving`, it only replaces broken pods: the template is about to change again.
+async fn replace_outdated_pod(
+    ctx: StepContext<'_>,
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    replaces_serving: bool,
+) -> Result<Option<Duration>, ReconcileError> {
+    let result = take_step(ctx, limit, etcd, replaces_serving).await;
+    if let Err(ReconcileError::Steward(error)) = &result {
+        pause_rollout(ctx.caches, limit, etcd);
+        let note = format!("outdated pods aren't replaced yet: {}", error_chain(error));
+        let events = &ctx.operator.events;
+        events.warning(etcd, "Update", error.reason(), note).await;
+    }
+    result
+}
+
+async fn take_step(
+    ctx: StepContext<'_>,
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    replaces_serving: bool,
+) -> Result<Option<Duration>, ReconcileError> {
+    let Some(Observed { set, pods }) = observe_rollout(ctx, etcd).await? else {
+        pause_rollout(ctx.caches, limit, etcd);
+        return Ok(None);
+    };
+    let records = decoded(ctx.caches.members_of(etcd));
+    let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
+    let mut are_asked = false;
+    if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
+        if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
+            pause_rollout(ctx.caches, limit, etcd);
+            return Ok(pause);
+        }
+        // What the API server has may be out of date.
+        are_asked = members.len() > 1;
+        if are_asked {
+            ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
+        }
+    }
+    match next_step(&members) {
+        RolloutStep::Done => Ok(None),
+        RolloutStep::WaitFor(other) => {
+            info!(member = other.name, health = ?other.health, "a rollout waits for a member");
+            let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
+            Ok(if are_asked {
+                Some(ASK_AGAIN_AFTER)
+            } else {
+                may_get_stuck.then_some(STUCK_AFTER)
+            })
+        }
+        RolloutStep::ReplaceBroken(member) => {
+            let why = why_broken(pod_of(etcd, &pods, member), member);
+            replace(ctx.operator, etcd, &pods, member, &why).await?;
+            Ok(Some(NEXT_STEP_AFTER))
+        }
+        RolloutStep::ReplaceServing(member) if members.len() == 1 => {
+            replace(ctx.operator, etcd, &pods, member, "it is the only member").await?;
+            Ok(Some(NEXT_STEP_AFTER))
+        }
+        RolloutStep::ReplaceServing(member) => {
+            let pause = replace_serving(ctx, etcd, &pods, &members, member).await?;
+            Ok(Some(pause))
+        }
+    }
+}
+
+/// Replaces the pod of a member that serves, while all others serve too. Returns when to continue.
+async fn replace_serving(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    pods: &[Pod],
+    members: &[Member],
+    member: &Member,
+) -> Result<Duration, ReconcileError> {
+    if !can_run_template(ctx, etcd).await {
+        info!("a rollout waits until etcd has converted its data for an earlier version");
+        return Ok(ASK_AGAIN_AFTER);
+    }
+    if !announce(ctx, etcd, member).await? {
+        info!("a rollout waits for a member that restarts its etcd");
+        return Ok(ASK_AGAIN_AFTER);
+    }
+    let why = hand_over(ctx.stewards, etcd, pods, member).await?;
+    // A node may have been drained in the meantime.
+    let current = list_pods(ctx.client(), etcd).await?;
+    let is_unchanged = |pod: &&Pod| {
+        let is_terminating = pod.metadata.deletion_timestamp.is_some();
+        !is_terminating && pods.iter().any(|before| before.uid() == pod.uid())
+    };
+    if current.iter().filter(is_unchanged).count() == members.len() {
+        replace(ctx.operator, etcd, &current, member, &why).await?;
+    }
+    Ok(NEXT_STEP_AFTER)
+}
+
+/// Whether pods that serve may be replaced now.
+fn permission(
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    set: &StatefulSet,
+    members: &[Member],
+    replaces_serving: bool,
+) -> Result<Permission, ValidateError> {
+    if !replaces_serving {
+        return Ok(Permission::Later(None));
+    }
+    match due(etcd, set, Timestamp::now())? {
+        Due::Now => {}
+        Due::At(time) => return Ok(Permission::Later(Some(backoff::until(time)))),
+        Due::OnRequest => return Ok(Permission::Later(None)),
+    }
+    let cause = if is_marked(set) {
+        Cause::DruidUpdate
+    } else {
+        Cause::Request
+    };
+    let is_under_way = members.iter().any(|member| !member.is_outdated);
+    let uid = etcd.uid().unwrap_or_default();
+    if limit.start(&uid, cause, is_under_way) {
+        return Ok(Permission::Now);
+    }
+    info!("a rollout waits for those of other clusters");
+    Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
+}
+
+/// To be called when no further pod is replaced for now. The cluster still counts among those whose pods are replaced
+/// until all of its pods serve: if a new version doesn't work, it must not reach all clusters.
+pub(crate) fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
+    let serves = caches.stateful_set(etcd).is_none_or(|set| {
+        let status = set.status.as_ref();
+        status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)
+    });
+    if serves {
+        limit.finish(&etcd.uid().unwrap_or_default());
+    }
+}
+
+/// `None` if no pod is outdated. The StatefulSet's status tells that from the cache; everything else is
+/// read from the API server, since the cache may not have the last deletion yet.
+async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
+    let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+    let name = names::stateful_set(&name);
+    let has_work = cached(&ctx.caches.stateful_sets, &namespace, &name)
+        .is_some_and(|set| set.0.as_ref().is_ok_and(is_rolling));
+    if !has_work {
+        return Ok(None);
+    }
+    let sets = Api::<StatefulSet>::namespaced(ctx.client().clone(), &namespace);
+    let set = sets
+        .get_opt(&name)
+        .await
+        .map_err(request_error("read the StatefulSet"))?;
+    let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(set)) else {
+        return Ok(None);
+    };
+    let pods = list_pods(ctx.client(), etcd).await?;
+    Ok(Some(Observed { set, pods }))
+}
+
+/// Asks a steward for the state of all members. Without any steward, what the kubelets report has to do.
+async fn ask_members(
+    stewards: &dyn StewardCalls,
+    etcd: &Etcd,
+    pods: &[Pod],
+    members: &mut [Member],
+) -> Result<(), StewardError> {
+    let mut failure = None;
+    for pod in pods.iter().filter(|pod| runs_steward(pod)) {
+        let Some(steward) = locator::in_pod(etcd, &pod.name_any()) else {
+            continue;
         };
-        let records = decoded(self.caches.members_of(etcd));
-        let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
-        let mut are_asked = false;
-        if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
-            if let Permission::Later(pause) = self.permission(etcd, &set, &members, replaces_serving)? {
-                self.pause_rollout(etcd);
-                return Ok(pause);
+        match stewards.list_members(&steward.target).await {
+            Ok(answers) => {
+                add_answers(members, &answers);
+                return Ok(());
             }
-            // What the API server has may be out of date.
-            are_asked = members.len() > 1;
-            if are_asked {
-                self.ask_members(etcd, &pods, &mut members).await?;
-            }
-        }
-        match next_step(&members) {
-            RolloutStep::Done => Ok(None),
-            RolloutStep::WaitFor(other) => {
-                info!(member = other.name, health = ?other.health, "a rollout waits for a member");
-                let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
-                Ok(if are_asked {
-                    Some(ASK_AGAIN_AFTER)
-                } else {
-                    may_get_stuck.then_some(STUCK_AFTER)
-                })
-            }
-            RolloutStep::ReplaceBroken(member) => {
-                let why = why_broken(pod_of(etcd, &pods, member), member);
-                self.replace(etcd, &pods, member, &why).await?;
-                Ok(Some(NEXT_STEP_AFTER))
-            }
-            RolloutStep::ReplaceServing(member) if members.len() == 1 => {
-                self.replace(etcd, &pods, member, "it is the only member").await?;
-                Ok(Some(NEXT_STEP_AFTER))
-            }
-            RolloutStep::ReplaceServing(member) => {
-                let pause = self.replace_serving(etcd, &pods, &members, member).await?;
-                Ok(Some(pause))
-            }
+            Err(error) => failure = Some(error),
         }
     }
+    failure.map_or(Ok(()), Err)
+}
 
-    /// Replaces the pod of a member that serves, while all others serve too. Returns when to continue.
-    async fn replace_serving(
-        &self,
-        etcd: &Etcd,
-        pods: &[Pod],
-        members: &[Member],
-        member: &Member,
-    ) -> Result<Duration, ReconcileError> {
-        if !self.can_run_template(etcd).await {
-            info!("a rollout waits until etcd has converted its data for an earlier version");
-            return Ok(ASK_AGAIN_AFTER);
-        }
-        if !self.announce(etcd, member).await? {
-            info!("a rollout waits for a member that restarts its etcd");
-            return Ok(ASK_AGAIN_AFTER);
-        }
-        let why = self.hand_over(etcd, pods, member).await?;
-        // A node may have been drained in the meantime.
-        let current = self.list_pods(etcd).await?;
-        let is_unchanged = |pod: &&Pod| {
-            let is_terminating = pod.metadata.deletion_timestamp.is_some();
-            !is_terminating && pods.iter().any(|before| before.uid() == pod.uid())
-        };
-        if current.iter().filter(is_unchanged).count() == members.len() {
-            self.replace(etcd, &current, member, &why).await?;
-        }
-        Ok(NEXT_STEP_AFTER)
-    }
+/// Announces the replacement of a pod that serves. Returns false if a steward has announced that it restarts
+/// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
+/// since the API server orders the writes, at least one side sees the other and gives way.
+async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
+    let announcement = json!({annotation::POD_REPLACED_AT: Timestamp::now().to_string()});
+    let action = "announce the replacement of a pod";
+    annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
+    let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
+    let restarts = |record: &Arc<EtcdMember>| {
+        record.name_any() != member.name && record.status.as_ref().is_some_and(is_restarting)
+    };
+    Ok(!records.iter().any(restarts))
+}
 
-    /// Whether pods that serve may be replaced now.
-    fn permission(
-        &self,
-        etcd: &Etcd,
-        set: &StatefulSet,
-        members: &[Member],
-        replaces_serving: bool,
-    ) -> Result<Permission, ValidateError> {
-        if !replaces_serving {
-            return Ok(Permission::Later(None));
+/// Has the leader move the leadership. Returns why the pod may be replaced.
+async fn hand_over(
+    stewards: &dyn StewardCalls,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &Member,
+) -> Result<String, StewardError> {
+    // Without a steward, etcd moves the leadership itself when it is stopped.
+    let steward = pod_of(etcd, pods, member)
+        .filter(|pod| member.is_leader() && runs_steward(pod))
+        .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
+    Ok(match steward {
+        Some(steward) => {
+            let moved = stewards.move_leader(&steward.target).await?;
+            format!("all members serve, and {} leads now", moved.leader)
         }
-        match due(etcd, set, Timestamp::now())? {
-            Due::Now => {}
-            Due::At(time) => return Ok(Permission::Later(Some(backoff::until(time)))),
-            Due::OnRequest => return Ok(Permission::Later(None)),
-        }
-        let cause = if is_marked(set) {
-            Cause::DruidUpdate
-        } else {
-            Cause::Request
-        };
-        let is_under_way = members.iter().any(|member| !member.is_outdated);
-        let uid = etcd.uid().unwrap_or_default();
-        if self.rollout_limit.start(&uid, cause, is_under_way) {
-            return Ok(Permission::Now);
-        }
-        info!("a rollout waits for those of other clusters");
-        Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
-    }
+        None => "all members serve".to_owned(),
+    })
+}
 
-    /// To be called when no further pod is replaced for now. The cluster still counts among those whose pods are replaced
-    /// until all of its pods serve: if a new version doesn't work, it must not reach all clusters.
-    pub(crate) fn pause_rollout(&self, etcd: &Etcd) {
-        let serves = self.caches.stateful_set(etcd).is_none_or(|set| {
-            let status = set.status.as_ref();
-            status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)
-        });
-        if serves {
-            self.rollout_limit.finish(&etcd.uid().unwrap_or_default());
-        }
+async fn replace(
+    context: &Context,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &Member,
+    why: &str,
+) -> Result<(), RequestError> {
+    let Some(pod) = pod_of(etcd, pods, member) else {
+        return Ok(());
+    };
+    if delete_pod(&context.client, pod).await? {
+        let name = pod.name_any();
+        info!(pod = name, why, "replacing an outdated pod");
+        let note = format!("replacing pod {name}, whose template is outdated: {why}");
+        let events = context.events.related_to(pod.object_ref(&()));
+        events.normal(etcd, "Update", "PodReplaced", note).await;
     }
-
-    /// `None` if no pod is outdated. The StatefulSet's status tells that from the cache; everything else is
-    /// read from the API server, since the cache may not have the last deletion yet.
-    async fn observe_rollout(&self, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
-        let name = names::stateful_set(&name);
-        let has_work = cached(&self.caches.stateful_sets, &namespace, &name)
-            .is_some_and(|set| set.0.as_ref().is_ok_and(is_rolling));
-        if !has_work {
-            return Ok(None);
-        }
-        let sets = Api::<StatefulSet>::namespaced(self.context.client.clone(), &namespace);
-        let set = sets
-            .get_opt(&name)
-            .await
-            .map_err(request_error("read the StatefulSet"))?;
-        let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(set)) else {
-            return Ok(None);
-        };
-        let pods = self.list_pods(etcd).await?;
-        Ok(Some(Observed { set, pods }))
-    }
-
-    /// Asks a steward for the state of all members. Without any steward, what the kubelets report has to do.
-    async fn ask_members(
-        &self,
-        etcd: &Etcd,
-        pods: &[Pod],
-        members: &mut [Member],
-    ) -> Result<(), StewardError> {
-        let mut failure = None;
-        for pod in pods.iter().filter(|pod| runs_steward(pod)) {
-            let Some(steward) = locator::in_pod(etcd, &pod.name_any()) else {
-                continue;
-            };
-            match self.stewards.list_members(&steward.target).await {
-                Ok(answers) => {
-                    add_answers(members, &answers);
-                    return Ok(());
-                }
-                Err(error) => failure = Some(error),
-            }
-        }
-        failure.map_or(Ok(()), Err)
-    }
-
-    /// Announces the replacement of a pod that serves. Returns false if a steward has announced that it restarts
-    /// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
-    /// since the API server orders the writes, at least one side sees the other and gives way.
-    async fn announce(&self, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-        let announcement = json!({annotation::POD_REPLACED_AT: Timestamp::now().to_string()});
-        let action = "announce the replacement of a pod";
-        self.annotate_member(etcd, &member.name, &announcement, action)
-            .await?;
-        let records = decoded(self.read_records(etcd).await?);
-        let restarts = |record: &Arc<EtcdMember>| {
-            record.name_any() != member.name && record.status.as_ref().is_some_and(is_restarting)
-        };
-        Ok(!records.iter().any(restarts))
-    }
-
-    /// Has the leader move the leadership. Returns why the pod may be replaced.
-    async fn hand_over(&self, etcd: &Etcd, pods: &[Pod], member: &Member) -> Result<String, StewardError> {
-        // Without a steward, etcd moves the leadership itself when it is stopped.
-        let steward = pod_of(etcd, pods, member)
-            .filter(|pod| member.is_leader() && runs_steward(pod))
-            .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
-        Ok(match steward {
-            Some(steward) => {
-                let moved = self.stewards.move_leader(&steward.target).await?;
-                format!("all members serve, and {} leads now", moved.leader)
-            }
-            None => "all members serve".to_owned(),
-        })
-    }
-
-    async fn replace(
-        &self,
-        etcd: &Etcd,
-        pods: &[Pod],
-        member: &Member,
-        why: &str,
-    ) -> Result<(), RequestError> {
-        let Some(pod) = pod_of(etcd, pods, member) else {
-            return Ok(());
-        };
-        if self.delete_pod(pod).await? {
-            let name = pod.name_any();
-            info!(pod = name, why, "replacing an outdated pod");
-            let note = format!("replacing pod {name}, whose template is outdated: {why}");
-            let events = self.context.events.related_to(pod.object_ref(&()));
-            events.normal(etcd, "Update", "PodReplaced", note).await;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Whether outdated pods are left to this controller.

@@ -32,7 +32,8 @@ use service::{Reason as _, metrics::Registry};
 
 use crate::{
     Config,
-    controller::{EtcdController, ReconcileError},
+    controller::EtcdController,
+    error::ReconcileError,
     observe::dereference::dereference,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     rollout::limit::RolloutLimit,

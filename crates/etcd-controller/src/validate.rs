@@ -2,124 +2,22 @@
 
 mod quota;
 mod steward;
+mod store;
 pub(crate) mod version;
 
-use api::{names, v1alpha1::Etcd};
+use api::v1alpha1::Etcd;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Map, Value};
-use service::{Reason, Retry};
 
 use crate::{
-    Images,
-    cluster::{
-        EtcdOptions, MemberObjects, PodOptions, Ports, StewardOptions, Tls, ValidatedCluster, VolumeOptions,
-    },
+    cluster::{EtcdOptions, PodOptions, Ports, StewardOptions, ValidatedCluster, VolumeOptions},
+    config::Images,
+    error::ValidateError,
     etcd_version::{EtcdVersion, MemberVersions},
-    extra_options::{self, OptionError},
-    observe::dereference::{Referenced, serves_managed_clients},
-    tls::{material, peer_switch, renewal, rotation},
+    extra_options,
+    observe::dereference::Referenced,
+    tls::{material::tls_material, renewal},
 };
-
-/// Why an Etcd can't be built.
-#[derive(Debug, thiserror::Error)]
-pub enum ValidateError {
-    #[error(
-        "{field}: Secret {secret} doesn't exist in namespace {namespace}: create it, or name another one"
-    )]
-    SecretNotFound {
-        field: &'static str,
-        secret: String,
-        namespace: String,
-    },
-    #[error("{field}: Secret {secret} has no key {key:?}")]
-    KeyMissing {
-        field: &'static str,
-        secret: String,
-        key: String,
-    },
-    /// A reference to a Secret has no name.
-    #[error("{0}: name a Secret")]
-    NoName(&'static str),
-    #[error("spec.backup.store.provider: {0}")]
-    Provider(#[from] api::v1alpha1::UnknownStoreProvider),
-    #[error("{field}: {source}")]
-    Quantity {
-        field: &'static str,
-        source: api::quantity::InvalidQuantity,
-    },
-    /// A setting that the stewards read themselves.
-    #[error("spec.{field}: {source}")]
-    Setting {
-        field: &'static str,
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    #[error(
-        "spec.etcd.quota: the database of {member} has {size}, and with a quota of {quota} etcd would refuse all writes: \
-         set a larger quota, or defragment the members first if that frees enough"
-    )]
-    QuotaTooLow {
-        quota: String,
-        member: String,
-        size: String,
-    },
-    #[error("{0}: not a port number")]
-    Port(&'static str),
-    /// Forming a new cluster instead would split the data in two.
-    #[error(
-        "spec.etcd.bootstrapWithExistingCluster isn't supported by this version: remove it to create a new, empty \
-         cluster"
-    )]
-    ExistingCluster,
-    /// Members that have started to form a cluster can't be left out of it.
-    #[error(
-        "spec.replicas: {running} members are just forming the cluster, and {replicas} of them may never have a \
-         majority: set replicas to {running}, and scale in when the cluster serves; or, if it can't form, set replicas \
-         to 0, and then to {replicas}"
-    )]
-    NotFormed { replicas: u32, running: u32 },
-    #[error("spec.etcd.extraOptions.{name}: {source}")]
-    Option { name: String, source: OptionError },
-    /// The members can't change to this version of etcd.
-    #[error("spec.etcd.image: member {member} runs etcd {running}, and can't change to {wanted}: {advice}")]
-    Version {
-        member: String,
-        running: EtcdVersion,
-        wanted: EtcdVersion,
-        advice: String,
-    },
-    #[error("spec.maintenance.timeWindow: {0}")]
-    TimeWindow(#[from] api::v1alpha1::InvalidTime),
-    #[error("spec.maintenance.replaceLostVolumesAfter: {0}")]
-    ReplaceLostVolumesAfter(api::duration::InvalidDuration),
-    #[error(
-        "spec.storageCapacity: the volumes have {current}, and can't be reduced to {wanted}: put it back, or create a \
-         new Etcd with smaller volumes from a backup"
-    )]
-    VolumeShrinks { current: String, wanted: String },
-    /// The object wasn't read from an API server.
-    #[error("the Etcd has no UID")]
-    NoUid,
-}
-
-impl Reason for ValidateError {
-    fn reason(&self) -> &'static str {
-        match self {
-            Self::SecretNotFound { .. } => "SecretNotFound",
-            Self::KeyMissing { .. } => "SecretInvalid",
-            _ => "InvalidSpec",
-        }
-    }
-
-    fn retry(&self) -> Retry {
-        match self {
-            // Secrets aren't watched, and neither are the sizes of databases.
-            Self::SecretNotFound { .. } | Self::KeyMissing { .. } | Self::QuotaTooLow { .. } => {
-                Retry::Backoff
-            }
-            _ => Retry::OnChange,
-        }
-    }
-}
 
 /// Checks an Etcd, what it refers to, and whether the running cluster can be changed like this. Fills in the defaults.
 pub fn validate(
@@ -135,20 +33,6 @@ pub fn validate(
     let cluster = complete(etcd, referenced, images)?;
     quota::check_change(referenced, cluster.etcd.quota)?;
     Ok(cluster)
-}
-
-/// The same for a renewal of certificates. A port whose Secrets lack something keeps its certificates, because those of the
-/// others expire all the same.
-pub(crate) fn validate_renewal(
-    etcd: &Etcd,
-    referenced: &Referenced,
-    images: &Images,
-) -> Result<ValidatedCluster, ValidateError> {
-    let referenced = Referenced {
-        is_renewal: true,
-        ..referenced.clone()
-    };
-    complete(etcd, &referenced, images)
 }
 
 /// Checks an Etcd and what it refers to, and fills in the defaults.
@@ -169,24 +53,21 @@ fn complete(
         namespace: etcd.namespace().unwrap_or_default(),
         uid: etcd.uid().ok_or(ValidateError::NoUid)?,
         owner: etcd.controller_owner_ref(&()).unwrap_or_default(),
-        replicas,
-        voters: replicas,
-        leaving: None,
-        accepts_clients: replicas > 0,
+        wanted_replicas: replicas,
         member_name_prefix: spec.member_name_prefix.clone(),
         has_formed: !referenced.formed_members.is_empty(),
         is_forming: !referenced.has_formed(etcd),
         applied: referenced.stateful_set.clone(),
-        member_objects: MemberObjects::default(),
+
         images: Images {
             etcd: etcd_image.clone(),
             steward: spec.backup.image.as_ref().unwrap_or(&images.steward).clone(),
             pull_secrets: images.pull_secrets.clone(),
         },
         ports: ports(etcd)?,
-        tls: tls(etcd, referenced)?,
+        tls: tls_material(etcd, referenced)?,
         certificate_sources: renewal::sources(etcd),
-        store: material::store_mounts(&spec.backup, referenced)?,
+        store: store::store_mounts(&spec.backup, referenced)?,
         volume: volume(etcd)?,
         etcd: etcd_options(etcd, etcd_image)?,
         steward: steward_options(etcd),
@@ -207,35 +88,6 @@ fn ports(etcd: &Etcd) -> Result<Ports, ValidateError> {
         launcher: port("spec.etcd.wrapperPort", etcd.wrapper_port())?,
         steward: port("spec.backup.port", backup.port())?,
     })
-}
-
-fn tls(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
-    let config = &etcd.spec.etcd;
-    let peer = config.peer_url_tls.as_ref();
-    let peer_tls = peer_switch::next(etcd, referenced);
-    let copied = material::etcd_tls(etcd, referenced, peer_tls)?;
-    let steward = match material::steward_tls(etcd, referenced) {
-        Err(_) if referenced.is_renewal => None,
-        steward => Some(steward?),
-    };
-    let applied = |name: fn(&str) -> String| referenced.secrets.get(&name(&etcd.name_any())).cloned();
-    let mut tls = Tls {
-        client: config.client_url_tls.is_some(),
-        peer: peer_tls,
-        wanted_peer: peer_switch::wanted(etcd),
-        skip_peer_san_verification: peer.and_then(|tls| tls.skip_client_san_verification) == Some(true),
-        etcd: copied,
-        applied: applied(names::etcd_tls_secret),
-        has_client_secret: serves_managed_clients(etcd),
-        applied_client_secret: applied(names::client_tls_secret),
-        rotation: None,
-        validities: Vec::new(),
-        keeps_steward_secret: steward.is_none(),
-        steward: steward.unwrap_or_default(),
-    };
-    rotation::stage(etcd, referenced, &mut tls);
-    tls.validities = rotation::validities(&tls);
-    Ok(tls)
 }
 
 fn volume(etcd: &Etcd) -> Result<VolumeOptions, ValidateError> {

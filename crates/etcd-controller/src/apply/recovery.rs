@@ -9,33 +9,32 @@ use kube::ResourceExt as _;
 use operator::{RequestError, reconcile::Guarded};
 use serde_json::json;
 
-use crate::controller::EtcdController;
+use crate::{children::members::annotate_member, context::StepContext};
 
-impl EtcdController {
-    /// Also while the Etcd is suspended: a person has asked for the recovery.
-    pub(crate) async fn pass_on_recovery(&self, etcd: &Etcd) -> Result<(), RequestError> {
-        // Members join the new cluster as they would join any.
-        let recovery = etcd
-            .recovery()
-            .filter(|recovery| recovery.phase != RecoveryPhase::Joining);
-        let wanted = recovery.map(Recovery::to_annotation);
-        let mut members = self.caches.members_of(etcd);
-        // After an abort, the others must not start while this one can still complete the new cluster.
-        members.sort_by_key(|member| !restores(member));
-        for member in members {
-            if member.annotations().get(annotation::RECOVERY) != wanted.as_ref() {
-                let annotations = json!({annotation::RECOVERY: wanted});
-                self.annotate_member(
-                    etcd,
-                    &member.name_any(),
-                    &annotations,
-                    "pass a recovery on to a member",
-                )
-                .await?;
-            }
+/// Also while the Etcd is suspended: a person has asked for the recovery.
+pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    // Members join the new cluster as they would join any.
+    let recovery = etcd
+        .recovery()
+        .filter(|recovery| recovery.phase != RecoveryPhase::Joining);
+    let wanted = recovery.map(Recovery::to_annotation);
+    let mut members = ctx.caches.members_of(etcd);
+    // After an abort, the others must not start while this one can still complete the new cluster.
+    members.sort_by_key(|member| !restores(member));
+    for member in members {
+        if member.annotations().get(annotation::RECOVERY) != wanted.as_ref() {
+            let annotations = json!({annotation::RECOVERY: wanted});
+            annotate_member(
+                ctx,
+                etcd,
+                &member.name_any(),
+                &annotations,
+                "pass a recovery on to a member",
+            )
+            .await?;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn restores(member: &Guarded<EtcdMember>) -> bool {

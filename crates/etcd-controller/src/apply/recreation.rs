@@ -2,55 +2,33 @@
 
 use std::time::Duration;
 
-use api::quantity;
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
+use api::v1alpha1::Etcd;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, ResourceExt as _,
-    api::{DeleteParams, PostParams, Preconditions, PropagationPolicy},
+    api::{DeleteParams, Preconditions, PropagationPolicy},
     runtime::wait::{await_condition, conditions::is_deleted},
 };
-use operator::{Context, RequestError, children::Deletion, request_error};
+use operator::{
+    Context, RequestError,
+    children::{Deletion, is_controlled_by},
+    request_error,
+};
 use tokio::time::timeout;
 use tracing::info;
 
-pub(crate) const STORAGE: &str = "storage";
+use crate::{
+    children::{cached_child, kind_and_name},
+    error::ChildError,
+    observe::{caches::Caches, stateful_set::capacity},
+};
+
 /// Kubernetes releases the pods first, which takes less than a second.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Size of the volumes that the StatefulSet creates, in bytes.
-pub(crate) fn capacity(set: &StatefulSet) -> Option<u64> {
-    let claims = set.spec.as_ref()?.volume_claim_templates.as_ref()?;
-    requested_storage(claims.first()?)
-}
-
-pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Option<u64> {
-    let resources = claim.spec.as_ref()?.resources.as_ref()?;
-    quantity::bytes(resources.requests.as_ref()?.get(STORAGE)?).ok()
-}
-
-/// Has the API server check whether it would create the StatefulSet: policies and quotas may have changed since it was
-/// created. The inner error is the refusal.
-pub(crate) async fn check_creation(
-    context: &Context,
-    wanted: &StatefulSet,
-) -> Result<Result<(), String>, RequestError> {
-    let mut probe = wanted.clone();
-    // The name is taken.
-    probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
-    let params = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    match sets(context, wanted).create(&params, &probe).await {
-        Ok(_) => Ok(Ok(())),
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Err(status.message)),
-        Err(error) => Err(request_error("check the StatefulSet")(error)),
-    }
-}
-
 /// Deletes the StatefulSet without its pods, if its volumes are smaller than wanted. To be called right before it
 /// is applied: without a StatefulSet, lost pods don't come back.
-pub(crate) async fn delete_if_resized(
+async fn delete_if_resized(
     context: &Context,
     existing: &StatefulSet,
     wanted: &StatefulSet,
@@ -91,4 +69,21 @@ pub(crate) async fn delete_if_resized(
 
 fn sets(context: &Context, set: &StatefulSet) -> Api<StatefulSet> {
     Api::namespaced(context.client.clone(), &set.namespace().unwrap_or_default())
+}
+
+/// Deletes the StatefulSet without its pods, if only a new one can have the wanted size of volumes.
+pub(crate) async fn delete_stateful_set_for_resize(
+    context: &Context,
+    caches: &Caches,
+    etcd: &Etcd,
+    wanted: &StatefulSet,
+) -> Result<(), ChildError> {
+    let existing = cached_child(&caches.stateful_sets, wanted)?;
+    let Some(existing) = existing.filter(|set| is_controlled_by(set, etcd)) else {
+        return Ok(());
+    };
+    match delete_if_resized(context, &existing, wanted).await? {
+        Deletion::Done => Ok(()),
+        Deletion::Pending => Err(ChildError::PredecessorLeft(kind_and_name(wanted))),
+    }
 }

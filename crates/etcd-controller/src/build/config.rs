@@ -13,22 +13,23 @@ use kube::api::ObjectMeta;
 use serde_json::{Map, Value, json};
 
 use super::meta;
-use crate::cluster::{PeerTls, ValidatedCluster};
+use crate::{
+    cluster::{PeerTls, Plan, ValidatedCluster},
+    error::EncodeError,
+};
 
-/// A configuration couldn't be written as YAML.
-#[derive(Debug, thiserror::Error)]
-#[error("write {file} as YAML: {source}")]
-pub struct EncodeError {
-    file: String,
-    source: serde_saphyr::ser::Error,
+/// The ConfigMap of a cluster in which no change is under way.
+pub fn config_map(cluster: &ValidatedCluster) -> Result<ConfigMap, EncodeError> {
+    planned_config_map(cluster, &Plan::settled(cluster))
 }
 
-pub fn config_map(cluster: &ValidatedCluster) -> Result<ConfigMap, EncodeError> {
+/// The ConfigMap for the members that the plan runs.
+pub(super) fn planned_config_map(cluster: &ValidatedCluster, plan: &Plan) -> Result<ConfigMap, EncodeError> {
     let mut data = BTreeMap::new();
-    data.insert(FILE.to_owned(), yaml(FILE, &steward(cluster))?);
-    for ordinal in 0..cluster.replicas {
+    data.insert(FILE.to_owned(), yaml(FILE, &steward(cluster, plan))?);
+    for ordinal in 0..plan.replicas {
         let file = etcd_file(&cluster.member_name(ordinal));
-        let text = yaml(&file, &etcd(cluster, ordinal))?;
+        let text = yaml(&file, &etcd(cluster, plan, ordinal))?;
         data.insert(file, text);
     }
     let sources = cluster.certificate_sources.clone();
@@ -44,8 +45,8 @@ pub fn config_map(cluster: &ValidatedCluster) -> Result<ConfigMap, EncodeError> 
 
 /// Hash of a member's configuration. The member reports the same hash of the configuration that its etcd runs
 /// with.
-pub fn hash(cluster: &ValidatedCluster, ordinal: u32) -> String {
-    let config = etcd(cluster, ordinal);
+pub fn hash(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> String {
+    let config = etcd(cluster, plan, ordinal);
     config.as_object().map(etcd_config_hash).unwrap_or_default()
 }
 
@@ -56,7 +57,7 @@ fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, EncodeError
     })
 }
 
-fn steward(cluster: &ValidatedCluster) -> StewardConfig {
+fn steward(cluster: &ValidatedCluster, plan: &Plan) -> StewardConfig {
     let options = cluster.steward.clone();
     StewardConfig {
         cluster: ClusterConfig {
@@ -64,7 +65,7 @@ fn steward(cluster: &ValidatedCluster) -> StewardConfig {
             namespace: cluster.namespace.clone(),
             uid: cluster.uid.clone(),
             token: cluster.uid.clone(),
-            members: (0..cluster.replicas)
+            members: (0..plan.replicas)
                 .map(|ordinal| member(cluster, ordinal))
                 .collect(),
             client_tls: cluster.tls.client,
@@ -77,7 +78,7 @@ fn steward(cluster: &ValidatedCluster) -> StewardConfig {
         comparison_period: None,
         heartbeat: options.heartbeat,
         learner_timeout: None,
-        reports_in_leases: cluster.member_objects.are_leases(),
+        reports_in_leases: plan.member_objects.are_leases(),
     }
 }
 
@@ -142,7 +143,7 @@ pub(crate) fn initial_cluster_of(members: impl IntoIterator<Item = ClusterMember
 }
 
 /// etcd's configuration file. The steward adds the options that are only known when etcd starts.
-fn etcd(cluster: &ValidatedCluster, ordinal: u32) -> Value {
+fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
     let options = &cluster.etcd;
     let this = member(cluster, ordinal);
     let mut config = json!({
@@ -156,7 +157,7 @@ fn etcd(cluster: &ValidatedCluster, ordinal: u32) -> Value {
         "auto-compaction-retention": options.auto_compaction_retention,
         "backend-bbolt-freelist-type": options.freelist_type.as_str(),
         "initial-cluster-token": cluster.uid,
-        "initial-cluster": initial_cluster(cluster, cluster.replicas),
+        "initial-cluster": initial_cluster(cluster, plan.replicas),
         "initial-advertise-peer-urls": this.peer_urls.join(","),
         "advertise-client-urls": this.client_urls.join(","),
         "listen-peer-urls": format!("{}://0.0.0.0:{}", scheme(serves_peers_with_tls(cluster)), cluster.ports.peer),

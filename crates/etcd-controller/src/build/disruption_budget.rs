@@ -10,17 +10,17 @@ use k8s_openapi::{
 };
 
 use super::meta;
-use crate::cluster::ValidatedCluster;
+use crate::cluster::{Plan, ValidatedCluster};
 
 /// Keeps a quorum when nodes are drained. A single voter gets no budget: it would only keep its node from being
 /// drained. Members that join don't count before they vote.
-pub fn disruption_budget(cluster: &ValidatedCluster) -> Option<PodDisruptionBudget> {
+pub fn disruption_budget(cluster: &ValidatedCluster, plan: &Plan) -> Option<PodDisruptionBudget> {
     // The pod of a member that leaves is ready for some time after it has lost its vote, and counts as available.
-    let leaving = u32::from(cluster.leaving.is_some());
-    if cluster.voters + leaving <= 1 {
+    let leaving = u32::from(plan.leaving.is_some());
+    if plan.voters + leaving <= 1 {
         return None;
     }
-    let quorum = cluster.voters / 2 + 1;
+    let quorum = plan.voters / 2 + 1;
     let available = i32::try_from(quorum + leaving).unwrap_or(i32::MAX);
     Some(PodDisruptionBudget {
         metadata: meta(

@@ -19,7 +19,7 @@ use k8s_openapi::{
 };
 use operator::pod::{env_var, malloc_arena_env, pod_security, restricted_container};
 
-use crate::cluster::ValidatedCluster;
+use crate::cluster::{Plan, ValidatedCluster};
 
 const LAUNCHER: &str = "etcd-launcher";
 const API_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -29,7 +29,7 @@ const MAX_STARTUP_FAILURES: i32 = 86_400;
 /// Mode of files with certificates and credentials: the owner reads and writes, the pod's group reads.
 const SECRET_MODE: i32 = 0o640;
 
-pub fn spec(cluster: &ValidatedCluster) -> PodSpec {
+pub fn spec(cluster: &ValidatedCluster, plan: &Plan) -> PodSpec {
     let scheduling = cluster.pod.scheduling.clone();
     let mut init = vec![install_launcher(cluster)];
     if !cluster.pod.run_as_root {
@@ -39,7 +39,7 @@ pub fn spec(cluster: &ValidatedCluster) -> PodSpec {
     init.push(steward(cluster));
     PodSpec {
         init_containers: Some(init),
-        containers: vec![etcd(cluster)],
+        containers: vec![etcd(cluster, plan)],
         volumes: Some(volumes(cluster)),
         service_account_name: Some(names::service_account(&cluster.name)),
         automount_service_account_token: Some(false),
@@ -124,7 +124,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
     }
 }
 
-fn etcd(cluster: &ValidatedCluster) -> Container {
+fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {
     Container {
         command: Some(vec![format!("{}/{LAUNCHER}", path::BIN)]),
         args: Some(vec![
@@ -163,7 +163,7 @@ fn etcd(cluster: &ValidatedCluster) -> Container {
             mount("druid-bin", path::BIN, true),
             mount("druid-run", path::RUN, false),
         ]),
-        ..container(cluster, "etcd", &cluster.images.etcd)
+        ..container(cluster, "etcd", &plan.etcd_image)
     }
 }
 

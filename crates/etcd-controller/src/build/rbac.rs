@@ -7,7 +7,7 @@ use k8s_openapi::api::{
 };
 
 use super::meta;
-use crate::cluster::ValidatedCluster;
+use crate::cluster::{Plan, ValidatedCluster};
 
 /// Identity of the members' pods. Only the steward's container mounts its token.
 pub fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
@@ -28,13 +28,13 @@ pub fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
 /// Lets a steward read the EtcdMembers of its own Etcd, write their status and Leases, remove the annotation
 /// of a member that is no learner any more, and publish Events. A steward that reports in Leases watches its own, and
 /// first reads what it has reported in its EtcdMember.
-pub fn role(cluster: &ValidatedCluster) -> Role {
-    let members: Vec<String> = (0..cluster.replicas.max(1))
+pub fn role(cluster: &ValidatedCluster, plan: &Plan) -> Role {
+    let members: Vec<String> = (0..plan.replicas.max(1))
         .map(|ordinal| cluster.member_name(ordinal))
         .collect();
     let mut leases = members.clone();
     let mut lease_verbs = vec!["get", "patch"];
-    if cluster.member_objects.include_leases() {
+    if plan.member_objects.include_leases() {
         leases.push(names::full_snapshot_lease(&cluster.name));
         leases.push(names::delta_snapshot_lease(&cluster.name));
         lease_verbs.extend(["list", "watch"]);

@@ -47,7 +47,7 @@ pub fn client(cluster: &ValidatedCluster) -> Service {
     // Druid's labels replace the user's: the Service is selected by them.
     labels.extend(metadata.labels.unwrap_or_default());
     let mut selector = labels::of_member_pods(&cluster.name);
-    if !cluster.accepts_clients {
+    if !cluster.wants_members() {
         selector.insert(NO_PODS.0.to_owned(), NO_PODS.1.to_owned());
     }
     Service {

@@ -19,21 +19,21 @@ use kube::api::ObjectMeta;
 use operator::apply::hash;
 
 use super::{config::initial_cluster, meta, pod};
-use crate::cluster::ValidatedCluster;
+use crate::cluster::{Plan, ValidatedCluster};
 
 /// Pods start in parallel: the members of a new cluster need each other to become ready.
-pub fn stateful_set(cluster: &ValidatedCluster) -> StatefulSet {
+pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
     let name = names::stateful_set(&cluster.name);
-    let template = template(cluster, &name);
+    let template = template(cluster, plan, &name);
     let mut metadata = meta(cluster, component::STATEFUL_SET, name.clone());
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.insert(annotation::TEMPLATE_HASH.to_owned(), hash(&template));
-    let members = initial_cluster(cluster, cluster.replicas);
+    let members = initial_cluster(cluster, plan.replicas);
     annotations.insert(annotation::INITIAL_CLUSTER.to_owned(), members);
     StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {
-            replicas: i32::try_from(cluster.replicas).ok(),
+            replicas: i32::try_from(plan.replicas).ok(),
             service_name: Some(names::peer_service(&cluster.name)),
             pod_management_policy: Some("Parallel".to_owned()),
             update_strategy: Some(StatefulSetUpdateStrategy {
@@ -47,21 +47,21 @@ pub fn stateful_set(cluster: &ValidatedCluster) -> StatefulSet {
                 ..LabelSelector::default()
             },
             template,
-            volume_claim_templates: Some(vec![claim(cluster)]),
+            volume_claim_templates: Some(vec![claim(cluster, plan)]),
             ..StatefulSetSpec::default()
         }),
         ..StatefulSet::default()
     }
 }
 
-fn template(cluster: &ValidatedCluster, name: &str) -> PodTemplateSpec {
+fn template(cluster: &ValidatedCluster, plan: &Plan, name: &str) -> PodTemplateSpec {
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels(cluster, name)),
             annotations: Some(cluster.pod.annotations.clone()),
             ..ObjectMeta::default()
         }),
-        spec: Some(pod::spec(cluster)),
+        spec: Some(pod::spec(cluster, plan)),
     }
 }
 
@@ -72,7 +72,7 @@ fn pod_labels(cluster: &ValidatedCluster, name: &str) -> BTreeMap<String, String
     labels
 }
 
-fn claim(cluster: &ValidatedCluster) -> PersistentVolumeClaim {
+fn claim(cluster: &ValidatedCluster, plan: &Plan) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(cluster.volume.claim_template.clone()),
@@ -84,7 +84,7 @@ fn claim(cluster: &ValidatedCluster) -> PersistentVolumeClaim {
             resources: Some(VolumeResourceRequirements {
                 requests: Some(BTreeMap::from([(
                     "storage".to_owned(),
-                    quantity::from_bytes(cluster.volume.capacity),
+                    quantity::from_bytes(plan.capacity),
                 )])),
                 ..VolumeResourceRequirements::default()
             }),

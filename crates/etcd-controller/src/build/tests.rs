@@ -63,7 +63,7 @@ fn secrets() -> Referenced {
 
 fn built(replicas: u32, change: &Value) -> Objects {
     let cluster = validate(&etcd(replicas, change), &secrets(), &Images::default()).unwrap();
-    build(&cluster).unwrap()
+    build(&cluster, &Plan::settled(&cluster)).unwrap()
 }
 
 /// The members' pods.
@@ -212,7 +212,7 @@ fn additional_urls_go_to_the_member_with_prefix() {
 fn certificates_have_fixed_keys() {
     let copy = |change: &Value| {
         let cluster = validate(&etcd(3, change), &secrets(), &Images::default()).unwrap();
-        secrets::etcd_tls(&cluster)
+        secrets::etcd_tls(&etcd(3, change), &cluster.tls)
     };
     let keys: Vec<_> = copy(&tls()).unwrap().data.unwrap().into_keys().collect();
     assert_eq!(keys.len(), 8, "{keys:?}");
@@ -232,7 +232,10 @@ fn tls_07_clients_peers_and_stewards_have_tls_of_their_own() {
         let etcd_tls = json!({"clientUrlTls": tls(client), "peerUrlTls": tls(peer)});
         let change = json!({"spec": {"etcd": etcd_tls, "backup": {"tls": tls(steward)}}});
         let cluster = validate(&etcd(3, &change), &secrets(), &Images::default()).unwrap();
-        let file = file(&build(&cluster).unwrap(), "etcd-orders-0.yaml");
+        let file = file(
+            &build(&cluster, &Plan::settled(&cluster)).unwrap(),
+            "etcd-orders-0.yaml",
+        );
         for (enabled, port, urls) in [
             (client, "client", ["listen-client-urls", "advertise-client-urls"]),
             (peer, "peer", ["listen-peer-urls", "initial-advertise-peer-urls"]),
@@ -450,7 +453,7 @@ fn members_created_after_the_cluster_has_formed_join_as_learners() {
     let mut cluster = validate(&etcd(3, &json!({})), &secrets(), &Images::default()).unwrap();
     let mut is_learner = |has_formed| {
         cluster.has_formed = has_formed;
-        let objects = build(&cluster).unwrap();
+        let objects = build(&cluster, &Plan::settled(&cluster)).unwrap();
         objects.members[2]
             .annotations()
             .contains_key(labels::annotation::CREATE_AS_LEARNER)

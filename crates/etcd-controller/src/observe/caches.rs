@@ -27,17 +27,17 @@ use super::recent_secrets::RecentSecrets;
 
 /// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
-pub struct Caches {
-    pub service_accounts: Store<Guarded<ServiceAccount>>,
-    pub roles: Store<Guarded<Role>>,
-    pub role_bindings: Store<Guarded<RoleBinding>>,
-    pub config_maps: Store<Guarded<ConfigMap>>,
-    pub services: Store<Guarded<Service>>,
-    pub disruption_budgets: Store<Guarded<PodDisruptionBudget>>,
-    pub leases: Store<Guarded<Lease>>,
-    pub members: Store<Guarded<EtcdMember>>,
-    pub stateful_sets: Store<Guarded<StatefulSet>>,
-    pub recent_secrets: RecentSecrets,
+pub(crate) struct Caches {
+    pub(crate) service_accounts: Store<Guarded<ServiceAccount>>,
+    pub(crate) roles: Store<Guarded<Role>>,
+    pub(crate) role_bindings: Store<Guarded<RoleBinding>>,
+    pub(crate) config_maps: Store<Guarded<ConfigMap>>,
+    pub(crate) services: Store<Guarded<Service>>,
+    pub(crate) disruption_budgets: Store<Guarded<PodDisruptionBudget>>,
+    pub(crate) leases: Store<Guarded<Lease>>,
+    pub(crate) members: Store<Guarded<EtcdMember>>,
+    pub(crate) stateful_sets: Store<Guarded<StatefulSet>>,
+    pub(crate) recent_secrets: RecentSecrets,
 }
 
 impl std::fmt::Debug for Caches {
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Caches {
 }
 
 /// The cached object of a name.
-pub fn cached<K>(store: &Store<Guarded<K>>, namespace: &str, name: &str) -> Option<Arc<Guarded<K>>>
+pub(crate) fn cached<K>(store: &Store<Guarded<K>>, namespace: &str, name: &str) -> Option<Arc<Guarded<K>>>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
@@ -57,27 +57,27 @@ where
 impl Caches {
     /// What the members of an Etcd have recorded, in whatever objects: see [`member_record`]. Includes what can't be
     /// decoded.
-    pub fn members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
+    pub(crate) fn members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
         records_of(&self.members, &self.leases, &namespace, &name)
     }
 
     /// The same for one member.
-    pub fn member(&self, namespace: &str, name: &str) -> Option<Arc<Guarded<EtcdMember>>> {
+    pub(crate) fn member(&self, namespace: &str, name: &str) -> Option<Arc<Guarded<EtcdMember>>> {
         let lease = cached(&self.leases, namespace, name);
         let lease = lease.as_deref().and_then(|lease| lease.0.as_ref().ok());
         member_record::choose(cached(&self.members, namespace, name), lease)
     }
 
     /// What the members of all Etcds have recorded.
-    pub fn all_members(&self) -> Vec<Arc<Guarded<EtcdMember>>> {
+    pub(crate) fn all_members(&self) -> Vec<Arc<Guarded<EtcdMember>>> {
         let leases = self.leases.state();
         let leases = leases.iter().filter_map(|lease| lease.0.as_ref().ok());
         member_record::merge(self.members.state(), leases)
     }
 
     /// All EtcdMembers that are labeled as this Etcd's, those that can't be decoded included.
-    pub fn etcd_members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
+    pub(crate) fn etcd_members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
         members_of(
             &self.members,
             &etcd.namespace().unwrap_or_default(),
@@ -86,7 +86,7 @@ impl Caches {
     }
 
     /// The Leases in which members of this Etcd report, or are to.
-    pub fn record_leases_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<Lease>>> {
+    pub(crate) fn record_leases_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<Lease>>> {
         let (namespace, name) = (etcd.namespace(), etcd.name_any());
         self.leases.state_filter(|lease| {
             lease.labels().get(labels::PART_OF) == Some(&name)
@@ -97,7 +97,7 @@ impl Caches {
 
     /// Members that have formed a cluster, which new members must join. Members of an earlier Etcd of this
     /// name that are still being deleted don't count.
-    pub fn formed_members(&self, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
+    pub(crate) fn formed_members(&self, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
         let mut members = decoded(self.members_of(etcd));
         members.retain(|member| {
             let status = member.status.as_ref();
@@ -109,7 +109,7 @@ impl Caches {
     }
 
     /// The StatefulSet of the members.
-    pub fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
+    pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
         let set = cached(&self.stateful_sets, &namespace, &names::stateful_set(&name))?;
         let set = set.0.as_ref().ok()?;
@@ -117,7 +117,7 @@ impl Caches {
     }
 
     /// The configuration that was last applied for this Etcd.
-    pub fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
+    pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
         let config = cached(&self.config_maps, &namespace, &names::config_map(&name))?;
         let config = config.0.as_ref().ok()?;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    labels, names,
+    names,
     steward::{ClusterConfig, FILE, StewardConfig},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, SecretReference, StoreProvider, StoreSpec},
 };
@@ -19,31 +19,12 @@ use k8s_openapi::api::{
 };
 use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
 use operator::{RequestError, children::is_controlled_by, request_error};
-use service::Reason;
 
 use super::{
     caches::Caches,
     certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
 };
-use crate::cluster::PeerTls;
-
-/// Something couldn't be read.
-#[derive(Debug, thiserror::Error)]
-pub enum DereferenceError {
-    #[error("read Secret {name}: {source}")]
-    Secret { name: String, source: Box<kube::Error> },
-    #[error(transparent)]
-    Request(#[from] RequestError),
-}
-
-impl Reason for DereferenceError {
-    fn reason(&self) -> &'static str {
-        match self {
-            Self::Secret { .. } => "SecretUnreadable",
-            Self::Request(error) => error.reason(),
-        }
-    }
-}
+use crate::{cluster::PeerTls, error::DereferenceError, ownership::has_finalizer};
 
 /// What the validation needs besides the Etcd itself.
 #[derive(Debug, Clone, Default)]
@@ -97,7 +78,7 @@ pub(crate) fn cluster_of(config: &ConfigMap) -> Option<ClusterConfig> {
 }
 
 /// Reads the Secrets that an Etcd refers to. Of those that the pods only mount, no content is requested.
-pub async fn dereference(
+pub(crate) async fn dereference(
     client: &Client,
     caches: &Caches,
     etcd: &Etcd,
@@ -167,14 +148,12 @@ async fn stateful_set(
 ) -> Result<Option<StatefulSet>, RequestError> {
     let status = etcd.status.as_ref();
     let is_observed = status.and_then(|status| status.observed_generation) == etcd.metadata.generation;
-    // It is added before the StatefulSet is created.
-    let mut finalizers = etcd.finalizers().iter();
-    let has_finalizer = finalizers.any(|finalizer| finalizer == labels::finalizer::DRUID);
+
     let cached = caches.stateful_set(etcd);
     // Members that have just started would be taken for those of an earlier start.
     let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
     let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;
-    let may_start_over = may_be_new && has_finalizer && (!is_observed || seems_stopped);
+    let may_start_over = may_be_new && has_finalizer(etcd) && (!is_observed || seems_stopped);
     if !may_start_over {
         return Ok(cached);
     }

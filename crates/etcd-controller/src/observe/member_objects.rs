@@ -5,24 +5,21 @@
 use std::sync::Arc;
 
 use api::{
+    conditions::member,
     labels::{self, component},
     member_record::{self, Record},
-    v1alpha1::{Etcd, EtcdMember},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus},
 };
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::{
-    Api, ResourceExt as _,
-    api::{ListParams, Patch, PatchParams},
-};
+use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, reconcile::Guarded, request_error};
-use serde_json::{Value, json};
 
 use super::caches::Caches;
-use crate::{cluster::MemberObjects, controller::EtcdController};
+use crate::cluster::MemberObjects;
 
 impl MemberObjects {
     /// `gate` is the feature gate `EtcdMember`.
-    fn of(caches: &Caches, etcd: &Etcd, gate: bool) -> Self {
+    pub(crate) fn of(caches: &Caches, etcd: &Etcd, gate: bool) -> Self {
         let leases = caches.record_leases_of(etcd);
         let reporting: Vec<_> = leases.iter().filter(|lease| reports_in(lease)).collect();
         if gate {
@@ -48,56 +45,34 @@ fn reports_in(lease: &Guarded<Lease>) -> bool {
     lease.0.as_ref().is_ok_and(member_record::has_status)
 }
 
-impl EtcdController {
-    pub(crate) fn member_objects(&self, etcd: &Etcd) -> MemberObjects {
-        MemberObjects::of(&self.caches, etcd, self.context.feature_gates.etcd_member)
+/// What the members have recorded, as the API server has it now.
+pub(crate) async fn read_records(
+    client: &Client,
+    etcd: &Etcd,
+    objects: MemberObjects,
+) -> Result<Vec<Arc<Record>>, RequestError> {
+    let namespace = etcd.namespace().unwrap_or_default();
+    let (mut members, mut leases) = (Vec::new(), Vec::new());
+    if objects.include_etcd_members() {
+        let of_etcd = ListParams::default().labels(&format!("{}={}", labels::OWNED_BY, etcd.name_any()));
+        let api = Api::<Record>::namespaced(client.clone(), &namespace);
+        let listed = api.list(&of_etcd).await;
+        members = listed.map_err(request_error("list the EtcdMembers"))?.items;
     }
+    if objects.include_leases() {
+        let mut of_members = labels::of_etcd(&etcd.name_any());
+        of_members.insert(labels::COMPONENT.to_owned(), component::MEMBER_LEASE.to_owned());
+        let of_members = ListParams::default().labels(&labels::selector(&of_members));
+        let api = Api::<Lease>::namespaced(client.clone(), &namespace);
+        let listed = api.list(&of_members).await;
+        leases = listed.map_err(request_error("list the members' Leases"))?.items;
+    }
+    let members = members.into_iter().map(Arc::new).collect();
+    Ok(member_record::merge(members, &leases))
+}
 
-    /// Sets annotations of a member, or removes those that are null. `action` completes the message of an error.
-    pub(crate) async fn annotate_member(
-        &self,
-        etcd: &Etcd,
-        member: &str,
-        annotations: &Value,
-        action: &str,
-    ) -> Result<(), RequestError> {
-        let (client, namespace) = (&self.context.client, etcd.namespace().unwrap_or_default());
-        let patch = json!({"metadata": {"annotations": annotations}});
-        let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-        let objects = self.member_objects(etcd);
-        if objects.include_etcd_members() {
-            let api = Api::<EtcdMember>::namespaced(client.clone(), &namespace);
-            let patched = api.patch(member, &params, &patch).await;
-            patched.map_err(request_error(action))?;
-        }
-        if objects.include_leases() {
-            let api = Api::<Lease>::namespaced(client.clone(), &namespace);
-            let patched = api.patch(member, &params, &patch).await;
-            patched.map_err(request_error(action))?;
-        }
-        Ok(())
-    }
-
-    /// What the members have recorded, as the API server has it now.
-    pub(crate) async fn read_records(&self, etcd: &Etcd) -> Result<Vec<Arc<Record>>, RequestError> {
-        let (client, namespace) = (&self.context.client, etcd.namespace().unwrap_or_default());
-        let objects = self.member_objects(etcd);
-        let (mut members, mut leases) = (Vec::new(), Vec::new());
-        if objects.include_etcd_members() {
-            let of_etcd = ListParams::default().labels(&format!("{}={}", labels::OWNED_BY, etcd.name_any()));
-            let api = Api::<Record>::namespaced(client.clone(), &namespace);
-            let listed = api.list(&of_etcd).await;
-            members = listed.map_err(request_error("list the EtcdMembers"))?.items;
-        }
-        if objects.include_leases() {
-            let mut of_members = labels::of_etcd(&etcd.name_any());
-            of_members.insert(labels::COMPONENT.to_owned(), component::MEMBER_LEASE.to_owned());
-            let of_members = ListParams::default().labels(&labels::selector(&of_members));
-            let api = Api::<Lease>::namespaced(client.clone(), &namespace);
-            let listed = api.list(&of_members).await;
-            leases = listed.map_err(request_error("list the members' Leases"))?.items;
-        }
-        let members = members.into_iter().map(Arc::new).collect();
-        Ok(member_record::merge(members, &leases))
-    }
+/// The condition with which a member reports that it can't run with its new configuration.
+pub(crate) fn configuration_refusal(status: &EtcdMemberStatus) -> Option<&Condition> {
+    let mut conditions = status.conditions.iter();
+    conditions.find(|condition| condition.reason == member::PEER_TLS_MISMATCH && !condition.is_true())
 }

@@ -3,44 +3,18 @@
 
 use api::{labels, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
-use kube::{
-    Api, ResourceExt as _,
-    api::{DeleteParams, ListParams, Preconditions},
-};
+use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, request_error};
 
-use crate::controller::EtcdController;
-
-impl EtcdController {
-    /// The pods of all members, as the API server has them now.
-    pub(crate) async fn list_pods(&self, etcd: &Etcd) -> Result<Vec<Pod>, RequestError> {
-        let namespace = etcd.namespace().unwrap_or_default();
-        let selector = labels::selector(&labels::of_member_pods(&etcd.name_any()));
-        let pods = Api::<Pod>::namespaced(self.context.client.clone(), &namespace)
-            .list(&ListParams::default().labels(&selector))
-            .await
-            .map_err(request_error("list the members' pods"))?;
-        Ok(pods.items)
-    }
-
-    /// Deletes the pod, unless it has changed since it was read: a broken one may serve by now. Returns whether it was
-    /// deleted.
-    pub(crate) async fn delete_pod(&self, pod: &Pod) -> Result<bool, RequestError> {
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
-        let api = Api::<Pod>::namespaced(self.context.client.clone(), &namespace);
-        let params = DeleteParams {
-            preconditions: Some(Preconditions {
-                uid: pod.uid(),
-                resource_version: pod.resource_version(),
-            }),
-            ..DeleteParams::default()
-        };
-        match api.delete(&name, &params).await {
-            Ok(_) => Ok(true),
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
-            Err(error) => Err(request_error(format!("delete pod {name}"))(error)),
-        }
-    }
+/// The pods of all members, as the API server has them now.
+pub(crate) async fn list_pods(client: &Client, etcd: &Etcd) -> Result<Vec<Pod>, RequestError> {
+    let namespace = etcd.namespace().unwrap_or_default();
+    let selector = labels::selector(&labels::of_member_pods(&etcd.name_any()));
+    let pods = Api::<Pod>::namespaced(client.clone(), &namespace)
+        .list(&ListParams::default().labels(&selector))
+        .await
+        .map_err(request_error("list the members' pods"))?;
+    Ok(pods.items)
 }
 
 pub(crate) fn pod_condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {

@@ -1,39 +1,31 @@
 //! Remembers the Secrets that an Etcd refers to for the reconciles that follow at once, as when its members start.
 
-use std::{
-    collections::HashMap,
-    fmt::{self, Debug, Formatter},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use api::{names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
+use crate::per_etcd::PerEtcd;
+
 /// They contain keys and passwords, so they are forgotten soon.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Default)]
-pub struct RecentSecrets(Arc<Mutex<HashMap<Key, Secret>>>);
+/// The Secrets that were read a moment ago, by the UID of the Etcd that refers to them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentSecrets(PerEtcd<HashMap<Key, Secret>>);
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Key {
-    etcd: Option<String>,
     /// A new spec may refer to a Secret that was changed together with it.
     generation: Option<i64>,
     secret: String,
 }
 
-impl Debug for RecentSecrets {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RecentSecrets").finish_non_exhaustive()
-    }
-}
-
 impl RecentSecrets {
     pub(crate) fn get(&self, etcd: &Etcd, name: &str) -> Option<Secret> {
-        self.secrets().get(&key(etcd, name)).cloned()
+        let uid = etcd.uid().unwrap_or_default();
+        self.0.lock().get(&uid)?.get(&key(etcd, name)).cloned()
     }
 
     /// Secrets that this controller writes itself aren't remembered.
@@ -47,27 +39,36 @@ impl RecentSecrets {
             return;
         }
         let (all, key) = (self.clone(), key(etcd, name));
-        self.secrets().insert(key.clone(), secret.clone());
+        let uid = etcd.uid().unwrap_or_default();
+        self.0
+            .lock()
+            .entry(uid.clone())
+            .or_default()
+            .insert(key.clone(), secret.clone());
         tokio::spawn(async move {
             tokio::time::sleep(REMEMBERED_FOR).await;
-            all.secrets().remove(&key);
+            all.expire(&uid, &key);
         });
     }
 
     /// Has all Secrets that an Etcd refers to read again.
     pub(crate) fn forget(&self, etcd: &Etcd) {
-        let uid = etcd.uid();
-        self.secrets().retain(|key, _| key.etcd != uid);
+        self.0.forget(&etcd.uid().unwrap_or_default());
     }
 
-    fn secrets(&self) -> MutexGuard<'_, HashMap<Key, Secret>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn expire(&self, uid: &str, key: &Key) {
+        let mut all = self.0.lock();
+        if let Some(secrets) = all.get_mut(uid) {
+            secrets.remove(key);
+            if secrets.is_empty() {
+                all.remove(uid);
+            }
+        }
     }
 }
 
 fn key(etcd: &Etcd, name: &str) -> Key {
     Key {
-        etcd: etcd.uid(),
         generation: etcd.metadata.generation,
         secret: name.to_owned(),
     }
@@ -101,6 +102,6 @@ mod tests {
         assert_eq!(secrets.get(&etcd, "ca"), None);
         assert!(secrets.get(&other, "ca").is_some());
         tokio::time::sleep(REMEMBERED_FOR + Duration::from_secs(1)).await;
-        assert!(secrets.secrets().is_empty());
+        assert!(secrets.0.lock().is_empty());
     }
 }

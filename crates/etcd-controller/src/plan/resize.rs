@@ -3,122 +3,134 @@
 //! keep running.
 
 use api::{names, quantity, v1alpha1::Etcd};
-use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
-use kube::{
-    Api,
-    api::{Patch, PatchParams},
+use k8s_openapi::{
+    api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim},
+    apimachinery::pkg::api::resource::Quantity,
 };
-use operator::{RequestError, request_error};
+use kube::{
+    Api, Client, ResourceExt as _,
+    api::{Patch, PatchParams, PostParams},
+};
+use operator::{Context, RequestError, request_error};
 use serde_json::json;
 use tracing::info;
 
-use super::scaling::replicas;
 use crate::{
-    apply::recreation::{STORAGE, capacity, check_creation, requested_storage},
     build::stateful_set::stateful_set,
-    cluster::ValidatedCluster,
-    controller::{EtcdController, ReconcileError},
+    cluster::{Plan, ValidatedCluster},
+    context::StepContext,
+    error::{ReconcileError, ValidateError},
+    observe::stateful_set::{STORAGE, capacity, replicas, requested_storage},
     progress::Progress,
-    validate::ValidateError,
 };
 
-impl EtcdController {
-    /// Enlarges the claims if the spec has another size than the StatefulSet. If they can't be enlarged, or the
-    /// StatefulSet couldn't be created again, `cluster` gets the old size, so that all other changes are applied. An Etcd
-    /// that hibernates keeps its volumes as they are until it wakes up.
-    pub(crate) async fn grow_volumes(
-        &self,
-        etcd: &Etcd,
-        cluster: &mut ValidatedCluster,
-    ) -> Result<Progress, ReconcileError> {
-        let (set, wanted) = (self.caches.stateful_set(etcd), cluster.volume.capacity);
-        let current = set.as_ref().and_then(capacity).unwrap_or(wanted);
-        if wanted < current {
-            return Err(ValidateError::VolumeShrinks {
-                current: quantity::from_bytes(current).0,
-                wanted: quantity::from_bytes(wanted).0,
-            }
-            .into());
+/// Enlarges the claims if the spec has another size than the StatefulSet. If they can't be enlarged, or the
+/// StatefulSet couldn't be created again, `plan` gets the old size, so that all other changes are applied. An Etcd
+/// that hibernates keeps its volumes as they are until it wakes up.
+pub(crate) async fn grow_volumes(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+    plan: &mut Plan,
+) -> Result<Progress, ReconcileError> {
+    let (set, wanted) = (ctx.caches.stateful_set(etcd), cluster.volume.capacity);
+    let current = set.as_ref().and_then(capacity).unwrap_or(wanted);
+    if wanted < current {
+        return Err(ValidateError::VolumeShrinks {
+            current: quantity::from_bytes(current).0,
+            wanted: quantity::from_bytes(wanted).0,
         }
-        cluster.volume.capacity = current;
-        if cluster.replicas == 0 {
-            return Ok(Progress::Done);
-        }
-        let size = quantity::from_bytes(wanted);
-        let first = if current != wanted {
-            0
-        } else if cluster.has_formed {
-            // Members that are added may find the volumes of earlier ones, with the size that was wanted then.
-            set.as_ref().map_or(0, replicas)
-        } else {
-            cluster.replicas
-        };
-        for ordinal in first..cluster.replicas {
-            let claim = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
-            if let Some(refusal) = self.enlarge(&cluster.namespace, &claim, &size).await? {
-                return Ok(Progress::Blocked {
-                    code: "VolumeNotEnlarged",
-                    description: format!(
-                        "PersistentVolumeClaim {claim} can't be enlarged to {}: {refusal}. Everything else is \
-                         applied: take the new storageCapacity back, or have the storage class allow it",
-                        size.0
-                    ),
-                });
-            }
-        }
-        if current == wanted {
-            return Ok(Progress::Done);
-        }
-        cluster.volume.capacity = wanted;
-        if let Err(refusal) = check_creation(&self.context, &stateful_set(cluster)).await? {
-            cluster.volume.capacity = current;
+        .into());
+    }
+    plan.capacity = current;
+    if plan.replicas == 0 {
+        return Ok(Progress::Done);
+    }
+    let size = quantity::from_bytes(wanted);
+    let first = if current != wanted {
+        0
+    } else if cluster.has_formed {
+        // Members that are added may find the volumes of earlier ones, with the size that was wanted then.
+        set.as_ref().map_or(0, replicas)
+    } else {
+        plan.replicas
+    };
+    for ordinal in first..plan.replicas {
+        let claim = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
+        if let Some(refusal) = enlarge(ctx.client(), &cluster.namespace, &claim, &size).await? {
             return Ok(Progress::Blocked {
                 code: "VolumeNotEnlarged",
                 description: format!(
-                    "the volumes have {} now, but the StatefulSet can't be created again with that size: {refusal}. \
-                     Everything else is applied: correct what the API server refuses",
+                    "PersistentVolumeClaim {claim} can't be enlarged to {}: {refusal}. Everything else is \
+                     applied: take the new storageCapacity back, or have the storage class allow it",
                     size.0
                 ),
             });
         }
-        Ok(Progress::Done)
     }
+    if current == wanted {
+        return Ok(Progress::Done);
+    }
+    plan.capacity = wanted;
+    if let Err(refusal) = check_creation(ctx.operator, &stateful_set(cluster, plan)).await? {
+        plan.capacity = current;
+        return Ok(Progress::Blocked {
+            code: "VolumeNotEnlarged",
+            description: format!(
+                "the volumes have {} now, but the StatefulSet can't be created again with that size: {refusal}. \
+                 Everything else is applied: correct what the API server refuses",
+                size.0
+            ),
+        });
+    }
+    Ok(Progress::Done)
+}
 
-    /// Until all other changes are done, `cluster` gets the old size: the StatefulSet would be refused with another one.
-    pub(crate) fn keep_volumes(&self, etcd: &Etcd, cluster: &mut ValidatedCluster) {
-        if let Some(current) = self.caches.stateful_set(etcd).as_ref().and_then(capacity) {
-            cluster.volume.capacity = current;
+/// Requests more storage for a claim, unless it has that already. Returns why the API server refuses it.
+async fn enlarge(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    size: &Quantity,
+) -> Result<Option<String>, RequestError> {
+    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
+    let claim = api.get_opt(name).await;
+    let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
+    let requested = claim.as_ref().map(requested_storage);
+    let is_smaller = |requested: Option<u64>| {
+        requested.is_none_or(|requested| quantity::bytes(size).is_ok_and(|size| requested < size))
+    };
+    if !requested.is_some_and(is_smaller) {
+        return Ok(None);
+    }
+    let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {STORAGE: size}}}}));
+    match api.patch(name, &PatchParams::default(), &patch).await {
+        Ok(_) => {
+            info!(claim = name, size = size.0, "enlarged a volume");
+            Ok(None)
+        }
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Some(status.message)),
+        Err(error) => {
+            let action = format!("enlarge PersistentVolumeClaim {name}");
+            Err(request_error(action)(error))
         }
     }
+}
 
-    /// Requests more storage for a claim, unless it has that already. Returns why the API server refuses it.
-    async fn enlarge(
-        &self,
-        namespace: &str,
-        name: &str,
-        size: &Quantity,
-    ) -> Result<Option<String>, RequestError> {
-        let api = Api::<PersistentVolumeClaim>::namespaced(self.context.client.clone(), namespace);
-        let claim = api.get_opt(name).await;
-        let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
-        let requested = claim.as_ref().map(requested_storage);
-        let is_smaller = |requested: Option<u64>| {
-            requested.is_none_or(|requested| quantity::bytes(size).is_ok_and(|size| requested < size))
-        };
-        if !requested.is_some_and(is_smaller) {
-            return Ok(None);
-        }
-        let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {STORAGE: size}}}}));
-        match api.patch(name, &PatchParams::default(), &patch).await {
-            Ok(_) => {
-                info!(claim = name, size = size.0, "enlarged a volume");
-                Ok(None)
-            }
-            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Some(status.message)),
-            Err(error) => {
-                let action = format!("enlarge PersistentVolumeClaim {name}");
-                Err(request_error(action)(error))
-            }
-        }
+/// Has the API server check whether it would create the StatefulSet: policies and quotas may have changed since it was
+/// created. The inner error is the refusal.
+async fn check_creation(context: &Context, wanted: &StatefulSet) -> Result<Result<(), String>, RequestError> {
+    let mut probe = wanted.clone();
+    // The name is taken.
+    probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
+    let params = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
+    match api.create(&params, &probe).await {
+        Ok(_) => Ok(Ok(())),
+        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Err(status.message)),
+        Err(error) => Err(request_error("check the StatefulSet")(error)),
     }
 }

@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 use operator::cache::decoded;
 use service::error_chain;
 use steward_client::{
-    StewardError,
+    StewardCalls, StewardError,
     backup_owner::{SnapshotProgress, create_snapshot},
     locator,
 };
@@ -22,7 +22,8 @@ use steward_proto::{
     v1::{CreateSnapshotRequest, Operation, SnapshotType},
 };
 
-use crate::{controller::EtcdController, etcd_version::EtcdVersion, progress::Progress};
+use self::attempts::SnapshotAttempts;
+use crate::{context::StepContext, etcd_version::EtcdVersion, progress::Progress};
 
 /// When the spec names another store, the members have it so soon. Some changes need new pods.
 const STORE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -44,103 +45,105 @@ impl fmt::Display for Purpose {
     }
 }
 
-impl EtcdController {
-    /// Starts a full snapshot in the store that the spec names now, or asks how far it is. `None`: the Etcd has
-    /// no store, or its user doesn't want to wait. The same request finds the same snapshot, also after a restart
-    /// of this controller.
-    pub(crate) async fn require_snapshot(
-        &self,
-        etcd: &Etcd,
-        purpose: Purpose,
-    ) -> Result<Option<SnapshotProgress>, StewardError> {
-        let store = etcd.spec.backup.store.as_ref();
-        let Some(store) = store.and_then(|store| store_location(store, store.secret_name())) else {
-            return Ok(None);
-        };
-        if etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT) {
-            return Ok(None);
-        }
-        let uid = etcd.uid().unwrap_or_default();
-        // Watches may trigger the next reconcile at once.
-        if let Some(message) = self.snapshot_attempts.recent_failure(&uid) {
-            return Ok(Some(SnapshotProgress::Failed(message)));
-        }
-        let generation = etcd.metadata.generation.unwrap_or(0);
-        let request = CreateSnapshotRequest {
-            r#type: SnapshotType::Full.into(),
-            r#final: purpose == Purpose::Hibernation,
-            accept_fewer_keys: false,
-            request_id: format!(
-                "{purpose}-{uid}-{generation}-{}",
-                self.snapshot_attempts.failures(&uid)
-            ),
-            r#async: true,
-            store,
-        };
-        let operation = if let Some(operation) = self.ask_for_snapshot(&uid, &request.request_id).await {
+/// Starts a full snapshot in the store that the spec names now, or asks how far it is. `None`: the Etcd has
+/// no store, or its user doesn't want to wait. The same request finds the same snapshot, also after a restart
+/// of this controller.
+pub(crate) async fn require_snapshot(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    etcd: &Etcd,
+    purpose: Purpose,
+) -> Result<Option<SnapshotProgress>, StewardError> {
+    let store = etcd.spec.backup.store.as_ref();
+    let Some(store) = store.and_then(|store| store_location(store, store.secret_name())) else {
+        return Ok(None);
+    };
+    if etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT) {
+        return Ok(None);
+    }
+    let uid = etcd.uid().unwrap_or_default();
+    // Watches may trigger the next reconcile at once.
+    if let Some(message) = attempts.recent_failure(&uid) {
+        return Ok(Some(SnapshotProgress::Failed(message)));
+    }
+    let generation = etcd.metadata.generation.unwrap_or(0);
+    let request = CreateSnapshotRequest {
+        r#type: SnapshotType::Full.into(),
+        r#final: purpose == Purpose::Hibernation,
+        accept_fewer_keys: false,
+        request_id: format!("{purpose}-{uid}-{generation}-{}", attempts.failures(&uid)),
+        r#async: true,
+        store,
+    };
+    let operation =
+        if let Some(operation) = ask_for_snapshot(ctx.stewards, attempts, &uid, &request.request_id).await {
             operation
         } else {
-            let stewards = locator::by_rank(etcd, &decoded(self.caches.members_of(etcd)));
-            let started = match create_snapshot(&*self.stewards, &stewards, &request).await {
+            let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+            let started = match create_snapshot(ctx.stewards, &stewards, &request).await {
                 Ok(started) => started,
-                Err(error) => return self.after_refusal(&uid, &request.request_id, error).map(Some),
+                Err(error) => return after_refusal(attempts, &uid, &request.request_id, error).map(Some),
             };
             let operation = started.operation.clone();
-            self.snapshot_attempts.start(&uid, request.request_id, started);
+            attempts.start(&uid, request.request_id, started);
             operation
         };
-        let progress = SnapshotProgress::of(&operation);
-        if let SnapshotProgress::Failed(message) = &progress {
-            self.snapshot_attempts.fail(&uid, message);
-        }
-        Ok(Some(progress))
+    let progress = SnapshotProgress::of(&operation);
+    if let SnapshotProgress::Failed(message) = &progress {
+        attempts.fail(&uid, message);
     }
+    Ok(Some(progress))
+}
 
-    /// What it means that no steward takes the snapshot. An error if the backup owner wasn't found.
-    fn after_refusal(
-        &self,
-        uid: &str,
-        request_id: &str,
-        error: StewardError,
-    ) -> Result<SnapshotProgress, StewardError> {
-        let reason = error.given_reason();
-        let has_other_store = reason.as_deref() == Some(error_info::OTHER_STORE);
-        let is_of_owner = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
-        let attempts = &self.snapshot_attempts;
-        let waited = attempts.await_store(uid, request_id, has_other_store, Instant::now());
-        // A steward doesn't answer while it starts again with its new store.
-        let may_get_store = has_other_store || !is_of_owner;
-        if may_get_store && waited.is_some_and(|waited| waited < STORE_TIMEOUT) {
-            Ok(SnapshotProgress::Running)
-        } else if is_of_owner {
-            Ok(SnapshotProgress::Failed(error_chain(&error)))
-        } else {
-            Err(error)
-        }
-    }
+/// What it means that no steward takes the snapshot. An error if the backup owner wasn't found.
+fn after_refusal(
+    attempts: &SnapshotAttempts,
+    uid: &str,
+    request_id: &str,
+    error: StewardError,
+) -> Result<SnapshotProgress, StewardError> {
+    let reason = error.given_reason();
+    let has_other_store = reason.as_deref() == Some(error_info::OTHER_STORE);
+    let is_of_owner = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
 
-    /// What else may happen to the Etcd while such a snapshot is taken.
-    pub(crate) fn while_snapshot_runs(&self, etcd: &Etcd, description: String) -> Progress {
-        let uid = etcd.uid().unwrap_or_default();
-        if self.snapshot_attempts.awaits_store(&uid) {
-            // Only new pods have the credentials of another store.
-            Progress::InProgress(format!(
-                "{description}. This waits until the members have the store that the spec names"
-            ))
-        } else if self.snapshot_attempts.failures(&uid) > 0 {
-            // Another change may be what the backups need.
-            Progress::InProgress(description)
-        } else {
-            // A pod that is replaced would interrupt it.
-            Progress::Preparing(description)
-        }
+    let waited = attempts.await_store(uid, request_id, has_other_store, Instant::now());
+    // A steward doesn't answer while it starts again with its new store.
+    let may_get_store = has_other_store || !is_of_owner;
+    if may_get_store && waited.is_some_and(|waited| waited < STORE_TIMEOUT) {
+        Ok(SnapshotProgress::Running)
+    } else if is_of_owner {
+        Ok(SnapshotProgress::Failed(error_chain(&error)))
+    } else {
+        Err(error)
     }
+}
 
-    /// The snapshot that was started for this request before. `None` if its steward doesn't answer or doesn't know it any
-    /// more. The same request would start another one if this has failed, and never report that.
-    async fn ask_for_snapshot(&self, uid: &str, request_id: &str) -> Option<Operation> {
-        let started = self.snapshot_attempts.started(uid, request_id)?;
-        let target = &started.steward.target;
-        self.stewards.operation(target, &started.operation.id).await.ok()
+/// What else may happen to the Etcd while such a snapshot is taken.
+pub(crate) fn while_snapshot_runs(attempts: &SnapshotAttempts, etcd: &Etcd, description: String) -> Progress {
+    let uid = etcd.uid().unwrap_or_default();
+    if attempts.awaits_store(&uid) {
+        // Only new pods have the credentials of another store.
+        Progress::UnderWay(format!(
+            "{description}. This waits until the members have the store that the spec names"
+        ))
+    } else if attempts.failures(&uid) > 0 {
+        // Another change may be what the backups need.
+        Progress::UnderWay(description)
+    } else {
+        // A pod that is replaced would interrupt it.
+        Progress::Preparing(description)
     }
+}
+
+/// The snapshot that was started for this request before. `None` if its steward doesn't answer or doesn't know it any
+/// more. The same request would start another one if this has failed, and never report that.
+async fn ask_for_snapshot(
+    stewards: &dyn StewardCalls,
+    attempts: &SnapshotAttempts,
+    uid: &str,
+    request_id: &str,
+) -> Option<Operation> {
+    let started = attempts.started(uid, request_id)?;
+    let target = &started.steward.target;
+    stewards.operation(target, &started.operation.id).await.ok()
 }

@@ -7,7 +7,7 @@ pub(crate) mod raft_snapshots;
 use api::v1alpha1::Etcd;
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
-use kube::ResourceExt as _;
+use kube::{Client, ResourceExt as _};
 use operator::{RequestError, cache::decoded};
 use steward_client::{
     backup_owner::SnapshotProgress,
@@ -17,14 +17,15 @@ use steward_client::{
 
 use self::{
     decision::{Situation, VersionStep, next_step},
-    raft_snapshots::RaftSnapshots,
+    raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
 };
-use super::{scaling::replicas, snapshot::Purpose};
+use super::snapshot::{Purpose, attempts::SnapshotAttempts, require_snapshot, while_snapshot_runs};
 use crate::{
-    cluster::ValidatedCluster,
-    controller::EtcdController,
+    cluster::{Plan, ValidatedCluster},
+    context::StepContext,
     etcd_version::{EtcdVersion, MemberVersions},
     extra_options::convert,
+    observe::{pods::list_pods, stateful_set::replicas},
     pending_update::{Due, next_window},
     progress::Progress,
     validate::version::check_change,
@@ -37,177 +38,193 @@ const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
     patch: None,
 };
 
-impl EtcdController {
-    /// Prepares the change to the wanted version of etcd. Until that is done, `cluster` gets the image that its pods
-    /// have. `is_requested`: see [`RequestedUpdate`](crate::pending_update::RequestedUpdate).
-    pub(crate) async fn change_version(
-        &self,
-        etcd: &Etcd,
-        cluster: &mut ValidatedCluster,
-        is_requested: bool,
-    ) -> Result<Progress, RequestError> {
-        let (Some(wanted), Some(members)) = (
-            EtcdVersion::of_image(&cluster.images.etcd),
-            MemberVersions::of(&self.caches.formed_members(etcd)),
-        ) else {
-            return Ok(Progress::Done);
-        };
-        let set = self.caches.stateful_set(etcd);
-        let Some(image) = self.applied_image(etcd, set.as_ref()).await? else {
-            return Ok(Progress::Done);
-        };
-        let uid = etcd.uid().unwrap_or_default();
-        let mut situation = Situation {
-            raft_snapshots: self.raft_snapshots.get(&uid),
-            wanted,
-            applied: EtcdVersion::of_image(&image),
-            can_change: check_change(&members, wanted).is_ok() && has_options_of(etcd, wanted),
-            members,
-            has_pods: set.as_ref().is_none_or(|set| replicas(set) > 0),
-            wants_pods: cluster.accepts_clients,
-            is_due: is_requested || next_window(etcd, Timestamp::now()) == Ok(Due::Now),
-        };
-        if !situation.needs_raft_snapshots() {
-            self.raft_snapshots.forget(&uid);
-        }
-        let mut step = next_step(&situation);
-        if step == VersionStep::CancelDowngrade {
-            let progress = self.cancel_downgrade(etcd).await;
-            if progress != Progress::Done {
-                cluster.images.etcd = image;
-                return Ok(progress);
-            }
-            // Members that are down keep reporting it.
-            situation.members.downgrade_target = None;
-            step = next_step(&situation);
-        }
-        if step == VersionStep::Apply {
-            return Ok(Progress::Done);
-        }
-        let progress = self.prepare(etcd, wanted, step).await;
-        if progress == Progress::Done && step != VersionStep::Keep {
-            let note = format!("the members change to etcd {wanted}, one after the other");
-            let events = &self.context.events;
-            events.normal(etcd, "Update", "UpdatingEtcd", note).await;
-        } else {
-            cluster.images.etcd = image;
-        }
-        Ok(progress)
+/// Prepares the change to the wanted version of etcd. Until that is done, `plan` gets the image that its pods
+/// have. `is_requested`: see [`RequestedUpdate`](crate::pending_update::RequestedUpdate).
+pub(crate) async fn change_version(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+    plan: &mut Plan,
+    is_requested: bool,
+) -> Result<Progress, RequestError> {
+    let (Some(wanted), Some(members)) = (
+        EtcdVersion::of_image(&cluster.images.etcd),
+        MemberVersions::of(&ctx.caches.formed_members(etcd)),
+    ) else {
+        return Ok(Progress::Done);
+    };
+    let set = ctx.caches.stateful_set(etcd);
+    let Some(image) = applied_image(ctx.client(), etcd, set.as_ref()).await? else {
+        return Ok(Progress::Done);
+    };
+    let uid = etcd.uid().unwrap_or_default();
+    let mut situation = Situation {
+        raft_snapshots: raft_snapshots.get(&uid),
+        wanted,
+        applied: EtcdVersion::of_image(&image),
+        can_change: check_change(&members, wanted).is_ok() && has_options_of(etcd, wanted),
+        members,
+        has_pods: set.as_ref().is_none_or(|set| replicas(set) > 0),
+        wants_pods: cluster.wants_members(),
+        is_due: is_requested || next_window(etcd, Timestamp::now()) == Ok(Due::Now),
+    };
+    if !situation.needs_raft_snapshots() {
+        raft_snapshots.forget(&uid);
     }
-
-    /// The image that new pods get. While the StatefulSet is created again, its pods have it.
-    async fn applied_image(
-        &self,
-        etcd: &Etcd,
-        set: Option<&StatefulSet>,
-    ) -> Result<Option<String>, RequestError> {
-        if let Some(set) = set {
-            let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
-            return Ok(template.and_then(etcd_image));
+    let mut step = next_step(&situation);
+    if step == VersionStep::CancelDowngrade {
+        let progress = cancel_conversion(ctx, etcd).await;
+        if progress != Progress::Done {
+            plan.etcd_image = image;
+            return Ok(progress);
         }
-        let pods = self.list_pods(etcd).await?;
-        let images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
-        Ok(images.max_by_key(|image| EtcdVersion::of_image(image)))
+        // Members that are down keep reporting it.
+        situation.members.downgrade_target = None;
+        step = next_step(&situation);
     }
+    if step == VersionStep::Apply {
+        return Ok(Progress::Done);
+    }
+    let progress = prepare(ctx, attempts, raft_snapshots, etcd, wanted, step).await;
+    if progress == Progress::Done && step != VersionStep::Keep {
+        let note = format!("the members change to etcd {wanted}, one after the other");
+        let events = &ctx.operator.events;
+        events.normal(etcd, "Update", "UpdatingEtcd", note).await;
+    } else {
+        plan.etcd_image = image;
+    }
+    Ok(progress)
+}
 
-    async fn prepare(&self, etcd: &Etcd, wanted: EtcdVersion, step: VersionStep) -> Progress {
-        match step {
-            VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
-            VersionStep::WakeUp => Progress::InProgress(format!(
-                "the members start with their old version first, to convert their data for etcd {wanted}"
-            )),
-            VersionStep::AwaitData => Progress::Preparing(format!(
-                "before the members change to etcd {wanted}, the last update of etcd has to end"
-            )),
-            VersionStep::Update => self.take_snapshot_before(etcd, wanted).await,
-            VersionStep::StoreRaftSnapshots => self.store_raft_snapshots(etcd, wanted).await,
-            VersionStep::TakeBack => self.enable_downgrade(etcd, wanted).await,
-            VersionStep::Downgrade => match self.take_snapshot_before(etcd, wanted).await {
-                Progress::Done => self.enable_downgrade(etcd, wanted).await,
-                unfinished => unfinished,
-            },
+/// The image that new pods get. While the StatefulSet is created again, its pods have it.
+async fn applied_image(
+    client: &Client,
+    etcd: &Etcd,
+    set: Option<&StatefulSet>,
+) -> Result<Option<String>, RequestError> {
+    if let Some(set) = set {
+        let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
+        return Ok(template.and_then(etcd_image));
+    }
+    let pods = list_pods(client, etcd).await?;
+    let images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
+    Ok(images.max_by_key(|image| EtcdVersion::of_image(image)))
+}
+
+async fn prepare(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    wanted: EtcdVersion,
+    step: VersionStep,
+) -> Progress {
+    match step {
+        VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
+        VersionStep::WakeUp => Progress::UnderWay(format!(
+            "the members start with their old version first, to convert their data for etcd {wanted}"
+        )),
+        VersionStep::AwaitData => Progress::Preparing(format!(
+            "before the members change to etcd {wanted}, the last update of etcd has to end"
+        )),
+        VersionStep::Update => take_snapshot_before(ctx, attempts, etcd, wanted).await,
+        VersionStep::StoreRaftSnapshots => store_raft_snapshots(ctx, raft_snapshots, etcd, wanted).await,
+        VersionStep::TakeBack => convert_data(ctx, etcd, wanted).await,
+        VersionStep::Downgrade => match take_snapshot_before(ctx, attempts, etcd, wanted).await {
+            Progress::Done => convert_data(ctx, etcd, wanted).await,
+            unfinished => unfinished,
+        },
+    }
+}
+
+/// Done if a full snapshot is stored, or none is required.
+async fn take_snapshot_before(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    etcd: &Etcd,
+    wanted: EtcdVersion,
+) -> Progress {
+    let not_changed = format!(
+        "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
+         one, set the annotation druid.gardener.cloud/skip-snapshot"
+    );
+    let purpose = Purpose::Version(wanted.release());
+    match require_snapshot(ctx, attempts, etcd, purpose).await {
+        Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
+        Ok(Some(SnapshotProgress::Running)) => {
+            let description = format!("a full snapshot is taken before the members change to etcd {wanted}");
+            while_snapshot_runs(attempts, etcd, description)
+        }
+        Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
+            code: "SnapshotBeforeUpdateFailed",
+            description: format!("{not_changed}: {message}"),
+        },
+        Err(error) => Progress::blocked_by(&not_changed, &error),
+    }
+}
+
+/// Done if the data of all members is converted.
+async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    let version = wanted.release().to_string();
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match enable_downgrade(ctx.stewards, &stewards, &version).await {
+        Ok(unconverted) if unconverted.is_empty() => Progress::Done,
+        Ok(unconverted) => Progress::Preparing(format!(
+            "etcd converts the data of {} for etcd {version}",
+            unconverted.join(", ")
+        )),
+        Err(error) => {
+            Progress::blocked_by(&format!("the data can't be converted for etcd {version}"), &error)
         }
     }
+}
 
-    /// Done if a full snapshot is stored, or none is required.
-    async fn take_snapshot_before(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
-        let not_changed = format!(
-            "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
-             one, set the annotation druid.gardener.cloud/skip-snapshot"
-        );
-        let purpose = Purpose::Version(wanted.release());
-        match self.require_snapshot(etcd, purpose).await {
-            Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
-            Ok(Some(SnapshotProgress::Running)) => {
-                let description =
-                    format!("a full snapshot is taken before the members change to etcd {wanted}");
-                self.while_snapshot_runs(etcd, description)
-            }
-            Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
-                code: "SnapshotBeforeUpdateFailed",
-                description: format!("{not_changed}: {message}"),
-            },
-            Err(error) => Progress::blocked_by(&not_changed, &error),
-        }
+/// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
+/// etcd gives up a downgrade when a member joins.
+pub(crate) async fn can_run_template(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let template = ctx
+        .caches
+        .stateful_set(etcd)
+        .and_then(|set| set.spec?.template.spec);
+    let wanted = template.as_ref().and_then(etcd_image);
+    let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
+    let members = MemberVersions::of(&ctx.caches.formed_members(etcd));
+    let (Some(wanted), Some(members)) = (wanted, members) else {
+        return true;
+    };
+    members.highest.release() <= wanted.release() || convert_data(ctx, etcd, wanted).await == Progress::Done
+}
+
+/// Never done: the members convert their data again afterwards.
+async fn store_raft_snapshots(
+    ctx: StepContext<'_>,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    wanted: EtcdVersion,
+) -> Progress {
+    let uid = etcd.uid().unwrap_or_default();
+    raft_snapshots.set(&uid, RaftSnapshots::Begun);
+    let mut progress = convert_data(ctx, etcd, BEFORE_RAFT_SNAPSHOTS).await;
+    if progress == Progress::Done {
+        progress = cancel_conversion(ctx, etcd).await;
     }
-
-    /// Done if the data of all members is converted.
-    async fn enable_downgrade(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
-        let version = wanted.release().to_string();
-        let stewards = locator::by_rank(etcd, &decoded(self.caches.members_of(etcd)));
-        match enable_downgrade(&*self.stewards, &stewards, &version).await {
-            Ok(unconverted) if unconverted.is_empty() => Progress::Done,
-            Ok(unconverted) => Progress::Preparing(format!(
-                "etcd converts the data of {} for etcd {version}",
-                unconverted.join(", ")
-            )),
-            Err(error) => {
-                Progress::blocked_by(&format!("the data can't be converted for etcd {version}"), &error)
-            }
-        }
+    match progress {
+        Progress::Done => raft_snapshots.set(&uid, RaftSnapshots::Stored),
+        Progress::Preparing(_) => {}
+        failed => return failed,
     }
+    Progress::Preparing(format!(
+        "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
+    ))
+}
 
-    /// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
-    /// etcd gives up a downgrade when a member joins.
-    pub(crate) async fn can_run_template(&self, etcd: &Etcd) -> bool {
-        let template = self
-            .caches
-            .stateful_set(etcd)
-            .and_then(|set| set.spec?.template.spec);
-        let wanted = template.as_ref().and_then(etcd_image);
-        let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
-        let members = MemberVersions::of(&self.caches.formed_members(etcd));
-        let (Some(wanted), Some(members)) = (wanted, members) else {
-            return true;
-        };
-        members.highest.release() <= wanted.release()
-            || self.enable_downgrade(etcd, wanted).await == Progress::Done
-    }
-
-    /// Never done: the members convert their data again afterwards.
-    async fn store_raft_snapshots(&self, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
-        let uid = etcd.uid().unwrap_or_default();
-        self.raft_snapshots.set(&uid, RaftSnapshots::Begun);
-        let mut progress = self.enable_downgrade(etcd, BEFORE_RAFT_SNAPSHOTS).await;
-        if progress == Progress::Done {
-            progress = self.cancel_downgrade(etcd).await;
-        }
-        match progress {
-            Progress::Done => self.raft_snapshots.set(&uid, RaftSnapshots::Stored),
-            Progress::Preparing(_) => {}
-            failed => return failed,
-        }
-        Progress::Preparing(format!(
-            "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
-        ))
-    }
-
-    async fn cancel_downgrade(&self, etcd: &Etcd) -> Progress {
-        let stewards = locator::by_rank(etcd, &decoded(self.caches.members_of(etcd)));
-        match cancel_downgrade(&*self.stewards, &stewards).await {
-            Ok(()) => Progress::Done,
-            Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
-        }
+async fn cancel_conversion(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match cancel_downgrade(ctx.stewards, &stewards).await {
+        Ok(()) => Progress::Done,
+        Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
     }
 }
 

@@ -1,11 +1,9 @@
 //! Limits how many clusters have their pods replaced at the same time. If a new version of Druid or a common change of
 //! many Etcds breaks clusters, it stops after so many of them.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use crate::per_etcd::PerEtcd;
 
 /// A rollout that somebody has asked for and that is stuck for so long doesn't keep others from theirs.
 const STALE_AFTER: Duration = Duration::from_mins(10);
@@ -23,7 +21,7 @@ pub(crate) enum Cause {
 #[derive(Debug)]
 pub(crate) struct RolloutLimit {
     limit: usize,
-    rollouts: Mutex<HashMap<String, Rollout>>,
+    rollouts: PerEtcd<Rollout>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -36,14 +34,14 @@ impl RolloutLimit {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
-            rollouts: Mutex::default(),
+            rollouts: PerEtcd::default(),
         }
     }
 
     /// Whether the next pod of a cluster may be replaced. From then on it counts until [`finish`](Self::finish). A
     /// rollout that `is_under_way` continues: this process may have been restarted in the middle of it.
     pub(crate) fn start(&self, uid: &str, cause: Cause, is_under_way: bool) -> bool {
-        let mut rollouts = self.rollouts();
+        let mut rollouts = self.rollouts.lock();
         let others = rollouts.iter().filter(|(other, rollout)| {
             let is_stale = rollout.cause == Cause::Request && rollout.last_step.elapsed() >= STALE_AFTER;
             *other != uid && !is_stale
@@ -58,11 +56,7 @@ impl RolloutLimit {
 
     /// To be called when all pods of a cluster are up to date and serve, or the Etcd is deleted.
     pub(crate) fn finish(&self, uid: &str) {
-        self.rollouts().remove(uid);
-    }
-
-    fn rollouts(&self) -> MutexGuard<'_, HashMap<String, Rollout>> {
-        self.rollouts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rollouts.forget(uid);
     }
 }
 
@@ -87,7 +81,7 @@ mod tests {
     fn a_broken_update_of_druid_stops_others_and_a_broken_spec_does_not() {
         let limit = RolloutLimit::new(1);
         let age = |uid: &str| {
-            let mut rollouts = limit.rollouts();
+            let mut rollouts = limit.rollouts.lock();
             let rollout = rollouts.get_mut(uid).unwrap();
             rollout.last_step = Instant::now().checked_sub(STALE_AFTER).unwrap();
         };

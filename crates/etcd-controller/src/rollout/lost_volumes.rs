@@ -19,19 +19,28 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ObjectReference, Pod},
 };
-use kube::{ResourceExt as _, runtime::reflector::ObjectRef};
-use operator::{RequestError, children::delete, reconcile::Guarded};
+use kube::{Client, ResourceExt as _, runtime::reflector::ObjectRef};
+use operator::{Context, RequestError, children::delete, reconcile::Guarded};
 use serde_json::json;
 use service::{Reason as _, backoff, error_chain};
 use steward_client::{locator, members::remove_member};
 use tracing::info;
 
-use self::decision::{MemberVolume, VolumeStep, next_step};
+use self::{
+    decision::{MemberVolume, VolumeStep, next_step},
+    observation::observe_volumes,
+};
 use crate::{
-    controller::{EtcdController, ReconcileError},
-    observe::pods::runs_steward,
-    plan::scaling::replicas,
-    validate::ValidateError,
+    children::{
+        claims::delete_claim,
+        members::{annotate_member, delete_pod},
+    },
+    context::StepContext,
+    error::{ReconcileError, ValidateError},
+    observe::{
+        pods::{list_pods, runs_steward},
+        stateful_set::replicas,
+    },
 };
 
 /// Action of the Events.
@@ -41,124 +50,128 @@ const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
 /// No watch reports why a pod isn't scheduled, nor when a node is deleted.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-impl EtcdController {
-    /// Takes the next step to replace a lost volume, if there is one. Returns when to continue if no watch may report
-    /// what it waits for.
-    pub(crate) async fn replace_lost_volume(&self, etcd: &Etcd) -> Result<Option<Duration>, ReconcileError> {
-        let wait = etcd.spec.replace_lost_volumes_after();
-        let wait = wait.map_err(ValidateError::ReplaceLostVolumesAfter)?;
-        let Some(set) = self.caches.stateful_set(etcd) else {
-            return Ok(None);
-        };
-        let may_lack_volume = wait.is_some() && lacks_members(&set);
-        let records = self.caches.members_of(etcd);
-        let is_recorded = |record: &Arc<Guarded<EtcdMember>>| {
-            let annotations = record.annotations();
-            annotations.contains_key(annotation::VOLUME_LOST_SINCE)
-        };
-        if !may_lack_volume && !records.iter().any(is_recorded) {
-            return Ok(None);
+/// Takes the next step to replace a lost volume, if there is one. Returns when to continue if no watch may report
+/// what it waits for.
+pub(crate) async fn replace_lost_volume(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+) -> Result<Option<Duration>, ReconcileError> {
+    let wait = etcd.spec.replace_lost_volumes_after();
+    let wait = wait.map_err(ValidateError::ReplaceLostVolumesAfter)?;
+    let Some(set) = ctx.caches.stateful_set(etcd) else {
+        return Ok(None);
+    };
+    let may_lack_volume = wait.is_some() && lacks_members(&set);
+    let records = ctx.caches.members_of(etcd);
+    let is_recorded = |record: &Arc<Guarded<EtcdMember>>| {
+        let annotations = record.annotations();
+        annotations.contains_key(annotation::VOLUME_LOST_SINCE)
+    };
+    if !may_lack_volume && !records.iter().any(is_recorded) {
+        return Ok(None);
+    }
+    let pods = list_pods(ctx.client(), etcd).await?;
+    let members = observe_volumes(ctx, etcd, replicas(&set), &pods).await?;
+    let step = next_step(&members, wait, Timestamp::now());
+    execute(ctx, etcd, &pods, step).await?;
+    Ok(match step {
+        VolumeStep::Done | VolumeStep::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
+        VolumeStep::WaitUntil(time) => Some(backoff::until(time)),
+        VolumeStep::Keep(_) => None,
+        VolumeStep::Record(_) | VolumeStep::Forget(_) | VolumeStep::DeletePod(_) | VolumeStep::Replace(_) => {
+            Some(NEXT_STEP_AFTER)
         }
-        let pods = self.list_pods(etcd).await?;
-        let members = self.observe_volumes(etcd, replicas(&set), &pods).await?;
-        let step = next_step(&members, wait, Timestamp::now());
-        self.execute(etcd, &pods, step).await?;
-        Ok(match step {
-            VolumeStep::Done | VolumeStep::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
-            VolumeStep::WaitUntil(time) => Some(backoff::until(time)),
-            VolumeStep::Keep(_) => None,
-            VolumeStep::Record(_)
-            | VolumeStep::Forget(_)
-            | VolumeStep::DeletePod(_)
-            | VolumeStep::Replace(_) => Some(NEXT_STEP_AFTER),
-        })
-    }
+    })
+}
 
-    async fn execute(&self, etcd: &Etcd, pods: &[Pod], step: VolumeStep<'_>) -> Result<(), ReconcileError> {
-        match step {
-            VolumeStep::Done | VolumeStep::WaitFor(_) | VolumeStep::WaitUntil(_) => {}
-            VolumeStep::Record(member) => {
-                self.record_loss(etcd, member, Some(Timestamp::now())).await?;
-                let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
-                self.warn_about(etcd, member, "VolumeLost", note).await;
-            }
-            VolumeStep::Forget(member) => self.record_loss(etcd, member, None).await?,
-            VolumeStep::Keep(member) => {
-                let note = format!(
-                    "the lost volume of {} isn't replaced: no member that serves belongs to the same cluster, so it \
-                     may have the only copy of the data",
-                    member.name
-                );
-                self.warn_about(etcd, member, "LostVolumeKept", note).await;
-            }
-            VolumeStep::DeletePod(member) => self.delete_pod_of(etcd, pods, member).await?,
-            VolumeStep::Replace(member) => self.replace_volume(etcd, pods, member).await?,
+async fn execute(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    pods: &[Pod],
+    step: VolumeStep<'_>,
+) -> Result<(), ReconcileError> {
+    match step {
+        VolumeStep::Done | VolumeStep::WaitFor(_) | VolumeStep::WaitUntil(_) => {}
+        VolumeStep::Record(member) => {
+            record_loss(ctx, etcd, member, Some(Timestamp::now())).await?;
+            let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
+            warn_about(ctx.operator, etcd, member, "VolumeLost", note).await;
         }
-        Ok(())
-    }
-
-    /// The removal comes first, because it fails if the other members have no quorum.
-    async fn replace_volume(
-        &self,
-        etcd: &Etcd,
-        pods: &[Pod],
-        member: &MemberVolume,
-    ) -> Result<(), ReconcileError> {
-        let own_pod = names::pod(&etcd.name_any(), member.ordinal);
-        let stewards: Vec<_> = pods
-            .iter()
-            .filter(|pod| runs_steward(pod) && pod.name_any() != own_pod)
-            .filter_map(|pod| locator::in_pod(etcd, &pod.name_any()))
-            .collect();
-        if let Err(error) = remove_member(&*self.stewards, &stewards, &member.name).await {
-            let (name, cause) = (&member.name, error_chain(&error));
-            let note = format!("the lost volume of {name} isn't replaced yet: {cause}");
-            self.warn_about(etcd, member, error.reason(), note).await;
-            return Err(error.into());
+        VolumeStep::Forget(member) => record_loss(ctx, etcd, member, None).await?,
+        VolumeStep::Keep(member) => {
+            let note = format!(
+                "the lost volume of {} isn't replaced: no member that serves belongs to the same cluster, so it \
+                 may have the only copy of the data",
+                member.name
+            );
+            warn_about(ctx.operator, etcd, member, "LostVolumeKept", note).await;
         }
-        let claim = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), member.ordinal);
-        self.delete_claim(etcd, &claim).await?;
-        // Also if it has changed since: it must not go on with a claim that is being deleted.
-        if let Some(pod) = pods.iter().find(|pod| pod.name_any() == own_pod) {
-            delete(&self.context.client, pod).await?;
-        }
-        let why = member.why_lost();
-        info!(member = member.name, claim, why, "replaced a lost volume");
-        let note = format!("{} gets a new volume. The old one is lost: {why}", member.name);
-        let events = self.context.events.related_to(reference(etcd, member));
-        events.normal(etcd, ACTION, "VolumeReplaced", note).await;
-        Ok(())
+        VolumeStep::DeletePod(member) => delete_pod_of(ctx.client(), etcd, pods, member).await?,
+        VolumeStep::Replace(member) => replace_volume(ctx, etcd, pods, member).await?,
     }
+    Ok(())
+}
 
-    async fn warn_about(&self, etcd: &Etcd, member: &MemberVolume, reason: &str, note: String) {
-        let events = self.context.events.related_to(reference(etcd, member));
-        events.warning(etcd, ACTION, reason, note).await;
+/// The removal comes first, because it fails if the other members have no quorum.
+async fn replace_volume(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &MemberVolume,
+) -> Result<(), ReconcileError> {
+    let own_pod = names::pod(&etcd.name_any(), member.ordinal);
+    let stewards: Vec<_> = pods
+        .iter()
+        .filter(|pod| runs_steward(pod) && pod.name_any() != own_pod)
+        .filter_map(|pod| locator::in_pod(etcd, &pod.name_any()))
+        .collect();
+    if let Err(error) = remove_member(ctx.stewards, &stewards, &member.name).await {
+        let (name, cause) = (&member.name, error_chain(&error));
+        let note = format!("the lost volume of {name} isn't replaced yet: {cause}");
+        warn_about(ctx.operator, etcd, member, error.reason(), note).await;
+        return Err(error.into());
     }
+    let claim = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), member.ordinal);
+    delete_claim(ctx.client(), etcd, &claim).await?;
+    // Also if it has changed since: it must not go on with a claim that is being deleted.
+    if let Some(pod) = pods.iter().find(|pod| pod.name_any() == own_pod) {
+        delete(ctx.client(), pod).await?;
+    }
+    let why = member.why_lost();
+    info!(member = member.name, claim, why, "replaced a lost volume");
+    let note = format!("{} gets a new volume. The old one is lost: {why}", member.name);
+    let events = ctx.operator.events.related_to(reference(etcd, member));
+    events.normal(etcd, ACTION, "VolumeReplaced", note).await;
+    Ok(())
+}
 
-    async fn delete_pod_of(
-        &self,
-        etcd: &Etcd,
-        pods: &[Pod],
-        member: &MemberVolume,
-    ) -> Result<(), RequestError> {
-        let name = names::pod(&etcd.name_any(), member.ordinal);
-        if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
-            self.delete_pod(pod).await?;
-        }
-        Ok(())
-    }
+async fn warn_about(context: &Context, etcd: &Etcd, member: &MemberVolume, reason: &str, note: String) {
+    let events = context.events.related_to(reference(etcd, member));
+    events.warning(etcd, ACTION, reason, note).await;
+}
 
-    /// Records since when a volume is lost, or removes that record.
-    async fn record_loss(
-        &self,
-        etcd: &Etcd,
-        member: &MemberVolume,
-        since: Option<Timestamp>,
-    ) -> Result<(), RequestError> {
-        let record = json!({annotation::VOLUME_LOST_SINCE: since.map(|since| since.to_string())});
-        self.annotate_member(etcd, &member.name, &record, "record the loss of a volume")
-            .await
+async fn delete_pod_of(
+    client: &Client,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &MemberVolume,
+) -> Result<(), RequestError> {
+    let name = names::pod(&etcd.name_any(), member.ordinal);
+    if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
+        delete_pod(client, pod).await?;
     }
+    Ok(())
+}
+
+/// Records since when a volume is lost, or removes that record.
+async fn record_loss(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    member: &MemberVolume,
+    since: Option<Timestamp>,
+) -> Result<(), RequestError> {
+    let record = json!({annotation::VOLUME_LOST_SINCE: since.map(|since| since.to_string())});
+    annotate_member(ctx, etcd, &member.name, &record, "record the loss of a volume").await
 }
 
 /// Whether fewer members serve than there should be.

@@ -10,20 +10,20 @@ use api::{
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
-    Api, CustomResource, Resource as _, ResourceExt as _,
-    api::{ListParams, ObjectMeta, Patch, PatchParams},
+    Api, Client, CustomResource, Resource as _, ResourceExt as _,
+    api::{ListParams, Patch, PatchParams},
 };
-use operator::{RequestError, apply::Change, children, request_error};
+use operator::{Context, RequestError, apply::Change, children, request_error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{
-    druid_ca::CertificateError,
-    managed::{client_certificate, peer_certificate, server_certificate},
-};
+use super::managed::{client_certificate, peer_certificate, server_certificate};
 use crate::{
-    controller::{EtcdController, is_observed},
+    children::child_meta,
+    context::StepContext,
+    error::CertificateError,
     observe::dereference::Referenced,
+    operation::is_observed,
     pki::{self, Usage},
 };
 
@@ -69,84 +69,81 @@ struct PrivateKey {
     rotation_policy: String,
 }
 
-impl EtcdController {
-    /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
-    pub(crate) async fn request_certificates(&self, etcd: &Etcd) -> Result<(), CertificateError> {
-        let (wanted, mut pending) = (certificates(etcd), None);
-        let namespace = etcd.namespace().unwrap_or_default();
-        let api = Api::<Certificate>::namespaced(self.context.client.clone(), &namespace);
-        for certificate in &wanted {
-            let name = certificate.name_any();
-            let existing = api.get_opt(&name).await;
-            let existing = existing.map_err(request_error(format!("read Certificate {name}")))?;
-            let applied = self.context.applier.apply(certificate, existing.as_ref()).await;
-            let change = applied.map_err(|error| {
-                if error.is_not_found() {
-                    CertificateError::NoCertManager
-                } else {
-                    error.into()
-                }
-            })?;
-            if change != Change::None || !existing.as_ref().is_some_and(is_issued) {
-                pending.get_or_insert(name);
+/// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
+pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Result<(), CertificateError> {
+    let (wanted, mut pending) = (certificates(etcd), None);
+    let namespace = etcd.namespace().unwrap_or_default();
+    let api = Api::<Certificate>::namespaced(context.client.clone(), &namespace);
+    for certificate in &wanted {
+        let name = certificate.name_any();
+        let existing = api.get_opt(&name).await;
+        let existing = existing.map_err(request_error(format!("read Certificate {name}")))?;
+        let applied = context.applier.apply(certificate, existing.as_ref()).await;
+        let change = applied.map_err(|error| {
+            if error.is_not_found() {
+                CertificateError::NoCertManager
+            } else {
+                error.into()
             }
+        })?;
+        if change != Change::None || !existing.as_ref().is_some_and(is_issued) {
+            pending.get_or_insert(name);
         }
-        let was_edited = etcd.metadata.generation > Some(1);
-        if was_edited && !is_observed(etcd) {
-            self.delete_unwanted(etcd, &api, &wanted).await?;
-        }
-        pending.map_or(Ok(()), |name| Err(CertificateError::Pending(name)))
     }
+    let was_edited = etcd.metadata.generation > Some(1);
+    if was_edited && !is_observed(etcd) {
+        delete_unwanted(&context.client, etcd, &api, &wanted).await?;
+    }
+    pending.map_or(Ok(()), |name| Err(CertificateError::Pending(name)))
+}
 
-    /// cert-manager leaves its Secrets behind, so Kubernetes is to delete them with the Etcd. It isn't their controller,
-    /// because cert-manager may make the Certificate that.
-    pub(crate) async fn own_issued_secrets(
-        &self,
-        etcd: &Etcd,
-        referenced: &Referenced,
-    ) -> Result<(), RequestError> {
-        let Some(owner) = etcd.owner_ref(&()) else {
-            return Ok(());
+/// cert-manager leaves its Secrets behind, so Kubernetes is to delete them with the Etcd. It isn't their controller,
+/// because cert-manager may make the Certificate that.
+pub(crate) async fn own_issued_secrets(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    referenced: &Referenced,
+) -> Result<(), RequestError> {
+    let Some(owner) = etcd.owner_ref(&()) else {
+        return Ok(());
+    };
+    let api = Api::<Secret>::namespaced(ctx.client().clone(), &referenced.namespace);
+    for name in certificates(etcd).iter().map(kube::ResourceExt::name_any) {
+        let secret = referenced.secrets.get(&name);
+        let owners = secret.map(kube::ResourceExt::owner_references);
+        let Some(owners) = owners.filter(|owners| owners.iter().all(|other| other.uid != owner.uid)) else {
+            continue;
         };
-        let api = Api::<Secret>::namespaced(self.context.client.clone(), &referenced.namespace);
-        for name in certificates(etcd).iter().map(kube::ResourceExt::name_any) {
-            let secret = referenced.secrets.get(&name);
-            let owners = secret.map(kube::ResourceExt::owner_references);
-            let Some(owners) = owners.filter(|owners| owners.iter().all(|other| other.uid != owner.uid))
-            else {
-                continue;
-            };
-            let owners = [owners, std::slice::from_ref(&owner)].concat();
-            let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
-            let patched = api.patch(&name, &PatchParams::default(), &patch).await;
-            patched.map_err(request_error(format!("own Secret {name}")))?;
-            self.caches.recent_secrets.forget(etcd);
-        }
-        Ok(())
+        let owners = [owners, std::slice::from_ref(&owner)].concat();
+        let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
+        let patched = api.patch(&name, &PatchParams::default(), &patch).await;
+        patched.map_err(request_error(format!("own Secret {name}")))?;
+        ctx.caches.recent_secrets.forget(etcd);
     }
+    Ok(())
+}
 
-    /// The spec may have named an issuer before.
-    async fn delete_unwanted(
-        &self,
-        etcd: &Etcd,
-        api: &Api<Certificate>,
-        wanted: &[Certificate],
-    ) -> Result<(), RequestError> {
-        let labels = labels::selector(&labels::of_etcd(&etcd.name_any()));
-        let existing = match api.list(&ListParams::default().labels(&labels)).await {
-            Ok(existing) => existing.items,
-            // There is no cert-manager.
-            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
-            Err(error) => return Err(request_error("list Certificates")(error)),
-        };
-        let is_wanted = |name: &str| wanted.iter().any(|certificate| certificate.name_any() == name);
-        for certificate in existing {
-            if children::is_controlled_by(&certificate, etcd) && !is_wanted(&certificate.name_any()) {
-                children::delete(&self.context.client, &certificate).await?;
-            }
+/// The spec may have named an issuer before.
+async fn delete_unwanted(
+    client: &Client,
+    etcd: &Etcd,
+    api: &Api<Certificate>,
+    wanted: &[Certificate],
+) -> Result<(), RequestError> {
+    let labels = labels::selector(&labels::of_etcd(&etcd.name_any()));
+    let existing = match api.list(&ListParams::default().labels(&labels)).await {
+        Ok(existing) => existing.items,
+        // There is no cert-manager.
+        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+        Err(error) => return Err(request_error("list Certificates")(error)),
+    };
+    let is_wanted = |name: &str| wanted.iter().any(|certificate| certificate.name_any() == name);
+    for certificate in existing {
+        if children::is_controlled_by(&certificate, etcd) && !is_wanted(&certificate.name_any()) {
+            children::delete(client, &certificate).await?;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// Whether the Secret has what the Certificate wants now.
@@ -195,13 +192,7 @@ fn certificate(
     };
     Certificate {
         status: None,
-        metadata: ObjectMeta {
-            labels: Some(labels::of_component(&etcd.name_any(), component::ETCD_TLS, &name)),
-            name: Some(name.clone()),
-            namespace: etcd.namespace(),
-            owner_references: etcd.controller_owner_ref(&()).map(|owner| vec![owner]),
-            ..ObjectMeta::default()
-        },
+        metadata: child_meta(etcd, component::ETCD_TLS, name.clone()),
         spec: CertificateRequest {
             secret_name: name,
             issuer_ref: issuer.clone(),

@@ -3,13 +3,9 @@
 //! users in its own.
 
 pub(crate) mod replacement;
-pub(crate) mod secret;
+mod secret;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use api::{labels, names, v1alpha1::Etcd};
 use futures::{Stream, stream};
@@ -17,74 +13,36 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt as _, api::ObjectMeta};
 use operator::{
-    RequestError,
-    apply::{Applier, ApplyError, hash},
+    apply::{Applier, hash},
     children::is_controlled_by,
 };
-use service::Reason;
 use tokio::sync::watch;
 
 use self::secret::FindLagging;
 use super::secrets;
 use crate::{
-    cluster::{SecretData, ValidatedCluster},
-    ownership::{NotOwned, ownership},
-    pki::{CertificateSpec, CertifiedKey, PkiError, ca_set::CaSet},
+    cluster::{SecretData, Tls},
+    error::CertificateError,
+    operation::observed_generation,
+    ownership::ownership,
+    per_etcd::PerEtcd,
+    pki::{CertificateSpec, CertifiedKey, ca_set::CaSet},
 };
 
 const FIELD_MANAGER: &str = "etcd-controller";
 /// Certificates that were current are checked again after this time: no watch reports changes of Secrets.
 const RECHECK_AFTER: Duration = Duration::from_hours(1);
 
-/// Why a certificate couldn't be applied.
-#[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    #[error(transparent)]
-    Pki(#[from] PkiError),
-    #[error("{action} Secret {name}: {source}")]
-    Secret {
-        /// As in "read".
-        action: &'static str,
-        name: String,
-        #[source]
-        source: Box<kube::Error>,
-    },
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error(transparent)]
-    NotOwned(#[from] NotOwned),
-    #[error("the spec names an issuer of cert-manager, which isn't installed")]
-    NoCertManager,
-    /// The name of the Certificate.
-    #[error("cert-manager hasn't issued {0} yet. If it takes long, see `kubectl describe certificate {0}`")]
-    Pending(String),
-    #[error(transparent)]
-    Request(#[from] RequestError),
-}
-
-impl Reason for CertificateError {
-    fn reason(&self) -> &'static str {
-        match self {
-            Self::Pki(_) => "CertificateNotMade",
-            Self::Secret { .. } | Self::Apply(_) => "CertificateSecret",
-            Self::NotOwned(_) => "NotOurs",
-            Self::NoCertManager => "CertManagerMissing",
-            Self::Pending(_) => "CertificatePending",
-            Self::Request(error) => error.reason(),
-        }
-    }
-}
-
 /// Applies certificates that the CA of this installation signs.
 #[derive(Clone)]
-pub struct DruidCa {
+pub(crate) struct DruidCa {
     client: Client,
     applier: Applier,
     /// The namespace of the controllers.
     namespace: String,
     cas: watch::Sender<CaSet>,
     /// When the certificates of an Etcd were last found to be current, by its namespace and name.
-    checked: Arc<Mutex<HashMap<String, LastCheck>>>,
+    checked: PerEtcd<LastCheck>,
 }
 
 struct LastCheck {
@@ -104,7 +62,7 @@ impl std::fmt::Debug for DruidCa {
 impl DruidCa {
     /// Loads the CA of this installation, or creates it, and applies the certificates of the
     /// controllers.
-    pub async fn load_or_create(client: Client, namespace: &str) -> Result<Self, CertificateError> {
+    pub(crate) async fn load_or_create(client: Client, namespace: &str) -> Result<Self, CertificateError> {
         let api = Api::<Secret>::namespaced(client.clone(), namespace);
         // What the stewards use isn't known yet.
         let nobody = |_: &CaSet| vec!["all members".to_owned()];
@@ -114,7 +72,7 @@ impl DruidCa {
             client,
             namespace: namespace.to_owned(),
             cas: watch::Sender::new(advance.cas.clone()),
-            checked: Arc::default(),
+            checked: PerEtcd::default(),
         };
         druid_ca.apply_for_controllers(&advance.cas).await?;
         Ok(druid_ca)
@@ -140,7 +98,7 @@ impl DruidCa {
     }
 
     /// An item whenever the certificates of all Etcds have to be applied again.
-    pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
+    pub(crate) fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
         stream::unfold(self.cas.subscribe(), |mut changes| async {
             changes.changed().await.ok()?;
             Some(((), changes))
@@ -164,49 +122,45 @@ impl DruidCa {
         Ok(())
     }
 
-    /// Applies the certificates of an Etcd's stewards and users. If the Etcd is new, there are probably none yet.
-    pub async fn apply_for_cluster(
-        &self,
-        cluster: &ValidatedCluster,
-        is_new: bool,
-    ) -> Result<(), CertificateError> {
-        let (name, namespace) = (cluster.name.as_str(), cluster.namespace.as_str());
+    /// Applies the certificates of an Etcd's stewards and users.
+    pub(crate) async fn apply_for_cluster(&self, etcd: &Etcd, tls: &Tls) -> Result<(), CertificateError> {
+        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
         let cas = self.cas();
         let ca = cas.trusted();
-        let inputs = hash(&(&cluster.uid, &cluster.tls.steward, &ca));
+        let inputs = hash(&(etcd.uid(), &tls.steward, &ca));
         let key = format!("{namespace}/{name}");
         let is_checked = |check: &LastCheck| check.inputs == inputs && check.at.elapsed() < RECHECK_AFTER;
-        if self.checked().get(&key).is_some_and(is_checked) {
+        if self.checked.lock().get(&key).is_some_and(is_checked) {
             return Ok(());
         }
         let certified = |existing: Option<&Secret>, spec: &CertificateSpec| {
             cas.current_or_new(existing.and_then(certified_key), spec, Timestamp::now())
         };
-        let [(client_secret, client), (steward_secret, steward)] = of_stewards(name, namespace);
-        self.apply_for_etcd(cluster, is_new, &client_secret, |existing| {
+        let [(client_secret, client), (steward_secret, steward)] = of_stewards(&name, &namespace);
+        self.apply_for_etcd(etcd, &client_secret, |existing| {
             let certified = certified(existing, &client)?;
-            Ok(secrets::steward_client(cluster, &ca, &certified))
+            Ok(secrets::steward_client(etcd, &ca, &certified))
         })
         .await?;
-        self.apply_for_etcd(cluster, is_new, &steward_secret, |existing| {
+        self.apply_for_etcd(etcd, &steward_secret, |existing| {
             let certified = certified(existing, &steward)?;
-            Ok(secrets::steward_tls(cluster, &ca, &certified))
+            Ok(secrets::steward_tls(etcd, tls, &ca, &certified))
         })
         .await?;
-        self.remember(key, inputs, hash(&ca));
+        self.remember(&key, inputs, hash(&ca));
         Ok(())
     }
 
     /// Renews the certificates of an Etcd's stewards and users where nothing else of the Etcd can be applied: a replacement
     /// of the CA waits for all stewards. Nothing is created.
-    pub async fn sync_ca_bundle(&self, etcd: &Etcd) -> Result<(), CertificateError> {
+    pub(crate) async fn sync_ca_bundle(&self, etcd: &Etcd) -> Result<(), CertificateError> {
         let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
         let cas = self.cas();
         let ca = cas.trusted();
         let trusted = hash(&ca);
         let key = format!("{namespace}/{name}");
         let is_checked = |check: &LastCheck| check.trusted == trusted && check.at.elapsed() < RECHECK_AFTER;
-        if self.checked().get(&key).is_some_and(is_checked) {
+        if self.checked.lock().get(&key).is_some_and(is_checked) {
             return Ok(());
         }
         for (secret, spec) in of_stewards(&name, &namespace) {
@@ -219,33 +173,33 @@ impl DruidCa {
             self.applier.apply(&renewed, Some(&existing)).await?;
         }
         // The next `apply_for_cluster` checks the rest.
-        self.remember(key, String::new(), trusted);
+        self.remember(&key, String::new(), trusted);
         Ok(())
     }
 
-    fn remember(&self, key: String, inputs: String, trusted: String) {
+    fn remember(&self, key: &str, inputs: String, trusted: String) {
         let check = LastCheck {
             at: Instant::now(),
             inputs,
             trusted,
         };
-        self.checked().insert(key, check);
+        self.checked.set(key, check);
     }
 
     /// Applies a Secret of an Etcd. `build` gets the existing one. One of an earlier Etcd isn't deleted, because all of
     /// its content is replaced.
     async fn apply_for_etcd(
         &self,
-        cluster: &ValidatedCluster,
-        is_new: bool,
+        etcd: &Etcd,
         name: &str,
         build: impl Fn(Option<&Secret>) -> Result<Secret, CertificateError>,
     ) -> Result<(), CertificateError> {
-        // Secrets aren't cached.
+        // Secrets aren't cached, and a new Etcd probably has none yet: creating them saves a read.
+        let is_new = observed_generation(etcd).is_none();
         if is_new && self.applier.create(&build(None)?).await? {
             return Ok(());
         }
-        let existing = self.read(&cluster.namespace, name).await?;
+        let existing = self.read(&etcd.namespace().unwrap_or_default(), name).await?;
         let secret = build(existing.as_ref())?;
         if let Some(existing) = &existing {
             ownership(existing, &secret)?;
@@ -255,16 +209,13 @@ impl DruidCa {
     }
 
     /// Forgets when the certificates of an Etcd were checked.
-    pub fn forget(&self, namespace: &str, name: &str) {
-        self.checked().remove(&format!("{namespace}/{name}"));
+    pub(crate) fn forget(&self, etcd: &Etcd) {
+        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+        self.checked.forget(&format!("{namespace}/{name}"));
     }
 
     async fn read(&self, namespace: &str, name: &str) -> Result<Option<Secret>, CertificateError> {
         read(&Api::namespaced(self.client.clone(), namespace), name).await
-    }
-
-    fn checked(&self) -> MutexGuard<'_, HashMap<String, LastCheck>> {
-        self.checked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,22 +3,17 @@
 
 use std::net::IpAddr;
 
-use api::{
-    labels::{self, component},
-    names,
-    steward::tls,
-    v1alpha1::Etcd,
-};
+use api::{labels::component, names, steward::tls, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::{Resource as _, ResourceExt as _, api::ObjectMeta};
+use kube::ResourceExt as _;
+use operator::Context;
 use tracing::info;
 
-use super::druid_ca::CertificateError;
 use crate::{
-    apply::apply_secret,
+    children::{apply_secret, child_meta},
     cluster::SecretData,
-    controller::{EtcdController, ReconcileError},
+    error::{CertificateError, ReconcileError},
     observe::dereference::Referenced,
     operation::{clear, requested_ca_operation},
     ownership::{Ownership, ownership},
@@ -43,55 +38,47 @@ struct ManagedPort {
     certificates: Vec<((&'static str, &'static str), CertificateSpec)>,
 }
 
-impl EtcdController {
-    /// Creates or renews these certificates, and has the next steps find them in `referenced`.
-    pub(crate) async fn renew_managed_tls(
-        &self,
-        etcd: &Etcd,
-        referenced: &mut Referenced,
-    ) -> Result<(), ReconcileError> {
-        let request = requested_ca_operation(etcd);
-        let ports = ports(etcd);
-        if ports.is_empty() {
-            if let Some((_, operation)) = request {
-                let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
-                let events = &self.context.events;
-                events.warning(etcd, "RotateCA", "NotManaged", note).await;
-                clear(&self.context.client, etcd, operation).await?;
-            }
-            return Ok(());
-        }
-        let mut secret = empty_secret(etcd);
-        let name = secret.name_any();
-        let existing = referenced.secrets.remove(&name);
-        let is_own = |existing: &&Secret| matches!(ownership(*existing, &secret), Ok(Ownership::Current));
-        let stored = existing
-            .as_ref()
-            .filter(is_own)
-            .and_then(|secret| secret.data.as_ref());
-        let ca_request = request.map(|(request, _)| request);
-        let data = renewed(&ports, stored, ca_request, referenced.read_at);
-        secret.data = Some(data.map_err(CertificateError::from)?);
-        apply_secret(&self.context, &secret, existing.as_ref()).await?;
-        referenced.secrets.insert(name, secret);
+/// Creates or renews these certificates, and has the next steps find them in `referenced`.
+pub(crate) async fn renew_managed_tls(
+    context: &Context,
+    etcd: &Etcd,
+    referenced: &mut Referenced,
+) -> Result<(), ReconcileError> {
+    let request = requested_ca_operation(etcd);
+    let ports = ports(etcd);
+    if ports.is_empty() {
         if let Some((_, operation)) = request {
-            info!(operation, "changed the CAs of this Etcd");
-            clear(&self.context.client, etcd, operation).await?;
+            let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
+            let events = &context.events;
+            events.warning(etcd, "RotateCA", "NotManaged", note).await;
+            clear(&context.client, etcd, operation).await?;
         }
-        Ok(())
+        return Ok(());
     }
+    let mut secret = empty_secret(etcd);
+    let name = secret.name_any();
+    let existing = referenced.secrets.remove(&name);
+    let is_own = |existing: &&Secret| matches!(ownership(*existing, &secret), Ok(Ownership::Current));
+    let stored = existing
+        .as_ref()
+        .filter(is_own)
+        .and_then(|secret| secret.data.as_ref());
+    let ca_request = request.map(|(request, _)| request);
+    let data = renewed(&ports, stored, ca_request, referenced.read_at);
+    secret.data = Some(data.map_err(CertificateError::from)?);
+    apply_secret(context, &secret, existing.as_ref()).await?;
+    referenced.secrets.insert(name, secret);
+    if let Some((_, operation)) = request {
+        info!(operation, "changed the CAs of this Etcd");
+        clear(&context.client, etcd, operation).await?;
+    }
+    Ok(())
 }
 
 fn empty_secret(etcd: &Etcd) -> Secret {
     let name = names::managed_tls_secret(&etcd.name_any());
     Secret {
-        metadata: ObjectMeta {
-            labels: Some(labels::of_component(&etcd.name_any(), component::ETCD_TLS, &name)),
-            name: Some(name),
-            namespace: etcd.namespace(),
-            owner_references: etcd.controller_owner_ref(&()).map(|owner| vec![owner]),
-            ..ObjectMeta::default()
-        },
+        metadata: child_meta(etcd, component::ETCD_TLS, name),
         ..Secret::default()
     }
 }

@@ -1,67 +1,63 @@
-//! Copies data from the Secrets that an Etcd refers to, and finds what they lack.
+//! Collects the certificates of the members from the Secrets that an Etcd refers to, and finds what those lack. Pure.
 
 use api::{
     names,
     steward::{auth, custom_tls, tls},
-    v1alpha1::{BackupSpec, Etcd, StoreSpec},
+    v1alpha1::Etcd,
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt as _;
-use operator::{
-    children::is_controlled_by,
-    store::{StoreMounts, StoreRole},
-};
+use operator::children::is_controlled_by;
 
-use super::rotation::{CLIENT_PORT, PEER_PORT, PortKeys};
+use super::{
+    peer_switch,
+    rotation::{self, CLIENT_PORT, PEER_PORT, PortKeys},
+};
 use crate::{
-    cluster::{PeerTls, SecretData},
+    cluster::{PeerTls, SecretData, Tls},
+    error::ValidateError,
     observe::{
         certificate_sources::{
             CertificateSource, PortSources, ValueSource, of_client_port, of_peer_port, of_steward_port,
         },
-        dereference::{Referenced, serves_clients_with_tls},
+        dereference::{Referenced, serves_clients_with_tls, serves_managed_clients},
     },
-    validate::ValidateError,
 };
 
-/// What the members' pods need to use the stores of the backups.
-pub(crate) fn store_mounts(
-    backup: &BackupSpec,
-    referenced: &Referenced,
-) -> Result<StoreMounts, ValidateError> {
-    let mounts = |store: &StoreSpec, role, field| {
-        let secret = match store.provider()?.and_then(|_| store.secret_name()) {
-            Some(name) => Some(referenced.secret(field, name)?),
-            None => None,
-        };
-        let host_path = secret.and_then(|secret| text(secret, "hostPath"));
-        Ok::<_, ValidateError>(StoreMounts::of_store(store, role, host_path.as_deref())?)
+/// The certificates that the members can have now, on their way to those that the spec names.
+pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
+    let config = &etcd.spec.etcd;
+    let peer = config.peer_url_tls.as_ref();
+    let peer_tls = peer_switch::next(etcd, referenced);
+    let copied = etcd_tls(etcd, referenced, peer_tls)?;
+    let steward = match steward_tls(etcd, referenced) {
+        Err(_) if referenced.is_renewal => None,
+        steward => Some(steward?),
     };
-    let Some(store) = &backup.store else {
-        return Ok(StoreMounts::default());
+    let applied = |name: fn(&str) -> String| referenced.secrets.get(&name(&etcd.name_any())).cloned();
+    let mut tls = Tls {
+        client: config.client_url_tls.is_some(),
+        peer: peer_tls,
+        wanted_peer: peer_switch::wanted(etcd),
+        skip_peer_san_verification: peer.and_then(|tls| tls.skip_client_san_verification) == Some(true),
+        etcd: copied,
+        applied: applied(names::etcd_tls_secret),
+        has_client_secret: serves_managed_clients(etcd),
+        applied_client_secret: applied(names::client_tls_secret),
+        rotation: None,
+        validities: Vec::new(),
+        keeps_steward_secret: steward.is_none(),
+        steward: steward.unwrap_or_default(),
     };
-    let mut all = mounts(store, StoreRole::Primary, "spec.backup.store.secretRef")?;
-    if let Some(secondary) = &backup.secondary {
-        let field = "spec.backup.secondary.store.secretRef";
-        all = all.and(mounts(&secondary.store, StoreRole::Secondary, field)?);
-    }
-    if let Some(signing) = &backup.signing {
-        if let Some(name) = signing.secret_name() {
-            referenced.secret("spec.backup.signing.secretRef", name)?;
-        }
-        all = all.and(StoreMounts::of_signing(signing));
-    }
-    Ok(all)
+    rotation::stage(etcd, referenced, &mut tls);
+    tls.validities = rotation::validities(&tls);
+    Ok(tls)
 }
 
 /// Certificates of etcd, under the keys of [`tls`]. While TLS is being disabled, the spec has none any more, and the copies
 /// that were applied before are kept: for the peers until `peer_tls` is off, for clients until no etcd serves them with
 /// TLS.
-pub(crate) fn etcd_tls(
-    etcd: &Etcd,
-    referenced: &Referenced,
-    peer_tls: PeerTls,
-) -> Result<SecretData, ValidateError> {
+fn etcd_tls(etcd: &Etcd, referenced: &Referenced, peer_tls: PeerTls) -> Result<SecretData, ValidateError> {
     let mut data = SecretData::new();
     if let Some(port) = of_client_port(etcd) {
         let copied = referenced.copy_client_port(&port);
@@ -90,7 +86,7 @@ pub(crate) fn etcd_tls(
 }
 
 /// The certificate that a user brings for the stewards, and the password of etcd's root user.
-pub(crate) fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, ValidateError> {
+fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, ValidateError> {
     let mut data = SecretData::new();
     if let Some(port) = of_steward_port(etcd) {
         referenced.copy_cas(&mut data, &port, custom_tls::CA)?;
@@ -166,7 +162,8 @@ impl Referenced {
         Ok(())
     }
 
-    fn secret(&self, field: &'static str, name: &str) -> Result<&Secret, ValidateError> {
+    /// The Secret that `field` of the spec names. Fails if it doesn't exist.
+    pub(crate) fn secret(&self, field: &'static str, name: &str) -> Result<&Secret, ValidateError> {
         self.secrets
             .get(name)
             .ok_or_else(|| ValidateError::SecretNotFound {
@@ -188,11 +185,4 @@ impl Referenced {
                 key: key.to_owned(),
             })
     }
-}
-
-fn text(secret: &Secret, key: &str) -> Option<String> {
-    let bytes = &secret.data.as_ref()?.get(key)?.0;
-    String::from_utf8(bytes.clone())
-        .ok()
-        .map(|text| text.trim().to_owned())
 }

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use crate::{cluster::PeerTls, observe::dereference::Referenced};
 
 /// How the members serve their peers next.
-pub(crate) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
+pub(super) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
     let wanted = wanted(etcd);
     let applied = referenced
         .applied_cluster()
@@ -27,7 +27,7 @@ pub(crate) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
     }
 }
 
-pub(crate) fn wanted(etcd: &Etcd) -> PeerTls {
+pub(super) fn wanted(etcd: &Etcd) -> PeerTls {
     match etcd.spec.etcd.peer_url_tls {
         Some(_) => PeerTls::On,
         None => PeerTls::Off,

@@ -27,13 +27,13 @@ use crate::{
 const LAST_MOMENT: i64 = 60 * 60;
 
 /// Keys of the applied Secret for one port of etcd.
-pub(crate) struct PortKeys {
+pub(super) struct PortKeys {
     cas: &'static str,
     /// Each with the key of its private key.
     certificates: &'static [(&'static str, &'static str, CertificateRole)],
 }
 
-pub(crate) const CLIENT_PORT: PortKeys = PortKeys {
+pub(super) const CLIENT_PORT: PortKeys = PortKeys {
     cas: tls::CLIENT_CA,
     certificates: &[
         (
@@ -45,7 +45,7 @@ pub(crate) const CLIENT_PORT: PortKeys = PortKeys {
     ],
 };
 
-pub(crate) const PEER_PORT: PortKeys = PortKeys {
+pub(super) const PEER_PORT: PortKeys = PortKeys {
     cas: tls::PEER_CA,
     certificates: &[(tls::PEER_CERT, tls::PEER_KEY, CertificateRole::Peer)],
 };
@@ -65,7 +65,7 @@ struct MembersUpdated {
 }
 
 /// Replaces the wanted certificates by those that the members can have now.
-pub(crate) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
+pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     let is_own = |secret: &&Secret| referenced.has_formed(etcd) && is_controlled_by(*secret, etcd);
     let applied = tls.applied.as_ref().filter(is_own);
     let Some(applied) = applied.and_then(|secret| secret.data.as_ref()) else {
@@ -148,7 +148,7 @@ impl<'a> Members<'a> {
 }
 
 /// When the certificates of each port are valid.
-pub(crate) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
+pub(super) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
     let ports = [
         ("client", CLIENT_PORT, &tls.etcd),
         ("peer", PEER_PORT, &tls.etcd),
@@ -186,7 +186,7 @@ fn used_hash(data: &SecretData) -> String {
 }
 
 impl PortKeys {
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
         let certificates = self.certificates.iter();
         let certificates = certificates.flat_map(|(certificate, key, _)| [*certificate, *key]);
         certificates.chain([self.cas])

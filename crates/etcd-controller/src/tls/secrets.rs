@@ -1,24 +1,23 @@
 //! Secrets with certificates. Names and keys are the same for every Etcd, so that the pod template doesn't
 //! depend on them.
 
-use api::{labels::component, names, steward::tls};
+use api::{labels::component, names, steward::tls, v1alpha1::Etcd};
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::api::ObjectMeta;
+use kube::{ResourceExt as _, api::ObjectMeta};
 
 use crate::{
-    build::meta,
-    cluster::{SecretData, ValidatedCluster},
+    children::child_meta,
+    cluster::{SecretData, Tls},
     pki::CertifiedKey,
 };
 
 /// etcd's certificates, copied from the Secrets that the Etcd names; `None` if it has none, and had none before.
-pub fn etcd_tls(cluster: &ValidatedCluster) -> Option<Secret> {
-    let tls = &cluster.tls;
+pub(crate) fn etcd_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     (!tls.etcd.is_empty() || tls.applied.is_some()).then(|| Secret {
-        metadata: meta(
-            cluster,
+        metadata: child_meta(
+            etcd,
             component::ETCD_TLS,
-            names::etcd_tls_secret(&cluster.name),
+            names::etcd_tls_secret(&etcd.name_any()),
         ),
         data: Some(tls.etcd.clone()),
         ..Secret::default()
@@ -26,7 +25,7 @@ pub fn etcd_tls(cluster: &ValidatedCluster) -> Option<Secret> {
 }
 
 /// For clients, if Druid makes their certificates: what the stewards use as clients at this time.
-pub fn client_tls(cluster: &ValidatedCluster) -> Option<Secret> {
+pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     let keys = [
         ("ca.crt", tls::CLIENT_CA),
         ("tls.crt", tls::CLIENT_CERT),
@@ -34,12 +33,12 @@ pub fn client_tls(cluster: &ValidatedCluster) -> Option<Secret> {
     ];
     let copies = keys
         .into_iter()
-        .filter_map(|(key, source)| Some((key.to_owned(), cluster.tls.etcd.get(source)?.clone())));
-    cluster.tls.has_client_secret.then(|| Secret {
-        metadata: meta(
-            cluster,
+        .filter_map(|(key, source)| Some((key.to_owned(), tls.etcd.get(source)?.clone())));
+    tls.has_client_secret.then(|| Secret {
+        metadata: child_meta(
+            etcd,
             component::ETCD_TLS,
-            names::client_tls_secret(&cluster.name),
+            names::client_tls_secret(&etcd.name_any()),
         ),
         data: Some(copies.collect()),
         ..Secret::default()
@@ -47,14 +46,14 @@ pub fn client_tls(cluster: &ValidatedCluster) -> Option<Secret> {
 }
 
 /// The stewards' server certificate, and what else only the stewards may read.
-pub fn steward_tls(cluster: &ValidatedCluster, ca: &str, certified: &CertifiedKey) -> Secret {
+pub(crate) fn steward_tls(etcd: &Etcd, tls: &Tls, ca: &str, certified: &CertifiedKey) -> Secret {
     let mut data = tls_data(ca, certified);
-    data.extend(cluster.tls.steward.clone());
+    data.extend(tls.steward.clone());
     Secret {
-        metadata: meta(
-            cluster,
+        metadata: child_meta(
+            etcd,
             component::STEWARD_TLS,
-            names::steward_tls_secret(&cluster.name),
+            names::steward_tls_secret(&etcd.name_any()),
         ),
         data: Some(data),
         ..Secret::default()
@@ -62,12 +61,12 @@ pub fn steward_tls(cluster: &ValidatedCluster, ca: &str, certified: &CertifiedKe
 }
 
 /// The client certificate with which users call the stewards.
-pub fn steward_client(cluster: &ValidatedCluster, ca: &str, certified: &CertifiedKey) -> Secret {
+pub(crate) fn steward_client(etcd: &Etcd, ca: &str, certified: &CertifiedKey) -> Secret {
     Secret {
-        metadata: meta(
-            cluster,
+        metadata: child_meta(
+            etcd,
             component::STEWARD_TLS,
-            names::steward_client_secret(&cluster.name),
+            names::steward_client_secret(&etcd.name_any()),
         ),
         data: Some(tls_data(ca, certified)),
         ..Secret::default()
@@ -75,7 +74,7 @@ pub fn steward_client(cluster: &ValidatedCluster, ca: &str, certified: &Certifie
 }
 
 /// One of these two Secrets with another certificate. What else it contains stays.
-pub fn with_certificate(existing: &Secret, ca: &str, certified: &CertifiedKey) -> Secret {
+pub(crate) fn with_certificate(existing: &Secret, ca: &str, certified: &CertifiedKey) -> Secret {
     let metadata = existing.metadata.clone();
     let mut data = existing.data.clone().unwrap_or_default();
     data.extend(tls_data(ca, certified));
@@ -93,7 +92,7 @@ pub fn with_certificate(existing: &Secret, ca: &str, certified: &CertifiedKey) -
 }
 
 /// A certificate, its key and its CA, under the keys of a Secret of type `kubernetes.io/tls`.
-pub fn tls_data(ca: &str, certified: &CertifiedKey) -> SecretData {
+pub(crate) fn tls_data(ca: &str, certified: &CertifiedKey) -> SecretData {
     let bytes = |text: &str| ByteString(text.as_bytes().to_vec());
     SecretData::from([
         ("ca.crt".to_owned(), bytes(ca)),

@@ -5,8 +5,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value};
 
-use super::ValidateError;
-use crate::observe::dereference::Referenced;
+use crate::{error::ValidateError, observe::dereference::Referenced};
 
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the
 /// applied quota must not prevent other changes.

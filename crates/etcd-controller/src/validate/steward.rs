@@ -5,7 +5,7 @@ use std::error::Error;
 
 use api::{duration::GoDuration, schedule::CronSchedule, v1alpha1::Etcd};
 
-use super::ValidateError;
+use crate::error::ValidateError;
 
 pub(super) fn check_settings(etcd: &Etcd) -> Result<(), ValidateError> {
     let (config, backup) = (&etcd.spec.etcd, &etcd.spec.backup);

@@ -8,38 +8,35 @@ use api::{labels::annotation, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use operator::RequestError;
 
-use super::replicas;
 use crate::{
     build::config::{initial_cluster, initial_cluster_of},
     cluster::ValidatedCluster,
-    controller::EtcdController,
-    observe::dereference::cluster_of,
+    context::StepContext,
+    observe::{dereference::cluster_of, pods::list_pods, stateful_set::replicas},
 };
 
-impl EtcdController {
-    /// Whether no member may run, because pods are left that have started with another list, or may have.
-    pub(super) async fn must_start_over(
-        &self,
-        etcd: &Etcd,
-        cluster: &ValidatedCluster,
-    ) -> Result<bool, RequestError> {
-        if !cluster.is_forming || cluster.replicas == 0 {
-            return Ok(false);
-        }
-        let Some(set) = &cluster.applied else {
-            // Pods outlive a StatefulSet that was deleted without them.
-            let configured = self.caches.applied_config(etcd).as_ref().and_then(cluster_of);
-            let started = configured.map(|configured| initial_cluster_of(configured.members));
-            let differs =
-                started.is_some_and(|started| started != initial_cluster(cluster, cluster.replicas));
-            return Ok(differs && !self.list_pods(etcd).await?.is_empty());
-        };
-        match replicas(set) {
-            0 => Ok(!self.list_pods(etcd).await?.is_empty()),
-            running => {
-                let started = set.annotations().get(annotation::INITIAL_CLUSTER);
-                Ok(started.is_some_and(|started| *started != initial_cluster(cluster, running)))
-            }
+/// Whether no member may run, because pods are left that have started with another list, or may have.
+pub(super) async fn must_start_over(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+) -> Result<bool, RequestError> {
+    if !cluster.is_forming || cluster.wanted_replicas == 0 {
+        return Ok(false);
+    }
+    let Some(set) = &cluster.applied else {
+        // Pods outlive a StatefulSet that was deleted without them.
+        let configured = ctx.caches.applied_config(etcd).as_ref().and_then(cluster_of);
+        let started = configured.map(|configured| initial_cluster_of(configured.members));
+        let differs =
+            started.is_some_and(|started| started != initial_cluster(cluster, cluster.wanted_replicas));
+        return Ok(differs && !list_pods(ctx.client(), etcd).await?.is_empty());
+    };
+    match replicas(set) {
+        0 => Ok(!list_pods(ctx.client(), etcd).await?.is_empty()),
+        running => {
+            let started = set.annotations().get(annotation::INITIAL_CLUSTER);
+            Ok(started.is_some_and(|started| *started != initial_cluster(cluster, running)))
         }
     }
 }

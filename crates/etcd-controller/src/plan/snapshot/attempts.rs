@@ -1,19 +1,15 @@
 //! What is remembered of the snapshots without which a change doesn't begin.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use steward_client::backup_owner::StartedSnapshot;
 
-use crate::progress::RETRY_AFTER;
+use crate::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
 /// The attempts to take such a snapshot, by the UID of the Etcd. After a restart of this controller, the steward returns
 /// the one that runs.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotAttempts(Mutex<HashMap<String, Attempts>>);
+pub(crate) struct SnapshotAttempts(PerEtcd<Attempts>);
 
 #[derive(Debug, Default)]
 struct Attempts {
@@ -29,25 +25,25 @@ struct Attempts {
 impl SnapshotAttempts {
     /// How many have failed. Each attempt has a request of its own.
     pub(crate) fn failures(&self, uid: &str) -> u32 {
-        self.attempts().get(uid).map_or(0, |attempts| attempts.failures)
+        self.0.lock().get(uid).map_or(0, |attempts| attempts.failures)
     }
 
     /// Why the last one has failed, until it is time for the next one.
     pub(crate) fn recent_failure(&self, uid: &str) -> Option<String> {
-        let attempts = self.attempts();
+        let attempts = self.0.lock();
         let (at, message) = attempts.get(uid)?.last_failure.as_ref()?;
         (at.elapsed() < RETRY_AFTER).then(|| message.clone())
     }
 
     /// What was started for this request.
     pub(crate) fn started(&self, uid: &str, request_id: &str) -> Option<StartedSnapshot> {
-        let attempts = self.attempts();
+        let attempts = self.0.lock();
         let (id, started) = attempts.get(uid)?.started.as_ref()?;
         (id == request_id).then(|| started.clone())
     }
 
     pub(crate) fn start(&self, uid: &str, request_id: String, started: StartedSnapshot) {
-        let mut attempts = self.attempts();
+        let mut attempts = self.0.lock();
         let attempts = attempts.entry(uid.to_owned()).or_default();
         attempts.started = Some((request_id, started));
         attempts.awaits_store = None;
@@ -61,7 +57,7 @@ impl SnapshotAttempts {
         has_other_store: bool,
         now: Instant,
     ) -> Option<Duration> {
-        let mut attempts = self.attempts();
+        let mut attempts = self.0.lock();
         let attempts = attempts.entry(uid.to_owned()).or_default();
         let before = attempts.awaits_store.take().filter(|(id, _)| id == request_id);
         let begin = || has_other_store.then(|| (request_id.to_owned(), now));
@@ -72,14 +68,14 @@ impl SnapshotAttempts {
 
     /// Whether the last request waits until the members have its store.
     pub(crate) fn awaits_store(&self, uid: &str) -> bool {
-        let attempts = self.attempts();
+        let attempts = self.0.lock();
         attempts
             .get(uid)
             .is_some_and(|attempts| attempts.awaits_store.is_some())
     }
 
     pub(crate) fn fail(&self, uid: &str, message: &str) {
-        let mut attempts = self.attempts();
+        let mut attempts = self.0.lock();
         let attempts = attempts.entry(uid.to_owned()).or_default();
         attempts.failures += 1;
         attempts.last_failure = Some((Instant::now(), message.to_owned()));
@@ -87,11 +83,7 @@ impl SnapshotAttempts {
 
     /// To be called when an Etcd is deleted.
     pub(crate) fn forget(&self, uid: &str) {
-        self.attempts().remove(uid);
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, HashMap<String, Attempts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.forget(uid);
     }
 }
 

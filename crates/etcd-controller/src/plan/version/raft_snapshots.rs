@@ -3,10 +3,7 @@
 //! one for months if there are few writes. It has no call for that, but does it at a downgrade. So one is enabled and
 //! cancelled again.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use crate::per_etcd::PerEtcd;
 
 /// How far the members of a cluster are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,24 +15,4 @@ pub(crate) enum RaftSnapshots {
 
 /// By the UID of the Etcd. After a restart of this controller, a downgrade that is under way is cancelled, and enabled
 /// again.
-#[derive(Debug, Default)]
-pub(crate) struct RaftSnapshotProgress(Mutex<HashMap<String, RaftSnapshots>>);
-
-impl RaftSnapshotProgress {
-    pub(crate) fn get(&self, uid: &str) -> Option<RaftSnapshots> {
-        self.all().get(uid).copied()
-    }
-
-    pub(crate) fn set(&self, uid: &str, progress: RaftSnapshots) {
-        self.all().insert(uid.to_owned(), progress);
-    }
-
-    /// To be called when the members don't change from 3.6 to 3.7 any more.
-    pub(crate) fn forget(&self, uid: &str) {
-        self.all().remove(uid);
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<String, RaftSnapshots>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) type RaftSnapshotProgress = PerEtcd<RaftSnapshots>;

@@ -14,104 +14,101 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
 };
-use kube::{Api, ResourceExt as _, api::ListParams, core::Selector};
+use kube::{Api, Client, ResourceExt as _, api::ListParams, core::Selector};
 use operator::{RequestError, cache::decoded, request_error};
 
 use super::decision::{MemberVolume, Volume};
 use crate::{
-    controller::EtcdController,
+    context::StepContext,
     observe::pods::{pod_condition, runs_steward},
 };
 
-impl EtcdController {
-    /// The members with these ordinals. One that is scaled in isn't among them: its volume isn't needed any more.
-    pub(super) async fn observe_volumes(
-        &self,
-        etcd: &Etcd,
-        replicas: u32,
-        pods: &[Pod],
-    ) -> Result<Vec<MemberVolume>, RequestError> {
-        let records = decoded(self.caches.members_of(etcd));
-        let prefix = etcd.spec.member_name_prefix.as_deref();
-        let mut members = Vec::new();
-        for ordinal in 0..replicas {
-            let name = names::member(&etcd.name_any(), prefix, ordinal);
-            let record = records.iter().find(|record| record.name_any() == name);
-            if record.is_some_and(|record| record.annotations().contains_key(annotation::LEAVES_CLUSTER)) {
-                continue;
-            }
-            let pod_name = names::pod(&etcd.name_any(), ordinal);
-            let pod = pods
-                .iter()
-                .find(|pod| pod.name_any() == pod_name && pod.metadata.deletion_timestamp.is_none());
-            let volume = match pod {
-                Some(pod) if is_scheduled(pod) => volume_in_use(pod, record.map(AsRef::as_ref)),
-                Some(_) => self.find_volume(etcd, ordinal).await?,
-                None => Volume::Usable,
-            };
-            members.push(MemberVolume {
-                serves: pod
-                    .and_then(|pod| pod_condition(pod, "Ready"))
-                    .is_some_and(|ready| ready.status == "True"),
-                volume,
-                lost_since: record.and_then(|record| lost_since(record, pod)),
-                cluster_id: record.and_then(|record| record.status.as_ref()?.cluster_id.clone()),
-                name,
-                ordinal,
-            });
+/// The members with these ordinals. One that is scaled in isn't among them: its volume isn't needed any more.
+pub(super) async fn observe_volumes(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    replicas: u32,
+    pods: &[Pod],
+) -> Result<Vec<MemberVolume>, RequestError> {
+    let records = decoded(ctx.caches.members_of(etcd));
+    let prefix = etcd.spec.member_name_prefix.as_deref();
+    let mut members = Vec::new();
+    for ordinal in 0..replicas {
+        let name = names::member(&etcd.name_any(), prefix, ordinal);
+        let record = records.iter().find(|record| record.name_any() == name);
+        if record.is_some_and(|record| record.annotations().contains_key(annotation::LEAVES_CLUSTER)) {
+            continue;
         }
-        Ok(members)
-    }
-
-    /// The volume of a member whose pod no node has accepted yet.
-    async fn find_volume(&self, etcd: &Etcd, ordinal: u32) -> Result<Volume, RequestError> {
-        let client = &self.context.client;
-        let claims =
-            Api::<PersistentVolumeClaim>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
-        let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
-        let claim = claims.get_opt(&name).await;
-        let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
-        let Some(claim) = claim else {
-            return Ok(Volume::NoClaim);
+        let pod_name = names::pod(&etcd.name_any(), ordinal);
+        let pod = pods
+            .iter()
+            .find(|pod| pod.name_any() == pod_name && pod.metadata.deletion_timestamp.is_none());
+        let volume = match pod {
+            Some(pod) if is_scheduled(pod) => volume_in_use(pod, record.map(AsRef::as_ref)),
+            Some(_) => find_volume(ctx.client(), etcd, ordinal).await?,
+            None => Volume::Usable,
         };
-        if claim.status.and_then(|status| status.phase).as_deref() == Some("Lost") {
-            return Ok(Volume::Lost("it doesn't exist any more".to_owned()));
+        members.push(MemberVolume {
+            serves: pod
+                .and_then(|pod| pod_condition(pod, "Ready"))
+                .is_some_and(|ready| ready.status == "True"),
+            volume,
+            lost_since: record.and_then(|record| lost_since(record, pod)),
+            cluster_id: record.and_then(|record| record.status.as_ref()?.cluster_id.clone()),
+            name,
+            ordinal,
+        });
+    }
+    Ok(members)
+}
+
+/// The volume of a member whose pod no node has accepted yet.
+async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volume, RequestError> {
+    let claims =
+        Api::<PersistentVolumeClaim>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
+    let claim = claims.get_opt(&name).await;
+    let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
+    let Some(claim) = claim else {
+        return Ok(Volume::NoClaim);
+    };
+    if claim.status.and_then(|status| status.phase).as_deref() == Some("Lost") {
+        return Ok(Volume::Lost("it doesn't exist any more".to_owned()));
+    }
+    let Some(volume) = claim.spec.and_then(|spec| spec.volume_name) else {
+        return Ok(Volume::Usable);
+    };
+    let volumes = Api::<PersistentVolume>::all(client.clone());
+    let found = volumes.get_opt(&volume).await;
+    let found = found.map_err(request_error(format!("read PersistentVolume {volume}")))?;
+    Ok(match found {
+        Some(found) if !has_node(client, &found).await? => {
+            Volume::Lost(format!("no node exists that can mount PersistentVolume {volume}"))
         }
-        let Some(volume) = claim.spec.and_then(|spec| spec.volume_name) else {
-            return Ok(Volume::Usable);
-        };
-        let volumes = Api::<PersistentVolume>::all(client.clone());
-        let found = volumes.get_opt(&volume).await;
-        let found = found.map_err(request_error(format!("read PersistentVolume {volume}")))?;
-        Ok(match found {
-            Some(found) if !self.has_node(&found).await? => {
-                Volume::Lost(format!("no node exists that can mount PersistentVolume {volume}"))
-            }
-            // Without it, the claim is about to be marked as lost.
-            _ => Volume::Usable,
-        })
-    }
+        // Without it, the claim is about to be marked as lost.
+        _ => Volume::Usable,
+    })
+}
 
-    /// Whether there is a node that can mount a volume, ready or not.
-    async fn has_node(&self, volume: &PersistentVolume) -> Result<bool, RequestError> {
-        let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
-        let Some(required) = affinity.and_then(|affinity| affinity.required.as_ref()) else {
+/// Whether there is a node that can mount a volume, ready or not.
+async fn has_node(client: &Client, volume: &PersistentVolume) -> Result<bool, RequestError> {
+    let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
+    let Some(required) = affinity.and_then(|affinity| affinity.required.as_ref()) else {
+        return Ok(true);
+    };
+    let nodes = Api::<Node>::all(client.clone());
+    for term in &required.node_selector_terms {
+        let Some(selector) = labels_of_nodes(term) else {
             return Ok(true);
         };
-        let nodes = Api::<Node>::all(self.context.client.clone());
-        for term in &required.node_selector_terms {
-            let Some(selector) = labels_of_nodes(term) else {
-                return Ok(true);
-            };
-            let one = ListParams::default().labels_from(&selector).limit(1);
-            let found = nodes.list_metadata(&one).await;
-            let found = found.map_err(request_error("look for the node of a volume"))?;
-            if !found.items.is_empty() {
-                return Ok(true);
-            }
+        let one = ListParams::default().labels_from(&selector).limit(1);
+        let found = nodes.list_metadata(&one).await;
+        let found = found.map_err(request_error("look for the node of a volume"))?;
+        if !found.items.is_empty() {
+            return Ok(true);
         }
-        Ok(false)
     }
+    Ok(false)
 }
 
 fn is_scheduled(pod: &Pod) -> bool {

@@ -15,8 +15,9 @@ use service::error_chain;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::{CertificateError, DruidCa, secret::progress};
+use super::{DruidCa, secret::progress};
 use crate::{
+    error::CertificateError,
     observe::caches::{Caches, cached},
     pki::ca_set::CaSet,
 };

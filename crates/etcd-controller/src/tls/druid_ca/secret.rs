@@ -16,9 +16,10 @@ use kube::{
 use serde_json::json;
 use tracing::info;
 
-use super::{CertificateError, certified_key, failed, read, secret_of_controllers};
+use super::{certified_key, failed, read, secret_of_controllers};
 use crate::{
     cluster::SecretData,
+    error::CertificateError,
     pki::{
         ca_set::{CaRequest, CaSet, CaStep},
         check::Bundle,

@@ -1,0 +1,48 @@
+//! The configuration of this controller.
+
+use k8s_openapi::api::core::v1::LocalObjectReference;
+use serde::{Deserialize, Serialize};
+
+/// Configuration of this controller.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Config {
+    /// Images of Etcds that don't name their own.
+    pub images: Images,
+    /// Reconciles every change of a spec at once. If off, the annotation `druid.gardener.cloud/operation:
+    /// reconcile` requests it.
+    pub auto_reconcile: bool,
+    /// How many clusters may have their pods replaced at the same time. Broken pods don't count.
+    pub max_concurrent_rollouts: usize,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            images: Images::default(),
+            auto_reconcile: true,
+            max_concurrent_rollouts: 10,
+        }
+    }
+}
+
+/// Images of the members' pods.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Images {
+    /// Any image with `etcd` in its PATH.
+    pub etcd: String,
+    pub steward: String,
+    /// Secrets in the namespace of each Etcd with which the kubelet pulls them.
+    pub pull_secrets: Vec<LocalObjectReference>,
+}
+
+impl Default for Images {
+    fn default() -> Self {
+        Self {
+            etcd: "registry.k8s.io/etcd:3.6.6-0".to_owned(),
+            steward: operator::pod::default_steward_image(),
+            pull_secrets: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The connections and caches that the steps of a reconcile share.
+
+use api::v1alpha1::Etcd;
+use kube::Client;
+use operator::Context;
+use steward_client::StewardCalls;
+
+use crate::{cluster::MemberObjects, observe::caches::Caches};
+
+/// A step's access to the API server, the caches and the stewards. State that a step keeps between reconciles is a
+/// separate argument, so that no other step can reach it.
+#[derive(Clone, Copy)]
+pub(crate) struct StepContext<'a> {
+    pub(crate) operator: &'a Context,
+    pub(crate) caches: &'a Caches,
+    pub(crate) stewards: &'a dyn StewardCalls,
+}
+
+impl<'a> StepContext<'a> {
+    /// The client whose writes are fenced by the leader lease.
+    pub(crate) fn client(self) -> &'a Client {
+        &self.operator.client
+    }
+
+    /// The kinds of objects in which the members of an Etcd report now.
+    pub(crate) fn member_objects(self, etcd: &Etcd) -> MemberObjects {
+        MemberObjects::of(self.caches, etcd, self.operator.feature_gates.etcd_member)
+    }
+}

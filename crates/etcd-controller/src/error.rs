@@ -1,0 +1,94 @@
+//! Why a reconcile fails. Each error has a reason for the status, and says when to try again.
+
+mod certificate;
+mod child;
+mod validate;
+
+use operator::{RequestError, apply::ApplyError};
+use service::{Reason, Retry};
+use steward_client::StewardError;
+
+use crate::progress::RESYNC_INTERVAL;
+
+pub use self::{certificate::CertificateError, child::ChildError, validate::ValidateError};
+
+/// Why a reconcile failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReconcileError {
+    #[error(transparent)]
+    Dereference(#[from] DereferenceError),
+    #[error(transparent)]
+    Validate(#[from] ValidateError),
+    #[error(transparent)]
+    Build(#[from] EncodeError),
+    #[error(transparent)]
+    Certificates(#[from] CertificateError),
+    #[error(transparent)]
+    Child(#[from] ChildError),
+    #[error(transparent)]
+    Status(#[from] ApplyError),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Steward(#[from] StewardError),
+    /// The Etcd was deleted after the reconcile began.
+    #[error("the Etcd is gone")]
+    Gone,
+}
+
+impl Reason for ReconcileError {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Dereference(error) => error.reason(),
+            Self::Validate(error) => error.reason(),
+            Self::Build(_) => "ConfigurationNotMade",
+            Self::Certificates(error) => error.reason(),
+            Self::Child(error) => error.reason(),
+            Self::Status(error) if error.is_rejection() => "Rejected",
+            Self::Status(_) => "ApiServer",
+            Self::Request(error) => error.reason(),
+            Self::Steward(error) => error.reason(),
+            Self::Gone => "Gone",
+        }
+    }
+
+    fn retry(&self) -> Retry {
+        let retry = match self {
+            Self::Validate(error) => error.retry(),
+            Self::Child(error) => error.retry(),
+            Self::Gone => return Retry::OnChange,
+            _ => Retry::Backoff,
+        };
+        match retry {
+            // The certificates are to be renewed all the same.
+            Retry::OnChange => Retry::After(RESYNC_INTERVAL),
+            retry => retry,
+        }
+    }
+}
+
+/// Something couldn't be read.
+#[derive(Debug, thiserror::Error)]
+pub enum DereferenceError {
+    #[error("read Secret {name}: {source}")]
+    Secret { name: String, source: Box<kube::Error> },
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl Reason for DereferenceError {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Secret { .. } => "SecretUnreadable",
+            Self::Request(error) => error.reason(),
+        }
+    }
+}
+
+/// A configuration couldn't be written as YAML.
+#[derive(Debug, thiserror::Error)]
+#[error("write {file} as YAML: {source}")]
+pub struct EncodeError {
+    pub(crate) file: String,
+    pub(crate) source: serde_saphyr::ser::Error,
+}

@@ -1,0 +1,142 @@
+//! The watches that fill the caches, and the changes that trigger a reconcile.
+
+use api::{
+    conditions::member,
+    labels::{self, annotation},
+    member_record,
+    v1alpha1::{
+        Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
+    },
+};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::{
+    Api, Resource as _, ResourceExt,
+    runtime::{Controller, reflector::ObjectRef},
+};
+use operator::{Context, cache, reconcile::Guarded};
+
+use super::{caches::Caches, member_objects::configuration_refusal, recent_secrets::RecentSecrets};
+
+/// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
+/// child changes.
+pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) {
+    let client = &context.watch_client;
+    let readiness = &context.readiness;
+    let (etcds, changed) = cache::watch_changes(
+        Api::all(client.clone()),
+        cache::everything(),
+        readiness,
+        watched_part_of_etcd,
+    );
+    let mut controller = Controller::for_stream(changed, etcds);
+    macro_rules! owned {
+        ($watched_part:expr) => {{
+            let (store, changed) = cache::watch_children(Api::all(client.clone()), readiness, $watched_part);
+            controller = controller.owns_stream(changed);
+            store
+        }};
+    }
+    let caches = Caches {
+        service_accounts: owned!(ResourceExt::resource_version),
+        roles: owned!(ResourceExt::resource_version),
+        role_bindings: owned!(ResourceExt::resource_version),
+        config_maps: owned!(ResourceExt::resource_version),
+        services: owned!(ResourceExt::resource_version),
+        disruption_budgets: owned!(ResourceExt::resource_version),
+        stateful_sets: owned!(ResourceExt::resource_version),
+        // Members renew their Leases every few seconds. Only what they record there matters, and deletions.
+        leases: owned!(watched_part_of_lease),
+        members: {
+            let (store, changed) =
+                cache::watch_children(Api::all(client.clone()), readiness, watched_part_of_member);
+            // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
+            controller = controller.watches_stream(changed, |member| {
+                let etcd = member.labels().get(labels::OWNED_BY)?;
+                Some(ObjectRef::new(etcd).within(&member.namespace().unwrap_or_default()))
+            });
+            store
+        },
+        recent_secrets: RecentSecrets::default(),
+    };
+    (controller, caches)
+}
+
+/// The part of an Etcd whose changes wake this controller. Most of the status is written by controllers that follow it.
+fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
+    let meta = etcd.meta();
+    let status = etcd.0.as_ref().ok().and_then(|etcd| etcd.status.as_ref());
+    // The next step of a change follows when this one is reported.
+    let step = status
+        .and_then(|status| status.last_operation.as_ref())
+        .filter(|last| last.state == LastOperationState::Processing)
+        .map(|last| last.description.clone());
+    (
+        etcd.0.is_ok(),
+        meta.generation,
+        meta.annotations.clone(),
+        meta.deletion_timestamp.clone(),
+        status.and_then(|status| status.version.clone()),
+        status.and_then(|status| status.recovery.clone()),
+        step,
+        // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
+        status.is_some_and(|status| !status.last_errors.is_empty()),
+    )
+}
+
+/// The same for a Lease: what a member records there in place of an EtcdMember.
+fn watched_part_of_lease(lease: &Guarded<Lease>) -> impl PartialEq + use<> {
+    let record = member_record::choose(None::<Guarded<EtcdMember>>, lease.0.as_ref().ok());
+    let has_status = lease.0.as_ref().is_ok_and(member_record::has_status);
+    (has_status, record.as_ref().map(watched_part_of_member))
+}
+
+/// The part of an EtcdMember whose changes wake this controller.
+fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
+    let status = member.0.as_ref().ok().and_then(|member| member.status.as_ref());
+    let decodable = member.0.is_ok();
+    let recorded = status.map(|status| (status.cluster_id.is_some(), status.peer_tls_enabled));
+    // A rollout waits until members serve, have caught up, and don't restart.
+    let serves = status.map(|status| {
+        let is_true = |type_| find_condition(&status.conditions, type_).is_some_and(Condition::is_true);
+        let has_caught_up = status.behind.unwrap_or(0) == 0;
+        (is_true(member::READY), is_true(member::RESTARTING), has_caught_up)
+    });
+    let refusal = status
+        .and_then(configuration_refusal)
+        .map(|condition| condition.message.clone());
+    // Whether the member counts as a voter, and whether it may be removed.
+    let membership = [annotation::CREATE_AS_LEARNER, annotation::LEAVES_CLUSTER]
+        .map(|annotation| member.annotations().contains_key(annotation));
+    let is_learner = status.is_some_and(|status| status.role == Some(MemberRole::Learner));
+    let versions = status.map(|status| {
+        let EtcdMemberStatus {
+            etcd_version,
+            storage_version,
+            downgrade_target,
+            ..
+        } = status;
+        [etcd_version, storage_version, downgrade_target].map(Clone::clone)
+    });
+    // Steps of TLS wait until all members have followed.
+    let followed = status.map(|status| {
+        let certificates = (
+            status.observed_tls_hash.clone(),
+            status.observed_certificates_hash.clone(),
+        );
+        (
+            status.observed_config_hash.clone(),
+            certificates,
+            status.client_tls_enabled,
+        )
+    });
+    (
+        decodable,
+        recorded,
+        serves,
+        refusal,
+        membership,
+        [annotation::RECOVERY, annotation::WANTED_CONFIG_HASH]
+            .map(|key| member.annotations().get(key).cloned()),
+        (is_learner, followed, versions),
+    )
+}

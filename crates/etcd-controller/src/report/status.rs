@@ -1,0 +1,290 @@
+//! The part of an Etcd's status that the etcd-controller writes. Times only change together with something
+//! else, so that a reconcile without news writes nothing. Pure.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use api::{
+    labels, names,
+    v1alpha1::{
+        Condition, Etcd, EtcdMember, LastError, LastOperation, LastOperationState, LastOperationType,
+    },
+};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::{etcd_version::EtcdVersion, observe::member_objects::configuration_refusal, progress::Progress};
+
+/// Fields of the status that this controller owns.
+pub(crate) const STATUS_FIELDS: &[&str] = &[
+    "observedGeneration",
+    "selector",
+    "etcd",
+    "memberRefs",
+    "lastOperation",
+    "lastErrors",
+    "targetVersion",
+    "conditions",
+];
+
+/// Code in `lastErrors`: a member can't run with its new configuration.
+const MEMBER_CANNOT_FOLLOW: &str = "MemberCannotFollow";
+
+/// How a reconcile ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ReconcileOutcome {
+    Succeeded,
+    /// The Etcd is being deleted, and its pods still run.
+    Deleting,
+    /// The spec must not be reconciled now. Only conditions may have changed.
+    Skipped,
+    /// All objects are applied, and further steps follow.
+    Unfinished(Progress),
+    /// All objects are applied, but members refuse their new configuration.
+    ConfigurationRefused {
+        description: String,
+    },
+    Failed {
+        /// The reason of the error.
+        code: &'static str,
+        description: String,
+    },
+}
+
+impl ReconcileOutcome {
+    /// Code and description of the error, if there is one.
+    pub(crate) fn error(&self) -> Option<(&'static str, &str)> {
+        match self {
+            Self::Succeeded
+            | Self::Deleting
+            | Self::Skipped
+            | Self::Unfinished(
+                Progress::Done
+                | Progress::UnderWay(_)
+                | Progress::Preparing(_)
+                | Progress::WaitingForMembers(_),
+            ) => None,
+            Self::ConfigurationRefused { description } => Some((MEMBER_CANNOT_FOLLOW, description)),
+            Self::Failed { code, description }
+            | Self::Unfinished(
+                Progress::Blocked { code, description } | Progress::NotRenewed { code, description },
+            ) => Some((code, description)),
+        }
+    }
+}
+
+/// The outcome after everything has been applied.
+pub(crate) fn outcome_of_members(members: &[Arc<EtcdMember>]) -> ReconcileOutcome {
+    let refusals = members.iter().filter_map(|member| {
+        let condition = configuration_refusal(member.status.as_ref()?)?;
+        Some(format!("{}: {}", member.name_any(), condition.message))
+    });
+    let mut refusals: Vec<_> = refusals.collect();
+    refusals.sort();
+    if refusals.is_empty() {
+        return ReconcileOutcome::Succeeded;
+    }
+    ReconcileOutcome::ConfigurationRefused {
+        description: refusals.join("; "),
+    }
+}
+
+/// The fields of the status that this controller owns. `members` are the names of the EtcdMembers, unless the members
+/// report elsewhere; `target` is the version of etcd that they change to.
+pub(crate) fn status(
+    etcd: &Etcd,
+    members: Option<BTreeSet<String>>,
+    outcome: &ReconcileOutcome,
+    target: Option<EtcdVersion>,
+    tls_ready: Option<Condition>,
+) -> Value {
+    let previous = etcd.status.clone().unwrap_or_default();
+    let is_finished = matches!(
+        outcome,
+        ReconcileOutcome::Succeeded | ReconcileOutcome::ConfigurationRefused { .. }
+    );
+    let members = members.map_or_else(BTreeSet::new, |mut members| {
+        if is_finished {
+            // The cache may lack those that were just created.
+            let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
+            let wanted = 0..u32::try_from(etcd.spec.replicas).unwrap_or(0);
+            members.extend(wanted.map(|ordinal| names::member(&name, prefix, ordinal)));
+        }
+        members
+    });
+    let generation = if is_finished {
+        etcd.metadata.generation
+    } else {
+        previous.observed_generation
+    };
+    let errors = match (outcome, outcome.error()) {
+        // Server-side apply removes fields that aren't repeated.
+        (ReconcileOutcome::Deleting | ReconcileOutcome::Skipped, _) => previous.last_errors.clone(),
+        (_, Some((code, description))) => vec![last_error(&previous.last_errors, code, description)],
+        (_, None) => Vec::new(),
+    };
+    let mut status = json!({
+        "selector": labels::selector(&labels::of_member_pods(&etcd.name_any())),
+        "etcd": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": names::stateful_set(&etcd.name_any())},
+        "memberRefs": members.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
+        "lastOperation": last_operation(etcd, outcome),
+        "lastErrors": errors,
+        "conditions": Vec::from_iter(tls_ready),
+    });
+    // The API server refuses null here.
+    if let Some(generation) = generation {
+        status["observedGeneration"] = json!(generation);
+    }
+    if let Some(target) = target {
+        status["targetVersion"] = json!(target.to_string());
+    }
+    status
+}
+
+/// The last operation: the previous one as long as nothing but its time would change.
+fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
+    let status = etcd.status.as_ref();
+    let observed = status.and_then(|status| status.observed_generation);
+    let previous = status.and_then(|status| status.last_operation.as_ref());
+    let type_ = match outcome {
+        ReconcileOutcome::Deleting => LastOperationType::Delete,
+        _ if observed.is_none() => LastOperationType::Create,
+        _ => LastOperationType::Reconcile,
+    };
+    let (state, description) = match outcome {
+        ReconcileOutcome::Succeeded => (LastOperationState::Succeeded, "all objects match the spec"),
+        ReconcileOutcome::Deleting => (
+            LastOperationState::Processing,
+            "waiting for the pods to terminate",
+        ),
+        ReconcileOutcome::Unfinished(
+            Progress::UnderWay(description)
+            | Progress::Preparing(description)
+            | Progress::WaitingForMembers(description),
+        ) => (LastOperationState::Processing, description.as_str()),
+        ReconcileOutcome::Skipped | ReconcileOutcome::Unfinished(Progress::Done) => {
+            (LastOperationState::Processing, "")
+        }
+        ReconcileOutcome::ConfigurationRefused { description }
+        | ReconcileOutcome::Unfinished(
+            Progress::Blocked { description, .. } | Progress::NotRenewed { description, .. },
+        )
+        | ReconcileOutcome::Failed { description, .. } => (LastOperationState::Error, description.as_str()),
+    };
+    // The first reconcile of a generation stays a `Create`, although those after it are of type `Reconcile`.
+    let has_succeeded_before = |last: &LastOperation| {
+        observed == etcd.metadata.generation
+            && last.state == LastOperationState::Succeeded
+            && state == LastOperationState::Succeeded
+    };
+    let is_same = |last: &LastOperation| {
+        (&last.type_, &last.state, last.description.as_str()) == (&type_, &state, description)
+    };
+    let is_kept = |last: &&LastOperation| {
+        *outcome == ReconcileOutcome::Skipped || has_succeeded_before(last) || is_same(last)
+    };
+    if let Some(last) = previous.filter(is_kept) {
+        return last.clone();
+    }
+    LastOperation {
+        type_,
+        state,
+        description: description.to_owned(),
+        run_id: operator::reconcile::run_id(),
+        last_update_time: Some(now()),
+    }
+}
+
+fn last_error(previous: &[LastError], code: &str, description: &str) -> LastError {
+    let same = previous
+        .iter()
+        .find(|error| error.code == code && error.description == description);
+    same.cloned().unwrap_or_else(|| LastError {
+        code: code.to_owned(),
+        description: description.to_owned(),
+        observed_at: Some(now()),
+    })
+}
+
+/// In whole seconds, as the API server stores times.
+fn now() -> Time {
+    let now = Timestamp::now();
+    Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn etcd(status: &Value) -> Etcd {
+        let manifest = json!({
+            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
+            "metadata": {"name": "t1", "namespace": "lab", "generation": 2},
+            "spec": {"labels": {}, "etcd": {}, "backup": {}, "replicas": 3},
+            "status": status,
+        });
+        serde_json::from_value(manifest).unwrap()
+    }
+
+    /// Otherwise each reconcile would write the status.
+    #[test]
+    fn the_same_outcome_yields_the_same_status() {
+        for outcome in [
+            ReconcileOutcome::Succeeded,
+            ReconcileOutcome::Failed {
+                code: "X",
+                description: "it failed".to_owned(),
+            },
+        ] {
+            let first = status(
+                &etcd(&json!({"observedGeneration": 1})),
+                None,
+                &outcome,
+                None,
+                None,
+            );
+            let mut again = status(&etcd(&first), None, &outcome, None, None);
+            if outcome == ReconcileOutcome::Succeeded {
+                again = status(&etcd(&again), None, &outcome, None, None);
+            }
+            assert_eq!(first, again, "{outcome:?}");
+        }
+    }
+
+    /// The API server refuses a status with null in place of a generation.
+    #[test]
+    fn a_failure_before_the_first_success_is_reported() {
+        let outcome = ReconcileOutcome::Failed {
+            code: "SecretNotFound",
+            description: "it failed".to_owned(),
+        };
+        let reported = status(&etcd(&json!({})), None, &outcome, None, None);
+        assert_eq!(reported["lastErrors"][0]["code"], "SecretNotFound");
+        let fields = reported.as_object().unwrap();
+        assert!(fields.values().all(|value| !value.is_null()), "{reported}");
+    }
+
+    #[test]
+    fn a_failure_keeps_the_observed_generation_and_success_clears_errors() {
+        let failed = status(
+            &etcd(&json!({"observedGeneration": 1})),
+            None,
+            &ReconcileOutcome::Failed {
+                code: "X",
+                description: "it failed".to_owned(),
+            },
+            None,
+            None,
+        );
+        assert_eq!(
+            (&failed["observedGeneration"], &failed["lastOperation"]["state"]),
+            (&json!(1), &json!("Error"))
+        );
+        let done = status(&etcd(&failed), None, &ReconcileOutcome::Succeeded, None, None);
+        assert_eq!(
+            (&done["observedGeneration"], &done["lastErrors"]),
+            (&json!(2), &json!([]))
+        );
+    }
+}
