@@ -34,7 +34,7 @@ use crate::{
     plan::Planned,
 };
 
-/// What an apply has changed, as kinds and names.
+/// The objects that an apply has changed, each as kind and name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Changes {
     pub(crate) created: Vec<String>,
@@ -121,7 +121,7 @@ async fn apply_objects(
     Ok(changes)
 }
 
-/// The list can only be applied as a whole, so those that others have added are repeated.
+/// The ServiceAccount with the pull secrets that others have added: their list can only be applied as a whole.
 fn with_pull_secrets_of_others(caches: &Caches, wanted: &ServiceAccount) -> ServiceAccount {
     let mut wanted = wanted.clone();
     let (namespace, name) = (wanted.namespace().unwrap_or_default(), wanted.name_any());
@@ -139,7 +139,7 @@ fn with_pull_secrets_of_others(caches: &Caches, wanted: &ServiceAccount) -> Serv
     wanted
 }
 
-/// A record that can't be decoded must not be treated as one that has recorded nothing.
+/// Fails if a member's record can't be decoded: it must not be taken for an empty one.
 fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildError> {
     for member in caches.members_of(etcd) {
         if let Err(invalid) = &member.0 {

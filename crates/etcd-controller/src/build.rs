@@ -35,14 +35,14 @@ pub struct Objects {
     /// Gives each pod a DNS name.
     pub peer_service: Service,
     pub client_service: Service,
-    /// None for a single member.
+    /// Protects the quorum from evictions; `None` for a single member.
     pub disruption_budget: Option<PodDisruptionBudget>,
     /// The members' heartbeats, by ordinal.
     pub leases: Vec<Lease>,
-    /// Those in which stewards report the newest snapshots, if not in EtcdMembers.
+    /// The Leases in which stewards report the newest snapshots. Empty if they report in EtcdMembers.
     pub snapshot_leases: Vec<Lease>,
     pub member_objects: MemberObjects,
-    /// By ordinal. Empty if the members report in their Leases.
+    /// The EtcdMembers, by ordinal. Empty if the members report in their Leases.
     pub members: Vec<EtcdMember>,
     pub stateful_set: StatefulSet,
 }

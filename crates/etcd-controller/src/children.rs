@@ -54,7 +54,8 @@ pub(crate) async fn apply_child<K: Child>(
     Ok((kind_and_name(wanted), change))
 }
 
-/// Applies a Secret. One of an earlier Etcd isn't deleted, because all of its content is replaced.
+/// Applies a Secret. A Secret of an earlier Etcd of this name isn't deleted first, because all its content is
+/// replaced.
 pub(crate) async fn apply_secret(
     context: &Context,
     wanted: &Secret,

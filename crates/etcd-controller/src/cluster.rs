@@ -42,7 +42,7 @@ pub struct ValidatedCluster {
     pub member_name_prefix: Option<String>,
     /// Whether members have formed the cluster already: new ones join them.
     pub has_formed: bool,
-    /// Whether nothing shows that members have ever formed it: those that run may start over.
+    /// Whether nothing shows that the cluster has ever formed, so that running members may start over.
     pub is_forming: bool,
     /// The StatefulSet that was applied last.
     pub applied: Option<StatefulSet>,
@@ -136,11 +136,11 @@ impl MemberObjects {
 /// Ports of a member's pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
-    /// etcd's, for clients.
+    /// etcd's port for clients.
     pub client: u16,
-    /// etcd's, for the other members.
+    /// etcd's port for the other members.
     pub peer: u16,
-    /// The launcher's, for probes of the etcd container.
+    /// The launcher's port, for probes of the etcd container.
     pub launcher: u16,
     /// The steward's API.
     pub steward: u16,
@@ -153,26 +153,26 @@ pub struct Tls {
     pub client: bool,
     /// How etcd serves its peers now.
     pub peer: PeerTls,
-    /// How it serves them when all steps are done.
+    /// How etcd serves its peers once a switch is complete.
     pub wanted_peer: PeerTls,
     /// Accepts peers whose certificate doesn't name the address that they connect from.
     pub skip_peer_san_verification: bool,
     /// Certificates of etcd, under the keys of [`api::steward::tls`]; empty without TLS.
     pub etcd: SecretData,
-    /// The Secret with them that was applied last.
+    /// The Secret with etcd's certificates, as it was applied last.
     pub applied: Option<Secret>,
-    /// Whether clients get theirs from Druid, in a Secret of their own.
+    /// Whether Druid provides the clients' certificate, in a Secret of its own.
     pub has_client_secret: bool,
-    /// That Secret, as it was applied last.
+    /// The Secret with the clients' certificate, as it was applied last.
     pub applied_client_secret: Option<Secret>,
-    /// Set while they are being replaced.
+    /// The replacement of etcd's certificates that is under way, if any.
     pub rotation: Option<Rotation>,
-    /// For each port, when its certificates are valid, of which the first to expire counts. In seconds since 1970.
+    /// For each port, the validity of the certificate that expires first, in seconds since 1970.
     pub validities: Vec<(&'static str, Range<i64>)>,
     /// For the stewards only: their certificates, and user name and password of etcd's root user under the
     /// keys of [`api::steward::auth`].
     pub steward: SecretData,
-    /// Set if the sources of these lack something while certificates are renewed: the stewards keep what they have.
+    /// Whether a renewal keeps the content of the stewards' Secret, because a source Secret is incomplete.
     pub keeps_steward_secret: bool,
 }
 
@@ -203,7 +203,7 @@ pub struct Rotation {
     pub waits_for: Vec<String>,
 }
 
-/// In their order.
+/// The steps of a replacement of certificates, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RotationStep {
     /// The new certificates can't be used, so the members keep the old ones.
@@ -262,7 +262,7 @@ impl Tls {
         rotation.is_some_and(|rotation| rotation.step <= RotationStep::Trust)
     }
 
-    /// The replacement of certificates.
+    /// The progress of a replacement of certificates.
     pub(crate) fn rotation_progress(&self) -> Progress {
         match &self.rotation {
             // A refused certificate waits for the user, and `TLSReady` shows it.
@@ -320,6 +320,6 @@ pub struct VolumeOptions {
     pub claim_template: String,
     /// `None`: the default class of the Kubernetes cluster.
     pub storage_class: Option<String>,
-    /// In bytes.
+    /// The wanted size of each volume, in bytes.
     pub capacity: u64,
 }

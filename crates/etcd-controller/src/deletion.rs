@@ -27,16 +27,15 @@ use crate::{
     tls::condition,
 };
 
-/// Watches report when children are gone. This is for an event that was missed.
+/// How often a deletion is checked, in case a watch has missed that the children are gone.
 const RECHECK_AFTER: Duration = Duration::from_secs(30);
-/// No watch reports when pods without a StatefulSet are gone.
+/// How often terminating pods without a StatefulSet are checked: no watch reports when they are gone.
 const TERMINATION_INTERVAL: Duration = Duration::from_secs(2);
-/// The caches show a deletion so soon after its request. Each object that disappears triggers a reconcile, which would
-/// request the deletion of the others again.
+/// How long to wait for the caches to show a deletion. Each object that disappears triggers a reconcile, which
+/// would otherwise delete the others again.
 const CACHE_DELAY: Duration = Duration::from_millis(50);
 
-/// Kubernetes holds an object with it that is deleted with `--cascade=orphan`, until it has removed it from the owner
-/// references of its children.
+/// The finalizer with which Kubernetes holds an object after `--cascade=orphan`, until its children are released.
 const ORPHAN_FINALIZER: &str = "orphan";
 
 /// Deletes the StatefulSet with its pods, then what the members have recorded, and removes the finalizer once they are
@@ -113,7 +112,7 @@ async fn keeps_children(
     Ok(live.is_some_and(|set| children::controller_of(&set).is_none()))
 }
 
-/// Pods outlive a StatefulSet that was deleted to enlarge its volumes. Returns whether there are any.
+/// Deletes pods whose StatefulSet was deleted to enlarge its volumes. Returns whether any still exist.
 async fn delete_orphaned_pods(client: &Client, etcd: &Etcd) -> Result<bool, RequestError> {
     let mut pods = list_pods(client, etcd).await?;
     pods.retain(|pod| children::controller_of(pod).is_none());
@@ -154,7 +153,7 @@ async fn delete_stateful_set(client: &Client, set: &Guarded<StatefulSet>) -> Res
     }
 }
 
-/// The finalizer keeps the Etcd until its children are deleted.
+/// Adds the finalizer, which keeps the Etcd until its children are deleted.
 pub(crate) async fn ensure_finalizer(client: &Client, etcd: &Etcd) -> Result<(), ReconcileError> {
     let etcd = finalizers::add(client, etcd, finalizer::DRUID)
         .await

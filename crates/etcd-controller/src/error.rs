@@ -67,7 +67,7 @@ impl Reason for ReconcileError {
     }
 }
 
-/// Something couldn't be read.
+/// An object that the Etcd refers to couldn't be read.
 #[derive(Debug, thiserror::Error)]
 pub enum DereferenceError {
     #[error("read Secret {name}: {source}")]

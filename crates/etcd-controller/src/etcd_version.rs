@@ -68,7 +68,7 @@ impl EtcdVersion {
 pub struct MemberVersions {
     /// The lowest version that a member runs.
     pub lowest: EtcdVersion,
-    /// The name of that member.
+    /// The name of the member with the lowest version.
     pub lowest_member: String,
     pub highest: EtcdVersion,
     /// The earliest version that the data of a member is for. etcd reports it from 3.6 on.
@@ -78,7 +78,8 @@ pub struct MemberVersions {
 }
 
 impl MemberVersions {
-    /// Also counts members that don't serve: they will start with the data that they have. `None` if no member has run.
+    /// Collects the versions, also of members that don't serve: they will start with their data. `None` if no
+    /// member has run.
     pub fn of(members: &[Arc<EtcdMember>]) -> Option<Self> {
         let reported = |version: fn(&EtcdMemberStatus) -> &Option<String>| {
             members.iter().filter_map(move |member| {

@@ -58,7 +58,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     run_with(context, config, Arc::new(stewards)).await
 }
 
-/// The same with another way to the stewards, for tests without pods.
+/// Like [`run`], with the given client for the stewards: for tests without pods.
 pub async fn run_with(
     context: Context,
     config: Config,

@@ -21,10 +21,9 @@ pub struct NotOwned {
 /// Which Etcd an existing object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
-    /// This one, which is its controller or may become it: the object has none, and the labels of this Etcd's
-    /// children.
+    /// The reconciled Etcd: it controls the object, or the object has no controller and the labels of its children.
     Current,
-    /// One of the same name that was deleted.
+    /// A deleted Etcd of the same name.
     Predecessor,
 }
 
@@ -57,8 +56,8 @@ fn same_name(one: &OwnerReference, other: &OwnerReference) -> bool {
     (&one.kind, &one.name, group(one)) == (&other.kind, &other.name, group(other))
 }
 
-/// Objects that are restored from a backup of the Kubernetes cluster lose their owner references, but not
-/// their labels.
+/// Whether both objects are labeled as children of the same Etcd. Objects that are restored from a backup of the
+/// Kubernetes cluster lose their owner references, but not their labels.
 fn same_labels(existing: &ObjectMeta, wanted: &ObjectMeta) -> bool {
     let label = |meta: &ObjectMeta, key| meta.labels.as_ref().and_then(|labels| labels.get(key)).cloned();
     [labels::MANAGED_BY, labels::PART_OF]

@@ -28,8 +28,8 @@ pub(crate) struct RequestedUpdate {
 }
 
 impl RequestedUpdate {
-    /// `is_observed`: whether the spec was reconciled completely. The StatefulSet of an earlier version of
-    /// Druid doesn't have its generation.
+    /// Compares the Etcd with the existing StatefulSet. `is_observed` says whether the spec was reconciled
+    /// completely: a StatefulSet of an earlier version of Druid doesn't record the generation.
     pub(crate) fn of(
         etcd: &Etcd,
         is_observed: bool,
@@ -62,7 +62,8 @@ impl RequestedUpdate {
         }
     }
 
-    /// Whether the template changes for the user. That of an awaited image does as soon as it has the image.
+    /// Whether a user has asked for this template: the spec is new, or the template now has the awaited image of
+    /// etcd.
     fn includes_template(&self, wanted: &StatefulSet) -> bool {
         let is_awaited = wanted.annotations().contains_key(AWAITED_ETCD_IMAGE);
         self.is_new || (self.has_etcd_image() && !is_awaited)
@@ -77,7 +78,7 @@ pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, req
     }
 }
 
-/// Whether the StatefulSet is to be marked.
+/// Whether the wanted template is an update that only Druid has caused, and that waits for the maintenance window.
 pub(crate) fn is_pending(
     wanted: &StatefulSet,
     existing: Option<&StatefulSet>,

@@ -45,7 +45,7 @@ pub struct CertifiedKey {
     pub key: String,
 }
 
-/// Without the key, which must not get into logs.
+/// Omits the private key, which must not get into logs.
 impl std::fmt::Debug for CertifiedKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CertifiedKey").finish_non_exhaustive()
@@ -207,12 +207,12 @@ impl Authority {
             && certificate.accepted_by(&own).is_some()
     }
 
-    /// Its certificate.
+    /// The certificate of this CA.
     fn bundle(&self) -> Bundle {
         Bundle::new(self.certified.certificate.as_bytes())
     }
 
-    /// In seconds since 1970.
+    /// When the certificate is valid, in seconds since 1970.
     fn validity(&self) -> Range<i64> {
         self.bundle()
             .leaf()
@@ -221,7 +221,7 @@ impl Authority {
     }
 }
 
-/// Certificates are renewed afterwards.
+/// The part of a certificate's validity before it is due for renewal.
 pub(crate) fn first_two_thirds(validity: &Range<i64>) -> Range<i64> {
     validity.start..validity.start + (validity.end - validity.start) / 3 * 2
 }

@@ -45,11 +45,11 @@ use crate::{
     progress::Progress,
 };
 
-/// After a step, the next one may be possible at once, if another pod is broken.
+/// The pause after a step: the next one is possible at once if another pod is broken.
 const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
 /// Pause before a cluster asks again for its place among those whose pods are replaced.
 const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
-/// No watch reports when a member answers again that the API server never knew to be missing.
+/// How often a waiting rollout asks the stewards again: the API server may never learn that a member was missing.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// The StatefulSet and its pods as the API server has them now.
@@ -208,8 +208,8 @@ fn permission(
     Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
 }
 
-/// To be called when no further pod is replaced for now. The cluster still counts among those whose pods are replaced
-/// until all of its pods serve: if a new version doesn't work, it must not reach all clusters.
+/// Frees the cluster's place in the rollout limit, but only once all its pods serve: a version that doesn't work
+/// must not reach all clusters. Call it when no further pod is replaced for now.
 pub(crate) fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
     let serves = caches.stateful_set(etcd).is_none_or(|set| {
         let status = set.status.as_ref();
@@ -220,8 +220,8 @@ pub(crate) fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) 
     }
 }
 
-/// `None` if no pod is outdated. The StatefulSet's status tells that from the cache; everything else is
-/// read from the API server, since the cache may not have the last deletion yet.
+/// Reads the StatefulSet and its pods; `None` if the cached StatefulSet shows no outdated pod. Both come from the
+/// API server, since a cache may not have the last deletion yet.
 async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
     let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
     let name = names::stateful_set(&name);

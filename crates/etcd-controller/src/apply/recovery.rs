@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{children::members::annotate_member, context::StepContext};
 
-/// Also while the Etcd is suspended: a person has asked for the recovery.
+/// Annotates the members with the Etcd's recovery, even while the Etcd is suspended: a person has asked for it.
 pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
     // Members join the new cluster as they would join any.
     let recovery = etcd

@@ -23,7 +23,7 @@ use crate::{
     observe::{caches::Caches, stateful_set::capacity},
 };
 
-/// Kubernetes releases the pods first, which takes less than a second.
+/// How long to wait until the StatefulSet is gone. Kubernetes releases its pods first, usually within a second.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Deletes the StatefulSet without its pods, if its volumes are smaller than wanted. To be called right before it

@@ -54,9 +54,9 @@ pub fn member(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> EtcdMemb
     }
 }
 
-/// What the object in which a member reports has for its steward: the hash of the configuration that its etcd is to run
-/// with, the number of members, and whether it joins or leaves. A member that is created after the cluster has formed
-/// joins as a learner.
+/// The annotations that instruct a member's steward: the hash of the wanted configuration, the number of members,
+/// and whether the member joins or leaves. A member that is created after the cluster has formed joins as a
+/// learner.
 fn annotations(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> BTreeMap<String, String> {
     let mut annotations = BTreeMap::from([
         (

@@ -13,7 +13,7 @@ use kube::api::ObjectMeta;
 use super::meta;
 use crate::cluster::ValidatedCluster;
 
-/// DNS names also for pods that aren't ready: members must reach each other to form a cluster.
+/// The headless Service. It also names pods that aren't ready: members must reach each other to form a cluster.
 pub fn peer(cluster: &ValidatedCluster) -> Service {
     Service {
         metadata: meta(

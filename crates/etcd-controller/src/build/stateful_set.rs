@@ -21,7 +21,7 @@ use operator::apply::hash;
 use super::{config::initial_cluster, meta, pod};
 use crate::cluster::{Plan, ValidatedCluster};
 
-/// Pods start in parallel: the members of a new cluster need each other to become ready.
+/// The StatefulSet. Its pods start in parallel: the members of a new cluster need each other to become ready.
 pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
     let name = names::stateful_set(&cluster.name);
     let template = template(cluster, plan, &name);

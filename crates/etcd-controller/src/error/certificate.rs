@@ -12,7 +12,7 @@ pub enum CertificateError {
     Pki(#[from] PkiError),
     #[error("{action} Secret {name}: {source}")]
     Secret {
-        /// As in "read".
+        /// The verb for the message, such as "read".
         action: &'static str,
         name: String,
         #[source]
@@ -24,7 +24,7 @@ pub enum CertificateError {
     NotOwned(#[from] NotOwned),
     #[error("the spec names an issuer of cert-manager, which isn't installed")]
     NoCertManager,
-    /// The name of the Certificate.
+    /// cert-manager hasn't issued the Certificate of this name yet.
     #[error("cert-manager hasn't issued {0} yet. If it takes long, see `kubectl describe certificate {0}`")]
     Pending(String),
     #[error(transparent)]

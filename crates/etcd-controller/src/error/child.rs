@@ -13,7 +13,7 @@ pub enum ChildError {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     NotOwned(#[from] NotOwned),
-    /// Finalizers hold the object.
+    /// Finalizers hold an earlier object of the same name.
     #[error("the earlier {0} is still being deleted")]
     PredecessorLeft(String),
     /// The pods are those of etcd-druid, or of another program.

@@ -55,14 +55,14 @@ where
 }
 
 impl Caches {
-    /// What the members of an Etcd have recorded, in whatever objects: see [`member_record`]. Includes what can't be
-    /// decoded.
+    /// The records of an Etcd's members, from EtcdMembers or Leases: see [`member_record`]. Includes records that
+    /// can't be decoded.
     pub(crate) fn members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
         records_of(&self.members, &self.leases, &namespace, &name)
     }
 
-    /// The same for one member.
+    /// The record of one member, from its EtcdMember or its Lease.
     pub(crate) fn member(&self, namespace: &str, name: &str) -> Option<Arc<Guarded<EtcdMember>>> {
         let lease = cached(&self.leases, namespace, name);
         let lease = lease.as_deref().and_then(|lease| lease.0.as_ref().ok());

@@ -1,4 +1,5 @@
-//! Where the certificates of each port are: in Secrets that the user names, in the one of [`crate::tls::managed`], or in those of [`crate::tls::cert_manager`]. Pure.
+//! Finds the Secrets with the certificates of each port, whether the user, Druid or cert-manager provides them.
+//! Pure.
 
 use api::{
     names,
@@ -12,17 +13,17 @@ use kube::ResourceExt as _;
 pub(crate) struct PortSources {
     /// The field of the spec.
     pub(crate) field: &'static str,
-    /// Whom both sides of a connection trust.
+    /// The CAs that both sides of a connection trust.
     pub(crate) cas: ValueSource,
     pub(crate) server: CertificateSource,
-    /// With which Druid connects. If there is none, it uses the server's.
+    /// The certificate with which Druid connects. Without one, Druid uses the server's.
     pub(crate) client: Option<CertificateSource>,
 }
 
 /// A key of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ValueSource {
-    /// `None` if the user hasn't named it.
+    /// The name of the Secret; `None` if the spec has none.
     pub(crate) secret: Option<String>,
     pub(crate) key: String,
 }
@@ -96,7 +97,7 @@ pub(crate) fn of_steward_port(etcd: &Etcd) -> Option<PortSources> {
     })
 }
 
-/// cert-manager stores the CA beside each certificate.
+/// The sources of a port with an issuer. cert-manager stores the CA beside each certificate.
 fn issued_port(field: &'static str, server: String, client: Option<CertificateSource>) -> PortSources {
     PortSources {
         field,

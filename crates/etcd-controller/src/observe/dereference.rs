@@ -30,7 +30,7 @@ use crate::{cluster::PeerTls, error::DereferenceError, ownership::has_finalizer}
 #[derive(Debug, Clone, Default)]
 pub struct Referenced {
     pub namespace: String,
-    /// By name. Secrets that don't exist are missing.
+    /// The Secrets that the Etcd refers to, by name. Secrets that don't exist are left out.
     pub secrets: BTreeMap<String, Secret>,
     /// Members that have formed a cluster.
     pub formed_members: Vec<Arc<EtcdMember>>,
@@ -38,7 +38,7 @@ pub struct Referenced {
     pub stateful_set: Option<StatefulSet>,
     /// The configuration that was last applied.
     pub applied_config: Option<ConfigMap>,
-    /// When this was read. Certificates are judged by it.
+    /// When the objects were read. The validity of certificates is judged at this time.
     pub read_at: Timestamp,
     /// Whether only certificates are renewed. Ports whose Secrets lack something then keep what they have.
     pub is_renewal: bool,
@@ -59,7 +59,7 @@ impl Referenced {
         cluster_of(self.applied_config.as_ref()?)
     }
 
-    /// What a member reports that has formed the cluster.
+    /// The status of a member, if it is among those that have formed the cluster.
     pub fn status_of(&self, member: &str) -> Option<&EtcdMemberStatus> {
         self.formed_member(member)?.status.as_ref()
     }
@@ -138,8 +138,8 @@ fn is_recorded(etcd: &Etcd) -> bool {
     status.is_some_and(|status| status.cluster_id.is_some())
 }
 
-/// The StatefulSet of the members. With a new spec, those of a cluster that `may_be_new` may have to start over. So it
-/// is read: the cache may lack it, or not show yet that they serve.
+/// The StatefulSet of the members. If the cluster `may_be_new`, a new spec may make its members start over. Then
+/// the StatefulSet is read from the API server: the cache may lack it, or not show yet that the members serve.
 async fn stateful_set(
     client: &Client,
     caches: &Caches,

@@ -18,7 +18,7 @@ use super::caches::Caches;
 use crate::cluster::MemberObjects;
 
 impl MemberObjects {
-    /// `gate` is the feature gate `EtcdMember`.
+    /// Finds out where the members report. `gate` is the feature gate `EtcdMember`.
     pub(crate) fn of(caches: &Caches, etcd: &Etcd, gate: bool) -> Self {
         let leases = caches.record_leases_of(etcd);
         let reporting: Vec<_> = leases.iter().filter(|lease| reports_in(lease)).collect();

@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 
 use crate::per_etcd::PerEtcd;
 
-/// They contain keys and passwords, so they are forgotten soon.
+/// How long a Secret stays in memory: briefly, because it contains keys and passwords.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
 /// The Secrets that were read a moment ago, by the UID of the Etcd that refers to them.
@@ -28,7 +28,7 @@ impl RecentSecrets {
         self.0.lock().get(&uid)?.get(&key(etcd, name)).cloned()
     }
 
-    /// Secrets that this controller writes itself aren't remembered.
+    /// Remembers a Secret for [`REMEMBERED_FOR`], unless this controller writes it.
     pub(crate) fn remember(&self, etcd: &Etcd, name: &str, secret: &Secret) {
         let own = [
             names::etcd_tls_secret,
@@ -51,7 +51,7 @@ impl RecentSecrets {
         });
     }
 
-    /// Has all Secrets that an Etcd refers to read again.
+    /// Forgets the Secrets of an Etcd, so that they are read again.
     pub(crate) fn forget(&self, etcd: &Etcd) {
         self.0.forget(&etcd.uid().unwrap_or_default());
     }

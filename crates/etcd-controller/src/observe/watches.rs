@@ -83,7 +83,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
     )
 }
 
-/// The same for a Lease: what a member records there in place of an EtcdMember.
+/// The part of a Lease whose changes wake this controller: what a member records there in place of an EtcdMember.
 fn watched_part_of_lease(lease: &Guarded<Lease>) -> impl PartialEq + use<> {
     let record = member_record::choose(None::<Guarded<EtcdMember>>, lease.0.as_ref().ok());
     let has_status = lease.0.as_ref().is_ok_and(member_record::has_status);

@@ -7,11 +7,12 @@ use super::{
     Authority, CertificateSpec, CertifiedKey, MAX_CLOCK_SKEW, PkiError, check::Bundle, first_two_thirds,
 };
 
-/// In seconds. People and programs that use a copy of an old certificate have this long to get a new one.
+/// How long a replaced CA stays trusted, in seconds, so that users of a copied certificate can get a new one.
 const OLD_TRUSTED_FOR: i64 = 7 * 24 * 60 * 60;
-/// In seconds. The process may end after it has carried out a request, and before it has removed it.
+/// How long after a rotation a request counts as fulfilled, in seconds: the process may end before it removes the
+/// request.
 const SAME_REQUEST: i64 = 10 * 60;
-/// In seconds. Until all trust a new CA, certificates of the old one are only renewed so long before they expire.
+/// How long before its expiry a certificate of the old CA is renewed although not all trust the new CA, in seconds.
 const LAST_MOMENT: i64 = 24 * 60 * 60;
 
 /// What users can request by annotation.
@@ -19,7 +20,7 @@ const LAST_MOMENT: i64 = 24 * 60 * 60;
 pub enum CaRequest {
     /// Replace the CA.
     Rotate,
-    /// Stop to trust the old ones as soon as nobody needs them.
+    /// Stop trusting the old CAs as soon as nobody needs them.
     DropOld,
 }
 
@@ -36,7 +37,7 @@ pub enum CaStep {
 #[derive(Debug, Clone)]
 pub struct CaSet {
     signing: Authority,
-    /// The first one has signed the certificates in use, which tells the steps apart.
+    /// All trusted CAs. The first one has signed the certificates in use, which tells the steps apart.
     trusted: Bundle,
 }
 
@@ -80,7 +81,7 @@ impl CaSet {
         }
     }
 
-    /// What follows when everybody has done the present step.
+    /// The CAs of the next step, for when all processes have completed the current one.
     #[must_use]
     pub fn next(mut self, request: Option<CaRequest>, now: Timestamp) -> Self {
         let own = self.signing.bundle();
@@ -95,8 +96,8 @@ impl CaSet {
         self
     }
 
-    /// The same for clients that read files only when they start: they have a week to trust the new CA, and another
-    /// one to get a certificate of it.
+    /// Like [`Self::next`], for clients that read files only when they start: they have a week to trust the new CA,
+    /// and another week to get a certificate of it.
     #[must_use]
     pub(crate) fn next_for_clients(self, request: Option<CaRequest>, now: Timestamp) -> Self {
         let weeks = if self.step() == Some(CaStep::Trust) { 1 } else { 2 };
@@ -148,7 +149,7 @@ impl CaSet {
     }
 }
 
-/// In seconds.
+/// The time since a CA was created, in seconds.
 fn age(ca: &Authority, now: Timestamp) -> i64 {
     let skew = i64::try_from(MAX_CLOCK_SKEW.as_secs()).unwrap_or(0);
     now.as_second() - ca.validity().start - skew

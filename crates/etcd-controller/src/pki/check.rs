@@ -32,7 +32,7 @@ pub(crate) enum CertificateFault {
 pub(crate) enum CertificateRole {
     Server,
     Client,
-    /// As both.
+    /// As a server and as a client.
     Peer,
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn has_private_key(pem: &[u8]) -> bool {
 }
 
 impl Leaf<'_> {
-    /// In seconds since 1970.
+    /// When the certificate is valid, in seconds since 1970.
     pub(crate) fn validity(&self) -> Range<i64> {
         validity(&self.0)
     }
@@ -194,7 +194,7 @@ impl Leaf<'_> {
         key.is_none_or(|key| key.public_key_raw() == &*self.0.public_key().subject_public_key.data)
     }
 
-    /// Whether it may be used like this. One that lists no usages may be used for everything.
+    /// Whether the certificate may be used in a role. A certificate that lists no usages may be used in all.
     pub(crate) fn may_be(&self, role: CertificateRole) -> bool {
         let Ok(Some(usages)) = self.0.extended_key_usage() else {
             return true;
@@ -208,7 +208,7 @@ impl Leaf<'_> {
         }
     }
 
-    /// Whether it has exactly the names of `spec`.
+    /// Whether the certificate has exactly the names of `spec`.
     pub(crate) fn has_names_of(&self, spec: &CertificateSpec) -> bool {
         let (mut names, mut wanted) = (self.names(), spec.names.clone());
         names.sort();
@@ -236,7 +236,7 @@ impl Leaf<'_> {
         })
     }
 
-    /// Whether it has the name of a host, or a wildcard for its first label.
+    /// Whether the certificate has the name of a host, or a wildcard for its first label.
     pub(crate) fn is_valid_for(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         self.names().iter().any(|name| {

@@ -165,7 +165,7 @@ async fn remove_last(
     Ok(Progress::UnderWay(format!("member {name} has left the cluster")))
 }
 
-/// The last one that is deleted is a record of the member: as long as it exists, these steps are repeated.
+/// Deletes a member's Lease and EtcdMember. Its record goes last: as long as that exists, the removal is repeated.
 async fn delete_records(
     ctx: StepContext<'_>,
     cluster: &ValidatedCluster,
@@ -208,11 +208,11 @@ async fn hibernate(
     Ok(progress)
 }
 
-/// The begin of messages about a final snapshot that failed.
+/// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
 
-/// How far an Etcd is that runs so many members next.
+/// The progress of an Etcd that runs `replicas` members next.
 fn progress_with(size: Size, replicas: u32) -> Progress {
     if replicas == size.wanted {
         Progress::Done

@@ -1,5 +1,4 @@
-//! A snapshot without which a change doesn't begin: before an Etcd hibernates, and before its members change to another
-//! minor version of etcd.
+//! Takes the snapshot that is required before hibernation, and before a change of etcd's minor version.
 
 pub(crate) mod attempts;
 
@@ -25,7 +24,7 @@ use steward_proto::{
 use self::attempts::SnapshotAttempts;
 use crate::{context::StepContext, etcd_version::EtcdVersion, progress::Progress};
 
-/// When the spec names another store, the members have it so soon. Some changes need new pods.
+/// How long to wait for the members to load a new store. Some changes of the store need new pods.
 const STORE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The change that a snapshot is taken for.
@@ -95,7 +94,7 @@ pub(crate) async fn require_snapshot(
     Ok(Some(progress))
 }
 
-/// What it means that no steward takes the snapshot. An error if the backup owner wasn't found.
+/// The state of a snapshot that no steward has accepted. Fails if the backup owner wasn't found.
 fn after_refusal(
     attempts: &SnapshotAttempts,
     uid: &str,
@@ -118,7 +117,7 @@ fn after_refusal(
     }
 }
 
-/// What else may happen to the Etcd while such a snapshot is taken.
+/// The progress while a required snapshot runs, which decides whether pods may be replaced meanwhile.
 pub(crate) fn while_snapshot_runs(attempts: &SnapshotAttempts, etcd: &Etcd, description: String) -> Progress {
     let uid = etcd.uid().unwrap_or_default();
     if attempts.awaits_store(&uid) {

@@ -1,5 +1,5 @@
-//! Changes the minor version of etcd. A pod may be created again at any time, for example when its node is drained, and
-//! then it gets the newest template. So that has the old image until the cluster is prepared for the new version.
+//! Changes the minor version of etcd. The template keeps the old image until the cluster is prepared for the new
+//! version, because a pod may be created from it at any time, for example when its node is drained.
 
 mod decision;
 pub(crate) mod raft_snapshots;
@@ -139,7 +139,7 @@ async fn prepare(
     }
 }
 
-/// Done if a full snapshot is stored, or none is required.
+/// Starts or polls the full snapshot before a change of version. Done if it is stored, or none is required.
 async fn take_snapshot_before(
     ctx: StepContext<'_>,
     attempts: &SnapshotAttempts,
@@ -165,7 +165,7 @@ async fn take_snapshot_before(
     }
 }
 
-/// Done if the data of all members is converted.
+/// Enables etcd's downgrade to `wanted`. Done if the data of all members is converted.
 async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     let version = wanted.release().to_string();
     let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
@@ -197,7 +197,7 @@ pub(crate) async fn can_run_template(ctx: StepContext<'_>, etcd: &Etcd) -> bool 
     members.highest.release() <= wanted.release() || convert_data(ctx, etcd, wanted).await == Progress::Done
 }
 
-/// Never done: the members convert their data again afterwards.
+/// Makes the members store snapshots of their raft logs. Never done: they convert their data again afterwards.
 async fn store_raft_snapshots(
     ctx: StepContext<'_>,
     raft_snapshots: &RaftSnapshotProgress,

@@ -35,8 +35,8 @@ pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     missing.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
-/// The etcd of a stuck member may still vote. So the others must have a quorum without it, unless no member
-/// serves or is about to.
+/// Whether the pod of a stuck member may be replaced. Its etcd may still vote, so the others must have a quorum
+/// without it, unless no member serves or is about to.
 fn can_spare_stuck_member(members: &[Member]) -> bool {
     let count = |is: fn(&Member) -> bool| members.iter().filter(|member| is(member)).count();
     let voters = count(|member| !member.is_learner());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::per_etcd::PerEtcd;
 
-/// A rollout that somebody has asked for and that is stuck for so long doesn't keep others from theirs.
+/// How long a requested rollout may be stuck before it stops counting against the limit.
 const STALE_AFTER: Duration = Duration::from_mins(10);
 
 /// Why the pods of a cluster are outdated.
@@ -54,7 +54,7 @@ impl RolloutLimit {
         true
     }
 
-    /// To be called when all pods of a cluster are up to date and serve, or the Etcd is deleted.
+    /// Frees the place of a cluster whose pods are up to date and serve, or whose Etcd is deleted.
     pub(crate) fn finish(&self, uid: &str) {
         self.rollouts.forget(uid);
     }

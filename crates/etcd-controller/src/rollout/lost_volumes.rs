@@ -45,9 +45,9 @@ use crate::{
 
 /// Action of the Events.
 const ACTION: &str = "ReplaceVolume";
-/// After a step, the next one may be possible at once.
+/// The pause after a step: the next one may be possible at once.
 const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
-/// No watch reports why a pod isn't scheduled, nor when a node is deleted.
+/// How often volumes are checked while a member is missing: no watch reports unschedulable pods or deleted nodes.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 /// Takes the next step to replace a lost volume, if there is one. Returns when to continue if no watch may report
@@ -112,7 +112,8 @@ async fn execute(
     Ok(())
 }
 
-/// The removal comes first, because it fails if the other members have no quorum.
+/// Removes the member from the cluster, then deletes its claim and its pod. The removal comes first, because it
+/// fails if the other members have no quorum.
 async fn replace_volume(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -180,7 +181,7 @@ fn lacks_members(set: &StatefulSet) -> bool {
     u32::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready < replicas(set))
 }
 
-/// What Events are related to, so that those about several members aren't counted as one.
+/// The related object of an Event, so that Events about several members aren't counted as one.
 fn reference(etcd: &Etcd, member: &MemberVolume) -> ObjectReference {
     let member = ObjectRef::<EtcdMember>::new(&member.name);
     member.within(&etcd.namespace().unwrap_or_default()).into()

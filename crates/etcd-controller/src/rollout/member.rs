@@ -32,7 +32,8 @@ use crate::{
 pub(super) const STUCK_AFTER: Duration = Duration::from_mins(1);
 /// A member counts as caught up while it has fewer Raft entries than this to apply.
 const MAX_LAG: u64 = 1000;
-/// Until a member serves, volumes are attached, the whole data directory may be checked, and others have to start.
+/// How long a starting pod may show no progress: volumes are attached, data is checked, and other members have to
+/// start.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub(super) enum Health {
 /// A wanted member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Member {
-    /// Its name in etcd, which the EtcdMember has too.
+    /// The member's name in etcd, which is also that of its EtcdMember.
     pub(super) name: String,
     pub(super) ordinal: u32,
     pub(super) health: Health,
@@ -196,7 +197,7 @@ fn is_learner(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Learner)
 }
 
-/// Learners that don't know how far they are behind count as far behind.
+/// Whether a member lags behind the leader. A learner that doesn't know its lag does.
 fn is_behind(status: &EtcdMemberStatus) -> bool {
     match status.behind {
         Some(behind) => behind > 0,
@@ -204,7 +205,7 @@ fn is_behind(status: &EtcdMemberStatus) -> bool {
     }
 }
 
-/// When a node is lost, Kubernetes marks its pods as not ready, but the reports about their containers stay.
+/// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers.
 fn is_node_reporting(pod: &Pod) -> bool {
     let is = |type_, status| pod_condition(pod, type_).is_some_and(|condition| condition.status == status);
     !(is("ContainersReady", "True") && is("Ready", "False"))

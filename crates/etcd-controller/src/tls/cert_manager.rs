@@ -27,8 +27,8 @@ use crate::{
     pki::{self, Usage},
 };
 
-/// Of 90 days. cert-manager doesn't issue a certificate again when it renews the CA, which may end 30 days later. So
-/// certificates are renewed every 25 days.
+/// How long before the end of its 90 days a certificate is renewed: every 25 days. cert-manager doesn't issue
+/// certificates again when it renews their CA, and the old CA may expire 30 days later.
 const RENEW_BEFORE: &str = "1560h";
 
 /// The part of cert-manager's API that is used here: <https://cert-manager.io/docs/reference/api-docs/>.
@@ -97,8 +97,8 @@ pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Resu
     pending.map_or(Ok(()), |name| Err(CertificateError::Pending(name)))
 }
 
-/// cert-manager leaves its Secrets behind, so Kubernetes is to delete them with the Etcd. It isn't their controller,
-/// because cert-manager may make the Certificate that.
+/// Makes the Etcd an owner of cert-manager's Secrets, which would otherwise outlive it. The Etcd doesn't become
+/// their controller, because cert-manager may give that role to the Certificate.
 pub(crate) async fn own_issued_secrets(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -123,7 +123,7 @@ pub(crate) async fn own_issued_secrets(
     Ok(())
 }
 
-/// The spec may have named an issuer before.
+/// Deletes the Certificates that only an earlier spec wanted.
 async fn delete_unwanted(
     client: &Client,
     etcd: &Etcd,

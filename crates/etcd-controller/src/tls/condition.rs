@@ -34,8 +34,8 @@ struct PortRequirements {
     looks_up_names: bool,
 }
 
-/// The condition. `None` if etcd has no certificates, and the user provides none. `tls` is what the members get of them
-/// now, if the Etcd is valid.
+/// The condition `TLSReady`. `None` if etcd has no certificates, and the user provides none. `tls` has the
+/// certificates that the members get now, if the Etcd is valid.
 pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) -> Option<Condition> {
     let ports = ports(etcd);
     // Without members, TLS is switched when the cluster wakes up.
@@ -91,7 +91,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     Some(found.observed(etcd.metadata.generation).since(previous, now))
 }
 
-/// The condition that the Etcd has already.
+/// The condition `TLSReady` that is in the Etcd's status already.
 pub(crate) fn reported(etcd: &Etcd) -> Option<Condition> {
     find_condition(&etcd.status.as_ref()?.conditions, condition::TYPE).cloned()
 }
@@ -140,7 +140,7 @@ fn ports(etcd: &Etcd) -> Vec<PortRequirements> {
     ports.collect()
 }
 
-/// What is wrong, and when the first certificate expires.
+/// The faults of all certificates, and when the first certificate expires.
 fn check_all(ports: &[PortRequirements], referenced: &Referenced) -> (Vec<(CertificateFault, String)>, i64) {
     let (mut faults, mut first_expiry) = (Vec::new(), i64::MAX);
     for port in ports {

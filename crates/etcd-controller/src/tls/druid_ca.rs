@@ -49,7 +49,7 @@ struct LastCheck {
     at: Instant,
     /// Hash of what the certificates of the Etcd are created from.
     inputs: String,
-    /// Hash of the CAs among that.
+    /// Hash of the trusted CAs alone.
     trusted: String,
 }
 
@@ -97,7 +97,7 @@ impl DruidCa {
         self.cas.borrow().clone()
     }
 
-    /// An item whenever the certificates of all Etcds have to be applied again.
+    /// A stream that yields whenever the trusted CAs change, so that all Etcds are reconciled.
     pub(crate) fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
         stream::unfold(self.cas.subscribe(), |mut changes| async {
             changes.changed().await.ok()?;

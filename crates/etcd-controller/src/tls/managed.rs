@@ -34,11 +34,11 @@ struct ManagedPort {
     ca: (&'static str, &'static str),
     /// The key for the CAs that both sides trust.
     trusted: &'static str,
-    /// Each with its keys.
+    /// The certificates to issue, each with the Secret's keys for it and for its private key.
     certificates: Vec<((&'static str, &'static str), CertificateSpec)>,
 }
 
-/// Creates or renews these certificates, and has the next steps find them in `referenced`.
+/// Creates or renews the managed certificates, and puts their Secret into `referenced`.
 pub(crate) async fn renew_managed_tls(
     context: &Context,
     etcd: &Etcd,
@@ -113,7 +113,7 @@ fn ports(etcd: &Etcd) -> Vec<ManagedPort> {
     ports
 }
 
-/// What etcd presents to its clients.
+/// The certificate that etcd presents to its clients.
 pub(crate) fn server_certificate(etcd: &Etcd) -> CertificateSpec {
     let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
     CertificateSpec {
@@ -123,7 +123,7 @@ pub(crate) fn server_certificate(etcd: &Etcd) -> CertificateSpec {
     }
 }
 
-/// What clients of etcd present.
+/// The certificate that clients present to etcd.
 pub(crate) fn client_certificate(etcd: &Etcd) -> CertificateSpec {
     CertificateSpec {
         common_name: format!("client of {}", etcd.name_any()),
@@ -132,7 +132,7 @@ pub(crate) fn client_certificate(etcd: &Etcd) -> CertificateSpec {
     }
 }
 
-/// What members present to each other.
+/// The certificate that members present to each other.
 pub(crate) fn peer_certificate(etcd: &Etcd) -> CertificateSpec {
     CertificateSpec {
         common_name: format!("member of {}", etcd.name_any()),
@@ -141,8 +141,8 @@ pub(crate) fn peer_certificate(etcd: &Etcd) -> CertificateSpec {
     }
 }
 
-/// etcd looks up the name of a peer that connects, and compares it with the wildcards. If the Kubernetes cluster has
-/// another domain than usual, that fails, and etcd looks up the addresses of the other names.
+/// The names in the peers' certificate. etcd looks up the name of a peer that connects, and compares it with the
+/// wildcards. If the Kubernetes cluster has an unusual domain, that fails, and etcd resolves the other names.
 fn peer_hosts(etcd: &Etcd) -> Vec<String> {
     let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
     let mut hosts = pod_hosts(&name, &namespace).to_vec();
@@ -208,7 +208,8 @@ fn renewed(
     Ok(data)
 }
 
-/// Members need time to follow a change of their URLs. A certificate that is renewed for its age has only the present names.
+/// Adds the names of the existing certificate to `spec`: members need time to follow a change of their URLs. A
+/// certificate that is renewed for its age drops the old names.
 fn with_names_in_use(
     spec: &CertificateSpec,
     existing: Option<&CertifiedKey>,

@@ -35,7 +35,7 @@ impl CertificateMetrics {
         }
     }
 
-    /// Ports that aren't among the given ones have no certificates of the user.
+    /// Sets the expiry of each given port, and removes the series of the other ports.
     pub(crate) fn set_expiries(&self, etcd: &Etcd, validities: &[(&'static str, Range<i64>)]) {
         for port in PORTS {
             let labels = labels(etcd, port);

@@ -22,14 +22,14 @@ use crate::{
     pki::check::{Bundle, CertificateRole},
 };
 
-/// In seconds. This long before the old certificates expire, the new ones are applied even if not all members are known
-/// to accept them.
+/// How long before the old certificates expire the new ones are applied although members may refuse them, in
+/// seconds.
 const LAST_MOMENT: i64 = 60 * 60;
 
 /// Keys of the applied Secret for one port of etcd.
 pub(super) struct PortKeys {
     cas: &'static str,
-    /// Each with the key of its private key.
+    /// The Secret's keys for each certificate and its private key, and the certificate's role.
     certificates: &'static [(&'static str, &'static str, CertificateRole)],
 }
 
@@ -131,7 +131,7 @@ impl<'a> Members<'a> {
         Self(names.map(|name| (name, referenced.status_of(name))).collect())
     }
 
-    /// Names of those that report another hash, or none.
+    /// Names of the members that report another hash, or none.
     fn without(&self, report: Report, hash: &str) -> Vec<String> {
         let others = self.0.iter();
         let others = others.filter(|(_, status)| status.and_then(report) != Some(hash));
@@ -161,7 +161,7 @@ pub(super) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
     each.flatten().collect()
 }
 
-/// `None` if its etcd has never run.
+/// The hash of the CAs that a member's etcd has loaded; `None` if it has never run.
 fn loaded_cas(status: &EtcdMemberStatus) -> Option<&str> {
     status.observed_config_hash.as_ref()?;
     Some(status.observed_tls_hash.as_deref().unwrap_or_default())
@@ -246,16 +246,16 @@ fn copy(from: &SecretData, to: &mut SecretData, key: &str) {
 /// The certificates of a port, and whom its users trust.
 struct PortCertificates {
     cas: Bundle,
-    /// With their private keys.
+    /// The certificates, with their private keys and roles.
     certificates: Vec<(Bundle, ByteString, CertificateRole)>,
-    /// The certificates of servers must be valid for these.
+    /// The hosts that server certificates must be valid for.
     hosts: Vec<String>,
-    /// Whether those of peers must lead to them, too.
+    /// Whether the names in peer certificates must also resolve to `hosts`.
     leads_to_hosts: bool,
 }
 
 impl PortCertificates {
-    /// `None` if one is missing.
+    /// Reads the certificates of a port from a Secret's data; `None` if a key is missing.
     fn read(port: &PortKeys, data: &SecretData) -> Option<Self> {
         let certificates = port.certificates.iter().map(|(certificate, key, role)| {
             let certificate = Bundle::new(&data.get(*certificate)?.0);
@@ -295,7 +295,7 @@ impl PortCertificates {
         })
     }
 
-    /// That of the certificate which expires first, or whose CA does.
+    /// The validity of the certificate that expires first, or whose CA does.
     fn validity(&self) -> Option<Range<i64>> {
         let validities = self.certificates.iter().filter_map(|(certificate, ..)| {
             let accepted = certificate.accepted_by(&self.cas);
@@ -314,9 +314,9 @@ impl PortCertificates {
 
 /// What the members can have now.
 struct Next {
-    /// Whether they get the new certificates.
+    /// Whether the members get the new certificates.
     replaces: bool,
-    /// Those that are trusted beside the new ones.
+    /// The old CAs that stay trusted beside the new ones.
     old_cas: Bundle,
 }
 

@@ -24,7 +24,8 @@ pub(crate) fn etcd_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     })
 }
 
-/// For clients, if Druid makes their certificates: what the stewards use as clients at this time.
+/// The Secret for clients of etcd, with the client certificate that the stewards use now. `None` unless Druid or
+/// cert-manager issues that certificate.
 pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     let keys = [
         ("ca.crt", tls::CLIENT_CA),
@@ -73,7 +74,7 @@ pub(crate) fn steward_client(etcd: &Etcd, ca: &str, certified: &CertifiedKey) ->
     }
 }
 
-/// One of these two Secrets with another certificate. What else it contains stays.
+/// A copy of a [`steward_tls`] or [`steward_client`] Secret with another certificate. Its other keys stay.
 pub(crate) fn with_certificate(existing: &Secret, ca: &str, certified: &CertifiedKey) -> Secret {
     let metadata = existing.metadata.clone();
     let mut data = existing.data.clone().unwrap_or_default();

@@ -11,13 +11,13 @@ pub(super) struct Size {
     pub(super) recorded: u32,
     /// Whether the members have formed a cluster.
     pub(super) has_formed: bool,
-    /// Whether the members that were to form one have to stop first.
+    /// Whether the members that were to form the cluster have to stop first.
     pub(super) must_start_over: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScalingStep {
-    /// Run so many members.
+    /// Run this number of members.
     Run(u32),
     /// Remove the member with this ordinal, the last one, from the cluster, then delete its pod.
     Remove(u32),

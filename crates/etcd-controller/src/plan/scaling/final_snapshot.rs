@@ -10,7 +10,7 @@ use crate::{
     progress::Progress,
 };
 
-/// Done if the final snapshot is stored, or none is required.
+/// Starts or polls the final snapshot. Done if it is stored, or none is required.
 pub(super) async fn take_final_snapshot(
     ctx: StepContext<'_>,
     attempts: &SnapshotAttempts,

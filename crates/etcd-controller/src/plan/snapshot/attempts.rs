@@ -1,4 +1,4 @@
-//! What is remembered of the snapshots without which a change doesn't begin.
+//! Tracks attempts at the snapshot that is required before hibernation or a change of version.
 
 use std::time::{Duration, Instant};
 
@@ -6,8 +6,8 @@ use steward_client::backup_owner::StartedSnapshot;
 
 use crate::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
-/// The attempts to take such a snapshot, by the UID of the Etcd. After a restart of this controller, the steward returns
-/// the one that runs.
+/// The attempts at a required snapshot, by the UID of the Etcd. After a restart of this controller, the steward
+/// returns the running snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotAttempts(PerEtcd<Attempts>);
 
@@ -18,24 +18,24 @@ struct Attempts {
     /// The ID of a request for which the members don't have the store yet, and since when it waits.
     awaits_store: Option<(String, Instant)>,
     failures: u32,
-    /// When the last one has failed, and why.
+    /// When the last attempt failed, and why.
     last_failure: Option<(Instant, String)>,
 }
 
 impl SnapshotAttempts {
-    /// How many have failed. Each attempt has a request of its own.
+    /// The number of failed attempts. Each attempt has a request of its own.
     pub(crate) fn failures(&self, uid: &str) -> u32 {
         self.0.lock().get(uid).map_or(0, |attempts| attempts.failures)
     }
 
-    /// Why the last one has failed, until it is time for the next one.
+    /// Why the last attempt failed; `None` once it is time for the next attempt.
     pub(crate) fn recent_failure(&self, uid: &str) -> Option<String> {
         let attempts = self.0.lock();
         let (at, message) = attempts.get(uid)?.last_failure.as_ref()?;
         (at.elapsed() < RETRY_AFTER).then(|| message.clone())
     }
 
-    /// What was started for this request.
+    /// The snapshot that was started for this request.
     pub(crate) fn started(&self, uid: &str, request_id: &str) -> Option<StartedSnapshot> {
         let attempts = self.0.lock();
         let (id, started) = attempts.get(uid)?.started.as_ref()?;
@@ -49,7 +49,8 @@ impl SnapshotAttempts {
         attempts.awaits_store = None;
     }
 
-    /// For how long this request has waited until the members have its store. It begins to if they have another one.
+    /// How long this request has waited for the members to load its store. The wait begins when they report another
+    /// store.
     pub(crate) fn await_store(
         &self,
         uid: &str,
@@ -81,7 +82,7 @@ impl SnapshotAttempts {
         attempts.last_failure = Some((Instant::now(), message.to_owned()));
     }
 
-    /// To be called when an Etcd is deleted.
+    /// Forgets the attempts of a deleted Etcd.
     pub(crate) fn forget(&self, uid: &str) {
         self.0.forget(uid);
     }

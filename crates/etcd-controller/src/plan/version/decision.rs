@@ -11,7 +11,7 @@ const NEEDS_RAFT_SNAPSHOTS: u32 = 7;
 pub(super) struct Situation {
     /// The version in the tag of the wanted image.
     pub(super) wanted: EtcdVersion,
-    /// The same for the image that new pods get; `None` if its tag isn't a version.
+    /// The version in the tag of the image that new pods get; `None` if the tag isn't a version.
     pub(super) applied: Option<EtcdVersion>,
     /// Whether the members can change to the wanted version. Otherwise it is that of Druid's default image, for which the
     /// spec isn't rejected.
@@ -31,9 +31,9 @@ pub(super) struct Situation {
 pub(super) enum VersionStep {
     /// New pods may get the wanted image.
     Apply,
-    /// They still get the image that the others have.
+    /// New pods still get the old image.
     Keep,
-    /// The same, until the members of a cluster that hibernated can convert their data.
+    /// A cluster that hibernated starts with the old image, so that its members can convert their data.
     WakeUp,
     /// etcd converts its data for an earlier version, which isn't wanted any more.
     CancelDowngrade,

@@ -5,7 +5,7 @@
 
 use crate::per_etcd::PerEtcd;
 
-/// How far the members of a cluster are.
+/// How far the members of a cluster are with the snapshots of their raft logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RaftSnapshots {
     /// The downgrade is enabled.
@@ -13,6 +13,6 @@ pub(crate) enum RaftSnapshots {
     Stored,
 }
 
-/// By the UID of the Etcd. After a restart of this controller, a downgrade that is under way is cancelled, and enabled
-/// again.
+/// The state of the raft snapshots, by the UID of the Etcd. After a restart of this controller, a downgrade that is
+/// under way is cancelled, and enabled again.
 pub(crate) type RaftSnapshotProgress = PerEtcd<RaftSnapshots>;

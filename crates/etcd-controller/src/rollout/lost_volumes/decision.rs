@@ -7,7 +7,7 @@ use jiff::Timestamp;
 /// A wanted member and its volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberVolume {
-    /// Its name in etcd, which the EtcdMember has too.
+    /// The member's name in etcd, which is also that of its EtcdMember.
     pub(super) name: String,
     pub(super) ordinal: u32,
     pub(super) serves: bool,
@@ -21,11 +21,11 @@ pub(super) struct MemberVolume {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Volume {
-    /// It isn't known to be lost. It may still be created or mounted.
+    /// The volume isn't known to be lost. It may still be created or mounted.
     Usable,
     /// The claim is gone, and the pod, which is older, waits for it.
     NoClaim,
-    /// Why the member can't use it any more.
+    /// The member can't use the volume any more, for this reason.
     Lost(String),
 }
 
@@ -44,7 +44,7 @@ pub(super) enum VolumeStep<'a> {
     Done,
     /// Record since when the volume of this member is lost.
     Record(&'a MemberVolume),
-    /// The member serves again: remove that record.
+    /// The member serves again: remove the record of its lost volume.
     Forget(&'a MemberVolume),
     /// Delete the pod. The StatefulSet creates the claim again together with a new one.
     DeletePod(&'a MemberVolume),

@@ -23,7 +23,7 @@ use crate::{
     observe::pods::{pod_condition, runs_steward},
 };
 
-/// The members with these ordinals. One that is scaled in isn't among them: its volume isn't needed any more.
+/// The first `replicas` members with their volumes, except one that is scaled in: its volume isn't needed any more.
 pub(super) async fn observe_volumes(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -115,7 +115,7 @@ fn is_scheduled(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// A volume that is mounted is only lost if the steward can't write to it.
+/// The state of a mounted volume, which is only lost if the steward can't write to it.
 fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
     let status = record.and_then(|record| record.status.as_ref());
     let initialized = status.and_then(|status| find_condition(&status.conditions, condition::INITIALIZED));
@@ -133,7 +133,7 @@ fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
     }
 }
 
-/// The volume was there once more if the pod was created after it was first recorded as lost.
+/// Since when a volume is lost: the recorded time, or the creation of the pod if that is later.
 fn lost_since(record: &EtcdMember, pod: Option<&Pod>) -> Option<Timestamp> {
     let recorded: Timestamp = record
         .annotations()

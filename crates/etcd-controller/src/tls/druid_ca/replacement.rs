@@ -24,9 +24,9 @@ use crate::{
 
 /// The controllers' certificates are checked this often. They are renewed four months before they expire.
 const RENEWAL_INTERVAL: Duration = Duration::from_hours(6);
-/// Each step takes at least so long, since the other controllers may have to repeat a broken watch of their certificates.
+/// The minimum duration of a step: the other controllers may have to restart a broken watch of their certificates.
 const MIN_STEP: Duration = Duration::from_secs(35);
-/// A steward that hasn't given a sign of life for so long isn't waited for. It reads its certificates again when it starts.
+/// How long a replacement waits for a steward without a heartbeat. A steward reads its certificates when it starts.
 const SILENT_FOR: SignedDuration = SignedDuration::from_hours(1);
 
 /// The task that keeps the certificates of Druid's own processes current.
@@ -67,7 +67,7 @@ impl CaReplacement {
         }
     }
 
-    /// Returns who is missing for the next step of a replacement.
+    /// Takes the next step of a replacement if possible. Returns the processes that it waits for.
     async fn advance(&self, may_continue: bool) -> Result<Vec<String>, CertificateError> {
         // Before the first listing, the caches lack members.
         let may_continue = may_continue && self.context.readiness.pending().is_empty();
@@ -93,7 +93,7 @@ impl CaReplacement {
         Ok(waits_for)
     }
 
-    /// Returns when others are missing than before. Only caches are read.
+    /// Waits until the lagging stewards differ from `waits_for`. Only caches are read.
     async fn wait_for_news(&self, waits_for: &[String]) {
         let cas = self.druid_ca.cas();
         loop {
@@ -105,8 +105,7 @@ impl CaReplacement {
     }
 }
 
-/// Stewards that haven't loaded what the CAs are now. Those that have never reported anything do so when they
-/// start.
+/// The stewards that haven't loaded the current CAs. A steward that has never reported loads them when it starts.
 fn missing(caches: &Caches, cas: &CaSet, now: Timestamp) -> Vec<String> {
     let hash = certificates_hash([cas.trusted()]);
     let members = caches.all_members();

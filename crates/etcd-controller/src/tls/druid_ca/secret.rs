@@ -30,13 +30,13 @@ use crate::{
 /// Names that a message lists. There may be thousands.
 const MAX_NAMES: usize = 5;
 
-/// Returns who hasn't got the present certificates yet.
+/// Finds the processes that haven't loaded the given CAs yet.
 pub(super) type FindLagging<'a> = dyn Fn(&CaSet) -> Vec<String> + Send + Sync + 'a;
 
-/// What one look at the Secret led to.
+/// The state of the CA after [`advance`].
 pub(super) struct Advance {
     pub(super) cas: CaSet,
-    /// Who is missing for the next step of a replacement.
+    /// The processes that the next step of a replacement waits for.
     pub(super) waits_for: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ fn requested(secret: &Secret) -> Option<CaRequest> {
     }
 }
 
-/// What is trusted now. If somebody has deleted the Secret, the controllers still have a copy.
+/// The CAs that are trusted now. If somebody has deleted the Secret, they come from the controllers' copy.
 async fn trusted(api: &Api<Secret>, secret: Option<&Secret>) -> Result<Bundle, CertificateError> {
     let bundle = |secret: Option<&Secret>| {
         let data = secret.and_then(|secret| secret.data.as_ref());
@@ -97,7 +97,8 @@ async fn trusted(api: &Api<Secret>, secret: Option<&Secret>) -> Result<Bundle, C
     Ok(trusted)
 }
 
-/// For people who look at the Secret. `None` if nothing is being replaced.
+/// Describes the step of a replacement, for the Secret's annotation and for Events. `None` if no CA is being
+/// replaced.
 pub(super) fn progress(cas: &CaSet, waits_for: &[String]) -> Option<String> {
     let step = match cas.step()? {
         CaStep::Trust => "all stewards and controllers load the new CA beside the old one",
@@ -122,7 +123,7 @@ struct WantedSecret {
 }
 
 impl WantedSecret {
-    /// Returns false if somebody else has changed the Secret meanwhile.
+    /// Creates or patches the Secret. Returns false if somebody else has changed it meanwhile.
     async fn write(
         &self,
         api: &Api<Secret>,
