@@ -1,6 +1,6 @@
 //! Compares docs/architecture.md with the code: the dependencies between crates, and the order of the
-//! steward's modules. Also checks that no modules import each other in a circle, and that docs/operations.md explains
-//! all reasons.
+//! modules of the steward and the etcd-controller. Also checks that no modules import each other in a circle,
+//! and that docs/operations.md explains all reasons.
 
 #![expect(clippy::panic, clippy::unwrap_used, reason = "everything here is a test")]
 
@@ -36,12 +36,34 @@ fn crates_use_each_other_as_documented() {
     assert_eq!(found, documented, "left: Cargo.toml, right: docs/architecture.md");
 }
 
-/// Each row of the table may use the modules of the rows above it, and no other one.
 #[test]
 fn modules_of_the_steward_build_on_the_ones_above() {
-    let rows: Vec<BTreeSet<String>> = documented("modules of the steward").into_values().collect();
-    let row_of = |module: &str| rows.iter().position(|row| row.contains(module));
-    let code = Code::read(&Path::new(ROOT).join("crates/etcd-steward/src"));
+    assert_layers("modules of the steward", "crates/etcd-steward/src");
+}
+
+#[test]
+fn modules_of_the_etcd_controller_build_on_the_ones_above() {
+    assert_layers("modules of the etcd-controller", "crates/etcd-controller/src");
+}
+
+/// A method of the controller reaches the state of all steps, and the check of the layers can't see its calls.
+#[test]
+fn only_the_driver_has_methods_of_the_etcd_controller() {
+    let code = Code::read(&Path::new(ROOT).join("crates/etcd-controller/src"));
+    let is_impl = |line: &str| line.starts_with("impl") && line.contains("EtcdController");
+    let with_impl = code.modules.iter().filter(|(_, text)| text.lines().any(is_impl));
+    let with_impl: Vec<_> = with_impl.map(|(module, _)| module.join("::")).collect();
+    assert_eq!(with_impl, ["controller"]);
+}
+
+/// Each row of the table may use the modules of the rows above it, and no other one.
+fn assert_layers(table: &str, source: &str) {
+    let rows = documented(table);
+    let row_of = |module: &str| {
+        let (layer, _) = rows.iter().find(|(_, row)| row.contains(module))?;
+        Some(layer.parse::<u32>().unwrap())
+    };
+    let code = Code::read(&Path::new(ROOT).join(source));
     let mut problems = Vec::new();
     for (importer, imported) in code.imports() {
         let (Some(from), Some(to)) = (importer.first(), imported.first()) else {
