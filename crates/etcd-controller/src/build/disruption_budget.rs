@@ -3,6 +3,7 @@
 use api::{
     labels::{self, component},
     names,
+    quorum::majority,
 };
 use k8s_openapi::{
     api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec},
@@ -20,8 +21,8 @@ pub fn disruption_budget(cluster: &ValidatedCluster, plan: &Plan) -> Option<PodD
     if plan.voters + leaving <= 1 {
         return None;
     }
-    let quorum = plan.voters / 2 + 1;
-    let available = i32::try_from(quorum + leaving).unwrap_or(i32::MAX);
+    let quorum = majority(plan.voters as usize);
+    let available = i32::try_from(quorum + leaving as usize).unwrap_or(i32::MAX);
     Some(PodDisruptionBudget {
         metadata: meta(
             cluster,

@@ -1,5 +1,7 @@
 //! Decides which pod is replaced next. Pure.
 
+use api::quorum::majority;
+
 use super::member::{Health, Member};
 
 /// The next step of a rollout.
@@ -42,7 +44,7 @@ fn can_spare_stuck_member(members: &[Member]) -> bool {
     let voters = count(|member| !member.is_learner());
     let serving = count(|member| member.health == Health::Serving);
     let may_serve = count(|member| matches!(member.health, Health::Serving | Health::Unsettled));
-    serving > voters / 2 || may_serve == 0
+    serving >= majority(voters) || may_serve == 0
 }
 
 #[cfg(test)]
