@@ -2,11 +2,11 @@
 # Run a task of the project in a bare Debian or Ubuntu root file system that has only Rust, Go and their
 # download caches. It fails if a script needs something that `run` does not install.
 #
-#   fresh.sh [--here] [--without PACKAGE]... [TASK...]    default: demo
+#   fresh.sh [--here] [--micromamba] [--without PACKAGE]... [TASK...]    default: demo
 #
 # The last commit is cloned into the root. With --here, the root gets this checkout with its target folder and
 # the tools, so that nothing is built again. --without removes a package from the list of `run`, and the task
-# should fail.
+# should fail. With --micromamba, the root also gets this machine's micromamba.
 #
 # It needs root, and installs mmdebstrap. No dev cluster may run on the machine, since the addresses are
 # fixed.
@@ -16,10 +16,11 @@ checkout=$PWD
 cache=${DRUID_DEV_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/druid-dev}
 die() { echo "fresh.sh: $*" >&2; exit 1; }
 
-here='' without=()
+here='' micromamba='' without=()
 while [[ ${1:-} == --* ]]; do
   case $1 in
     --here) here=1 ;;
+    --micromamba) micromamba=$(command -v micromamba) || die "micromamba isn't installed" ;;
     --without) without+=("${2:?--without wants a package}"); shift ;;
     *) die "no such option: $1" ;;
   esac
@@ -47,6 +48,7 @@ mapfile -t sources < <(find /etc/apt -maxdepth 2 -name '*.list' -size +0 -o -max
 mmdebstrap --quiet --variant=minbase "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$root" "${sources[@]}" >/dev/null
 echo "fresh.sh: a bare root in $((SECONDS - begin)) s"
 cp -L /etc/resolv.conf /etc/hosts "$root/etc/"
+[[ ! $micromamba ]] || cp -L "$micromamba" "$root/usr/local/bin/"
 
 # The root has no certificates before `run` installs them.
 mkdir -p "$root/opt"
@@ -56,7 +58,7 @@ if [[ ! $here ]]; then
   mkdir -p "$root$(dirname "$checkout")"
   git clone -q "$checkout" "$root$checkout"
   for package in "${without[@]}"; do
-    sed -i "/^packages=(/,/)/ s/\\b$package\\b//" "$root$checkout/run"
+    sed -Ei "/need / s/ $package(:\\w+)?( |;|\$)/\\2/" "$root$checkout/run"
     ! git -C "$root$checkout" diff --quiet || die "$package isn't on the list of ./run"
   done
 fi
@@ -84,6 +86,7 @@ unshare --mount --pid --fork --kill-child bash -c '
   exec chroot . /bin/sh -c "umount -l /.host && rmdir /.host && exec /usr/bin/env -C \"\$@\"" sh "$checkout" "$@"
 ' bash "$root" "$checkout" "$(printf '%s\n' "${binds[@]}")" \
   -i HOME="$HOME" TERM="${TERM:-dumb}" LANG=C.UTF-8 SSL_CERT_FILE=/opt/ca.crt CARGO_HTTP_CAINFO=/opt/ca.crt \
+  MAMBA_SSL_VERIFY=/opt/ca.crt NODE_EXTRA_CA_CERTS=/opt/ca.crt PIP_CERT=/opt/ca.crt \
   PATH="$sysroot/bin:$goroot/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
   CARGO_HOME="$(dirname "$registry")" GOMODCACHE="$modules" GOCACHE="$objects" GOFLAGS="$(go env GOFLAGS)" \
   ${here:+CARGO_TARGET_DIR="$target" DRUID_DEV_CACHE="$cache"} \
