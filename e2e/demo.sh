@@ -1,24 +1,70 @@
 #!/bin/bash
-# The demo: installs Druid, creates an Etcd with three members and backups in S3, writes keys, takes a
-# snapshot with a task, and prints commands to try.
-set -euo pipefail
-cd "$(dirname "$0")/.."
-state=${DRUID_DEV_STATE:-/var/lib/druid-dev}
-name=demo
-k() { kubectl -n default "$@"; }
-say() { printf '\n== %s\n' "$*"; }
+# The demo: starts a cluster, installs Druid, creates an Etcd with three members and backups in S3, writes keys, takes
+# a snapshot with a task, and prints commands to try. What an interrupted run has built or started is kept.
+#
+# With DRUID_KUBECONFIG it uses that cluster, and the namespace druid-demo.
+# shellcheck source=cluster/lib.sh
+. "$(dirname "$0")/cluster/lib.sh"
+cd "$HERE/../.."
+name=demo namespace=default steps=$(grep -c '^step "' e2e/demo.sh)
+if external_cluster; then namespace=druid-demo; fi
+k() { kubectl -n $namespace "$@"; }
+step() { printf '\n== %d of %d (at %d s): %s\n' $((++step)) "$steps" $SECONDS "$*"; }
+step=0
 now() { date +%s%3N; } # milliseconds
-condition() { printf '{.status.conditions[?(@.type=="%s")].status}' "$1"; }
 
-say "Install Druid with its helm chart"
+claim_external_cluster() { # the demo replaces the CRDs and controllers, so they must be its own
+  local crd
+  if kubectl get namespace $namespace &>/dev/null; then return; fi
+  crd=$(kubectl get crd etcds.druid.gardener.cloud --ignore-not-found -o name)
+  [[ ! $crd ]] || die "this cluster has Druid or etcd-druid already, which the demo would replace: use another cluster"
+  kubectl create namespace $namespace
+}
+
+s3_on_this_machine() { # sets endpoint
+  "$HERE/stores.sh" up s3
+  endpoint=$(cat "$STATE/stores/s3/endpoint")
+  k create secret generic $name-backup --from-file="$STATE/stores/s3/secret" --dry-run=client -o yaml | k apply -f - >/dev/null
+}
+
+s3_in_a_pod() { # sets endpoint
+  "$HERE/image.sh" s3:dev '["/s3"]' "$BIN/s3=/s3"
+  k get secret $name-backup &>/dev/null || k create secret generic $name-backup --from-env-file=/dev/stdin <<KEYS
+accessKeyID=$(openssl rand -hex 10)
+secretAccessKey=$(openssl rand -hex 20)
+region=us-east-1
+s3ForcePathStyle=true
+KEYS
+  sed "s|image: localhost/|image: $REGISTRY/|" "$HERE/manifests/s3.yaml" | k apply -f -
+  k rollout status deployment/s3 --timeout=180s
+  endpoint=http://s3.$namespace.svc:9000
+}
+
+step "Get the tools"
+"$HERE/build.sh" kubectl
+if external_cluster; then
+  image_loader >/dev/null
+  claim_external_cluster
+else
+  "$HERE/build.sh" cluster
+fi
+"$HERE/build.sh" etcd-3.6 helm grpcurl s3
+
+step "Build Druid"
+cargo build --workspace --bins
+"$HERE/programs.sh" druidctl
+
+step "Start the cluster, and bring the images there"
+"$HERE/up.sh" 3
+"$HERE/images.sh" druid etcd:3.6
+
+step "Install Druid with its helm chart"
 e2e/install.sh
 
-say "Start an S3 server for backups"
-e2e/cluster/stores.sh up s3
-endpoint=$(cat "$state/stores/s3/endpoint") bucket=$(cat "$state/stores/s3/bucket")
-k create secret generic $name-backup --from-file="$state/stores/s3/secret" --dry-run=client -o yaml | k apply -f - >/dev/null
+step "Start an S3 server for backups"
+if external_cluster; then s3_in_a_pod; else s3_on_this_machine; fi
 
-say "Create an Etcd with three members"
+step "Create an Etcd with three members"
 k delete eot $name-snapshot --ignore-not-found >/dev/null
 k delete etcd $name --ignore-not-found >/dev/null
 k delete pvc -l app.kubernetes.io/part-of=$name --ignore-not-found >/dev/null
@@ -27,7 +73,7 @@ trap 'rm -f "$manifest"' EXIT
 cat >"$manifest" <<YAML
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: Etcd
-metadata: {name: $name, namespace: default}
+metadata: {name: $name, namespace: $namespace}
 spec:
   labels: {app: $name}
   replicas: 3
@@ -36,7 +82,7 @@ spec:
   backup:
     store:
       provider: S3
-      container: $bucket
+      container: backups
       prefix: $name/$(date +%s)
       endpointOverride: $endpoint
       secretRef: {name: $name-backup}
@@ -46,19 +92,19 @@ YAML
 cat "$manifest"
 begin=$(now)
 k apply -f "$manifest"
-k wait etcd/$name --for=jsonpath="$(condition AllMembersReady)"=True --timeout=180s >/dev/null
+k wait etcd/$name --for=condition=AllMembersReady --timeout=180s >/dev/null
 k wait etcd/$name --for=condition=Ready --timeout=60s >/dev/null
 took=$(($(now) - begin))
 echo "three members are ready $((took / 1000)).$((took % 1000 / 100)) s after kubectl apply"
 
-say "Write keys"
+step "Write keys"
 for i in $(seq 10); do
   k exec $name-0 -c etcd -- etcdctl put "/demo/key-$i" "value $i" >/dev/null
 done
 echo "10 keys written; one of them, read from another member:"
 k exec $name-2 -c etcd -- etcdctl get /demo/key-7
 
-say "Take a full snapshot on demand"
+step "Take a full snapshot on demand"
 k apply -f - <<YAML
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdOpsTask
@@ -70,36 +116,34 @@ YAML
 k wait eot/$name-snapshot --for=jsonpath='{.status.state}'=Succeeded --timeout=60s >/dev/null
 k exec $name-0 -c etcd -- etcdctl put /demo/after "the full snapshot" >/dev/null
 k wait etcd/$name --for=condition=BackupReady --timeout=60s >/dev/null
-until k get etcdmember -o jsonpath='{.items[*].status.snapshots.lastDelta.name}' | grep -q Incr-; do sleep 0.5; done
+snapshots() { k get etcdmember -o json | jq -r '.items[].status.snapshots | (.lastFull, .lastDelta) | .name // empty'; }
+has_delta() { [[ $(snapshots) == *Incr-* ]]; }
+retry 60 has_delta
 
-say "The result"
+step "The result"
 k get etcd,etcdmember,eot
 echo
-echo "in the store, below $(k get etcd $name -o jsonpath='{.spec.backup.store.prefix}')/v2/:"
-leader=$(k get etcdmember -o jsonpath='{.items[?(@.status.role=="Leader")].metadata.name}')
-port=8080 host=$leader.$name-peer.default.svc
-tls=$(mktemp -d)
-trap 'rm -rf "$manifest" "$tls"' EXIT
-for key in ca.crt tls.crt tls.key; do
-  k get secret $name-steward-client -o "jsonpath={.data.${key//./\\.}}" | base64 -d >"$tls/$key"
-done
-ip=$(k get pod "$leader" -o jsonpath='{.status.podIP}')
-grpcurl -cacert "$tls/ca.crt" -cert "$tls/tls.crt" -key "$tls/tls.key" -authority "$host" \
-  "$ip:$port" steward.v1.SnapshotsService/ListSnapshots | jq -r '.snapshots[] | "  v2/\(.name)  \(.sizeBytes) bytes"'
+echo "the newest snapshots in the store, below $(k get etcd $name -o jsonpath='{.spec.backup.store.prefix}')/v2/:"
+snapshots | sed 's/^/  /'
 
 cat <<TOUR
 
-== A short tour
+== A short tour, in the namespace $namespace
 
-  export KUBECONFIG=${KUBECONFIG:-$state/admin.kubeconfig} PATH=${DRUID_DEV_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/druid-dev}/bin:\$PATH
+  export KUBECONFIG=$KUBECONFIG PATH=$BIN:\$PATH
 
   kubectl get etcd,etcdmember,eot -A            the clusters, their members, and the tasks
-  kubectl describe etcd $name                   conditions with their reasons, and Events
-  kubectl delete pod $name-1                    it returns as the same member, with its data
-  kubectl delete service $name-client           it is created again at once
+  kubectl describe etcd $name                    conditions with their reasons, and Events
+  kubectl delete pod $name-1                     it returns as the same member, with its data
+  kubectl delete service $name-client            it is created again at once
   kubectl exec $name-0 -c etcd -- etcdctl member list -w table
   kubectl apply -f examples/task-snapshot.yaml  another snapshot (name your Etcd in it)
   druidctl status                               the same at a glance
 
-  ./run down                                    stop the cluster, and remove everything that it has created
 TOUR
+if external_cluster; then
+  echo "  Add -n $namespace to each command. To remove the demo:"
+  echo "  kubectl delete namespace $namespace && helm uninstall druid -n druid-system && kubectl delete -f deploy/helm/druid/crds"
+else
+  echo "  ./run down                                    stop the cluster, and remove everything that it has created"
+fi
