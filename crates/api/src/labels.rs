@@ -90,6 +90,9 @@ pub mod annotation {
     pub const POD_REPLACED_AT: &str = "druid.gardener.cloud/pod-replaced-at";
     /// On an EtcdMember: since when its volume is known to be lost, in RFC 3339. It stays until the member serves again.
     pub const VOLUME_LOST_SINCE: &str = "druid.gardener.cloud/volume-lost-since";
+    /// On a member's pod: when its ConfigMap or one of Druid's Secrets last changed, in RFC 3339. Writing it makes the
+    /// kubelet update the mounted files at once.
+    pub const MOUNTS_CHANGED_AT: &str = "druid.gardener.cloud/mounts-changed-at";
     /// On a ConfigMap with the members' configuration: the hash of the references to the Secrets that their
     /// certificates were copied from.
     pub const CERTIFICATE_SOURCES: &str = "druid.gardener.cloud/certificate-sources";

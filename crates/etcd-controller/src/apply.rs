@@ -27,7 +27,7 @@ use serde_json::json;
 use self::{recreation::delete_stateful_set_for_resize, update::mark_pending_update};
 use crate::{
     build::Objects,
-    children::{Child, apply_child, existing_or_created, kind_and_name},
+    children::{Child, apply_child, existing_or_created, kind_and_name, mounts::refresh_mounts},
     context::StepContext,
     error::{ChildError, ReconcileError},
     observe::caches::{Caches, cached},
@@ -97,7 +97,8 @@ async fn apply_objects(
     changes.add(apply_child(context, &caches.service_accounts, &service_account).await?);
     changes.add(apply_child(context, &caches.roles, role).await?);
     changes.add(apply_child(context, &caches.role_bindings, role_binding).await?);
-    changes.add(apply_child(context, &caches.config_maps, config_map).await?);
+    let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
+    changes.add((config_name, config_change));
     for service in [peer_service, client_service] {
         changes.add(apply_child(context, &caches.services, service).await?);
     }
@@ -117,6 +118,8 @@ async fn apply_objects(
     end_rolling_updates(context, caches, etcd, stateful_set).await?;
     delete_stateful_set_for_resize(context, caches, etcd, stateful_set).await?;
     changes.add(apply_child(context, &caches.stateful_sets, stateful_set).await?);
+    // The stewards restart with a new configuration, and need the objects that it names.
+    refresh_mounts(&context.client, etcd, config_change).await;
     remove_orphans(context, caches, etcd, objects).await?;
     Ok(changes)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod claims;
 pub(crate) mod members;
+pub(crate) mod mounts;
 
 use api::{
     labels::{self, component},
@@ -60,12 +61,11 @@ pub(crate) async fn apply_secret(
     context: &Context,
     wanted: &Secret,
     existing: Option<&Secret>,
-) -> Result<(), ChildError> {
+) -> Result<Change, ChildError> {
     if let Some(existing) = existing {
         ownership(existing, wanted)?;
     }
-    context.applier.apply(wanted, existing).await?;
-    Ok(())
+    Ok(context.applier.apply(wanted, existing).await?)
 }
 
 /// Refuses a StatefulSet that another program has created. To be called before anything is written:

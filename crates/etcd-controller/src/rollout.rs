@@ -49,7 +49,10 @@ use crate::{
 const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
 /// Pause before a cluster asks again for its place among those whose pods are replaced.
 const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
-/// How often a waiting rollout asks the stewards again: the API server may never learn that a member was missing.
+/// How often a rollout asks for a member that is ready but doesn't answer the others. That is usual for a new pod, until
+/// DNS caches drop its old address, and no watch reports the end of it.
+const SILENT_MEMBER_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a rollout checks whether etcd has converted its data, or has restarted.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// The StatefulSet and its pods as the API server has them now.
@@ -128,7 +131,7 @@ async fn take_step(
             info!(member = other.name, health = ?other.health, "a rollout waits for a member");
             let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
             Ok(if are_asked {
-                Some(ASK_AGAIN_AFTER)
+                Some(SILENT_MEMBER_INTERVAL)
             } else {
                 may_get_stuck.then_some(STUCK_AFTER)
             })

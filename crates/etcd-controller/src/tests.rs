@@ -6,6 +6,7 @@ mod formed_cluster;
 mod founders;
 mod lost_volumes;
 mod member_objects;
+mod mounts;
 mod rollouts;
 mod scaling;
 mod versions;

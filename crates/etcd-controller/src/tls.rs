@@ -27,7 +27,7 @@ use self::{
     metrics::CertificateMetrics,
 };
 use crate::{
-    children::{apply_secret, refuse_takeover},
+    children::{apply_secret, mounts::refresh_mounts, refuse_takeover},
     cluster::Tls,
     context::StepContext,
     error::{CertificateError, ReconcileError},
@@ -108,13 +108,12 @@ impl<'a> TlsStep<'a> {
     pub(crate) async fn apply(&self, tls: &Tls) -> Result<(), ReconcileError> {
         let Self { ctx, etcd, .. } = *self;
         refuse_takeover(ctx.operator, ctx.caches, etcd).await?;
-        for (secret, applied) in [
-            (secrets::etcd_tls(etcd, tls), &tls.applied),
-            (secrets::client_tls(etcd, tls), &tls.applied_client_secret),
-        ] {
-            if let Some(secret) = secret {
-                apply_secret(ctx.operator, &secret, applied.as_ref()).await?;
-            }
+        if let Some(secret) = secrets::etcd_tls(etcd, tls) {
+            let change = apply_secret(ctx.operator, &secret, tls.applied.as_ref()).await?;
+            refresh_mounts(ctx.client(), etcd, change).await;
+        }
+        if let Some(secret) = secrets::client_tls(etcd, tls) {
+            apply_secret(ctx.operator, &secret, tls.applied_client_secret.as_ref()).await?;
         }
         if tls.keeps_steward_secret {
             self.druid_ca.sync_ca_bundle(etcd).await?;

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use self::secret::FindLagging;
 use super::secrets;
 use crate::{
+    children::mounts::refresh_mounts,
     cluster::{SecretData, Tls},
     error::CertificateError,
     operation::observed_generation,
@@ -55,7 +56,7 @@ struct LastCheck {
 
 impl std::fmt::Debug for DruidCa {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Certificates").finish_non_exhaustive()
+        f.debug_struct("DruidCa").finish_non_exhaustive()
     }
 }
 
@@ -170,7 +171,7 @@ impl DruidCa {
             };
             let certified = cas.current_or_new(certified_key(&existing), &spec, Timestamp::now())?;
             let renewed = secrets::with_certificate(&existing, &ca, &certified);
-            self.applier.apply(&renewed, Some(&existing)).await?;
+            self.write(etcd, &renewed, Some(&existing)).await?;
         }
         // The next `apply_for_cluster` checks the rest.
         self.remember(&key, String::new(), trusted);
@@ -204,7 +205,20 @@ impl DruidCa {
         if let Some(existing) = &existing {
             ownership(existing, &secret)?;
         }
-        self.applier.apply(&secret, existing.as_ref()).await?;
+        self.write(etcd, &secret, existing.as_ref()).await
+    }
+
+    /// Applies a Secret of an Etcd, and tells the kubelets if the stewards mount it.
+    async fn write(
+        &self,
+        etcd: &Etcd,
+        secret: &Secret,
+        existing: Option<&Secret>,
+    ) -> Result<(), CertificateError> {
+        let change = self.applier.apply(secret, existing).await?;
+        if secret.name_any() == names::steward_tls_secret(&etcd.name_any()) {
+            refresh_mounts(&self.client, etcd, change).await;
+        }
         Ok(())
     }
 

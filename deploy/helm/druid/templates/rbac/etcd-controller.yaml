@@ -29,9 +29,10 @@ rules:
   resources: [secrets]
   verbs: [get, create, patch]
 # Rollouts replace pods. They are deleted and not evicted: the disruption budget would keep broken ones.
+# A patched annotation makes the kubelet update a pod's configuration and certificates at once.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list, delete]
+  verbs: [list, patch, delete]
 # Volumes are enlarged. They are only deleted if the Etcd says so, and when they are lost.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
