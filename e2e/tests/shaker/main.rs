@@ -34,18 +34,16 @@ use tokio::time::sleep;
 
 use self::{load::Load, run::Run, schedule::FaultSchedule};
 
-/// Makes `SHAKE_RUNS` runs with the seeds from `SHAKE_SEED` on, `SHAKE_PARALLEL` at a time. None begins after
-/// `SHAKE_SECONDS`.
+/// Makes `SHAKE_RUNS` runs with the seeds from `SHAKE_SEED` on, `SHAKE_PARALLEL` at a time.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs kube-apiserver and the checker of linearizability"]
 async fn shaker() -> anyhow::Result<()> {
-    let (runs, seed) = (setting("SHAKE_RUNS", u64::MAX)?, setting("SHAKE_SEED", 1)?);
-    let (seconds, at_once) = (setting("SHAKE_SECONDS", 240)?, setting("SHAKE_PARALLEL", 3)?);
+    let (runs, seed) = (setting("SHAKE_RUNS", 8_u64)?, setting("SHAKE_SEED", 1)?);
+    let at_once = setting("SHAKE_PARALLEL", 3)?;
     let api = Arc::new(ApiServer::start(&[]).await?);
     install_crds(&api.client().await?).await?;
-    let (begin, limit) = (Instant::now(), Duration::from_secs(seconds));
+    let begin = Instant::now();
     let mut results = stream::iter(0..runs)
-        .take_while(|_| std::future::ready(begin.elapsed() < limit))
         .map(|number| run_seed(seed + number, &api))
         .buffer_unordered(at_once);
     let (mut done, mut failed) = (0, Vec::new());
