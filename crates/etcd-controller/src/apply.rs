@@ -65,7 +65,7 @@ pub(crate) async fn apply(
     let Planned { plan, update, .. } = planned;
     update.record(&mut objects.stateful_set, &plan.etcd_image);
     mark_pending_update(ctx, etcd, &mut objects.stateful_set, update).await?;
-    Ok(apply_objects(ctx.operator, ctx.caches, etcd, &objects).await?)
+    Ok(apply_objects(ctx.operator, ctx.caches, etcd, &objects, plan.replicas).await?)
 }
 
 /// Applies the objects and deletes those that aren't built any more. The StatefulSet comes last, because its
@@ -75,6 +75,7 @@ async fn apply_objects(
     caches: &Caches,
     etcd: &Etcd,
     objects: &Objects,
+    replicas: u32,
 ) -> Result<Changes, ChildError> {
     check_members_decodable(caches, etcd)?;
     // Destructured, so that a new kind can't be forgotten here.
@@ -99,6 +100,8 @@ async fn apply_objects(
     changes.add(apply_child(context, &caches.role_bindings, role_binding).await?);
     let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
     changes.add((config_name, config_change));
+    // A steward exits on a configuration without its member, so pods that are about to go keep the old one.
+    refresh_mounts(&context.client, etcd, ..replicas, config_change).await;
     for service in [peer_service, client_service] {
         changes.add(apply_child(context, &caches.services, service).await?);
     }
@@ -118,8 +121,6 @@ async fn apply_objects(
     end_rolling_updates(context, caches, etcd, stateful_set).await?;
     delete_stateful_set_for_resize(context, caches, etcd, stateful_set).await?;
     changes.add(apply_child(context, &caches.stateful_sets, stateful_set).await?);
-    // The stewards restart with a new configuration, and need the objects that it names.
-    refresh_mounts(&context.client, etcd, config_change).await;
     remove_orphans(context, caches, etcd, objects).await?;
     Ok(changes)
 }

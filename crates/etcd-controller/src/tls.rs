@@ -110,7 +110,7 @@ impl<'a> TlsStep<'a> {
         refuse_takeover(ctx.operator, ctx.caches, etcd).await?;
         if let Some(secret) = secrets::etcd_tls(etcd, tls) {
             let change = apply_secret(ctx.operator, &secret, tls.applied.as_ref()).await?;
-            refresh_mounts(ctx.client(), etcd, change).await;
+            refresh_mounts(ctx.client(), etcd, .., change).await;
         }
         if let Some(secret) = secrets::client_tls(etcd, tls) {
             apply_secret(ctx.operator, &secret, tls.applied_client_secret.as_ref()).await?;

@@ -3,7 +3,9 @@
 //! A kubelet writes these files only when it syncs the pod: every 60 to 90 seconds, and when the pod changes. Replacing a
 //! CA or switching TLS would wait that long for each of its steps.
 
-use api::{labels::annotation, v1alpha1::Etcd};
+use std::ops::RangeBounds;
+
+use api::{labels::annotation, names, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
@@ -17,16 +19,21 @@ use tracing::warn;
 
 use crate::{observe::pods::list_pods, operation::observed_generation};
 
-/// Annotates the members' pods if `change` has changed an object that they mount. A failure is only logged: the
-/// kubelets' periodic sync brings the files too.
-pub(crate) async fn refresh_mounts(client: &Client, etcd: &Etcd, change: Change) {
+/// Annotates the pods with these `ordinals` if `change` has changed an object that they mount. A failure is only logged:
+/// the kubelets' periodic sync brings the files too.
+pub(crate) async fn refresh_mounts(
+    client: &Client,
+    etcd: &Etcd,
+    ordinals: impl RangeBounds<u32>,
+    change: Change,
+) {
     let may_be_mounted = match change {
         Change::None => false,
         // A new Etcd gets its pods after what they mount.
         Change::Created => observed_generation(etcd).is_some(),
         Change::Updated => true,
     };
-    if may_be_mounted && let Err(error) = annotate_pods(client, etcd).await {
+    if may_be_mounted && let Err(error) = annotate_pods(client, etcd, ordinals).await {
         let error = error_chain(&error);
         warn!(
             error,
@@ -35,21 +42,25 @@ pub(crate) async fn refresh_mounts(client: &Client, etcd: &Etcd, change: Change)
     }
 }
 
-async fn annotate_pods(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+async fn annotate_pods(
+    client: &Client,
+    etcd: &Etcd,
+    ordinals: impl RangeBounds<u32>,
+) -> Result<(), RequestError> {
     let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
     let annotations = json!({annotation::MOUNTS_CHANGED_AT: Timestamp::now()});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
-    let pods = list_pods(client, etcd).await?;
-    for pod in pods
-        .iter()
-        .filter(|pod| pod.metadata.deletion_timestamp.is_none())
-    {
+    let mut result = Ok(());
+    for pod in list_pods(client, etcd).await? {
         let name = pod.name_any();
+        if !names::ordinal(&etcd.name_any(), None, &name).is_some_and(|ordinal| ordinals.contains(&ordinal)) {
+            continue;
+        }
         match api.patch(&name, &PatchParams::default(), &patch).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 404 => {}
-            Err(error) => return Err(request_error(format!("annotate pod {name}"))(error)),
+            Err(error) => result = Err(request_error(format!("annotate pod {name}"))(error)),
         }
     }
-    Ok(())
+    result
 }

@@ -41,3 +41,13 @@ async fn pods_stay_untouched_if_nothing_that_they_mount_changes() {
     let writes = writes_after(|server, _| server.remove::<Secret>("main-steward-client")).await;
     assert_eq!(writes, ["secrets"]);
 }
+
+#[tokio::test]
+async fn a_pod_gets_no_configuration_that_lacks_its_member() {
+    let writes = writes_after(|server, etcd| {
+        server.remove::<Pod>("main-0");
+        server.put::<Pod>(owned("Pod", "main-1", "u2"));
+        etcd["spec"]["etcd"]["snapshotCount"] = json!(5000);
+    });
+    assert_eq!(writes.await, ["configmaps"]);
+}

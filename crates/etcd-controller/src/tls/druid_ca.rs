@@ -217,7 +217,7 @@ impl DruidCa {
     ) -> Result<(), CertificateError> {
         let change = self.applier.apply(secret, existing).await?;
         if secret.name_any() == names::steward_tls_secret(&etcd.name_any()) {
-            refresh_mounts(&self.client, etcd, change).await;
+            refresh_mounts(&self.client, etcd, .., change).await;
         }
         Ok(())
     }
