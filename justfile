@@ -38,7 +38,7 @@ check:
 [group("tests")]
 test: check build
     e2e/lint-chart.sh
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
@@ -49,10 +49,11 @@ test: check build
 
 # The shaker's first seeds, the long scenarios, and the basic ones on the oldest and newest Kubernetes. Replaces the dev cluster
 [group("tests")]
-test-long: down (shake "8" "1") install
+test-long: down
+    DRUID_KUBERNETES=oldest just install one cluster
+    just down shake 8 1 4 install
     {{ tools }} cert-manager
     {{ scenarios }} --test long --test disruptive
-    DRUID_KUBERNETES=oldest just down install one cluster
     DRUID_KUBERNETES=newest just down install one cluster
     just down
 
@@ -70,7 +71,7 @@ drill *filter: install
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 [group("by hand")]
 shake runs="20" seed=`date +%s` parallel="4": build
-    {{ tools }} linearizable kubernetes
+    {{ tools }} kubernetes
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test shaker
 
 # Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
@@ -102,10 +103,10 @@ bench-operators etcds="200":
 fresh *args:
     e2e/fresh.sh {{ args }}
 
-# Build all programs, and the versions of etcd that the tests run
+# Build all programs, and what the tests on loopback run: each version of etcd, and the checker of linearizability
 [group("code")]
 build:
-    {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7
+    {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
     cargo build --workspace --bins
 
 # Format all code

@@ -20,9 +20,11 @@ spec:
         securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: data, mountPath: /data}
+        - {name: buckets, mountPath: /data/buckets}
         - {name: bucket, mountPath: /data/buckets/backups} # each folder there is a bucket
       volumes:
       - {name: data, emptyDir: {}}
+      - {name: buckets, emptyDir: {}}
       - {name: bucket, emptyDir: {}}
 ---
 apiVersion: v1
