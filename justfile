@@ -31,8 +31,8 @@ check:
     git ls-files -co --exclude-standard -- run .ci/run '*.sh' | xargs shellcheck
     cargo deny --locked check bans licenses sources
     cargo clippy --workspace --all-targets -- -D warnings
-    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds install memory snapstore usage") }}
     cargo test --workspace --doc --quiet
+    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds install memory snapstore usage") }}
 
 # `check`, then tests with etcd, with API servers and stores, and the basic scenarios in the dev cluster. CI runs this
 [group("tests")]
