@@ -38,7 +38,7 @@ use crate::{
     observe::{
         caches::{Caches, cached},
         member_objects::read_records,
-        pods::{list_pods, runs_steward, waiting_reason},
+        pods::{is_ready, list_pods, runs_steward, waiting_reason},
     },
     pending_update::{Due, due, has_outdated_pods, is_marked},
     plan::version::can_run_template,
@@ -169,11 +169,14 @@ async fn replace_serving(
         return Ok(ASK_AGAIN_AFTER);
     }
     let why = hand_over(ctx.stewards, etcd, pods, member).await?;
-    // A node may have been drained in the meantime.
+    // A node may have been drained in the meantime, or a container may have crashed.
     let current = list_pods(ctx.client(), etcd).await?;
     let is_unchanged = |pod: &&Pod| {
         let is_terminating = pod.metadata.deletion_timestamp.is_some();
-        !is_terminating && pods.iter().any(|before| before.uid() == pod.uid())
+        !is_terminating
+            && pods
+                .iter()
+                .any(|before| before.uid() == pod.uid() && is_ready(before) == is_ready(pod))
     };
     if current.iter().filter(is_unchanged).count() == members.len() {
         replace(ctx.operator, etcd, &current, member, &why).await?;

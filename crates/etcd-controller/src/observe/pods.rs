@@ -22,6 +22,11 @@ pub(crate) fn pod_condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCond
     conditions.iter().find(|condition| condition.type_ == type_)
 }
 
+/// Whether the pod counts for the client Service and the disruption budget.
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    pod_condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
 /// Whether the steward in a pod can be asked.
 pub(crate) fn runs_steward(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && running_container(pod, "etcd-steward").is_some()

@@ -17,7 +17,7 @@ pub(super) enum RolloutStep<'a> {
     WaitFor(&'a Member),
 }
 
-/// Broken pods come first, and at once: they may wait for exactly this template. A pod that serves is replaced
+/// Broken pods come first: they may wait for exactly this template. A pod that serves is replaced
 /// only while all other members serve, the leader's last.
 pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     let outdated = || members.iter().filter(|member| member.is_outdated);
@@ -25,26 +25,57 @@ pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     if let Some(broken) = with(Health::NotRunning) {
         return RolloutStep::ReplaceBroken(broken);
     }
-    if let Some(stuck) = with(Health::Stuck)
-        && can_spare_stuck_member(members)
+    if let Some(broken) = with(Health::Interrupted).or_else(|| with(Health::Stuck))
+        && can_give_up(broken, members)
     {
-        return RolloutStep::ReplaceBroken(stuck);
+        return RolloutStep::ReplaceBroken(broken);
     }
-    let Some(next) = outdated().min_by_key(|member| (member.is_leader(), member.ordinal)) else {
+    let order = |member: &&Member| {
+        (
+            member.health != Health::Degraded,
+            member.is_leader(),
+            member.ordinal,
+        )
+    };
+    let Some(next) = outdated().min_by_key(order) else {
         return RolloutStep::Done;
     };
-    let missing = members.iter().find(|member| member.health != Health::Serving);
+    // Outdated degraded pods go first, and don't wait for each other: the template may be their repair.
+    let missing = members.iter().filter(|member| match member.health {
+        Health::Serving => false,
+        Health::Degraded => !member.is_outdated,
+        _ => true,
+    });
+    let missing = missing.min_by_key(|member| member.is_outdated);
     missing.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
-/// Whether the pod of a stuck member may be replaced. Its etcd may still vote, so the others must have a quorum
-/// without it, unless no member serves or is about to.
-fn can_spare_stuck_member(members: &[Member]) -> bool {
-    let count = |is: fn(&Member) -> bool| members.iter().filter(|member| is(member)).count();
-    let voters = count(|member| !member.is_learner());
-    let serving = count(|member| member.health == Health::Serving);
-    let may_serve = count(|member| matches!(member.health, Health::Serving | Health::Unsettled));
-    serving >= majority(voters) || may_serve == 0
+/// Whether the pod of an interrupted or stuck member may be replaced. The member may still vote, or come back with its
+/// old template, so the pod is never traded for a template that fails.
+fn can_give_up(broken: &Member, members: &[Member]) -> bool {
+    use Health::{Degraded, Serving, Stuck, Unsettled};
+
+    let voters = || members.iter().filter(|member| !member.is_learner());
+    let count = |healths: &[Health]| voters().filter(|member| healths.contains(&member.health)).count();
+    let updated = || {
+        voters()
+            .filter(|member| !member.is_outdated)
+            .map(|member| member.health)
+    };
+    let quorum = majority(voters().count());
+    let is_untried = updated().next().is_none();
+    if count(&[Serving, Degraded]) >= quorum {
+        return is_untried || updated().any(|health| health == Serving);
+    }
+    // Without a quorum, a good template gets no further than an etcd that runs.
+    if updated().any(|health| !matches!(health, Serving | Stuck)) {
+        return false;
+    }
+    if broken.health == Stuck {
+        return count(&[Serving, Degraded, Unsettled]) == 0;
+    }
+    // If enough etcds run for a quorum and form none, the new template is the suspect.
+    is_untried || count(&[Serving, Degraded, Unsettled, Stuck]) < quorum
 }
 
 #[cfg(test)]
@@ -53,8 +84,8 @@ mod tests {
 
     use super::*;
 
-    /// Members as words: the health (`gone`, `down`, `stuck`, `wait`, `ok`), then `*` for the leader, `+` for a
-    /// learner, and `!` for an outdated pod.
+    /// Members as words: the health (`gone`, `down`, `crashed`, `stuck`, `wait`, `degraded`, `ok`), then `*` for the
+    /// leader, `+` for a learner, and `!` for an outdated pod.
     fn parse(text: &str) -> Vec<Member> {
         let member = |(ordinal, word): (usize, &str)| Member {
             name: format!("t1-{ordinal}"),
@@ -62,6 +93,8 @@ mod tests {
             health: match word.trim_end_matches(['*', '+', '!']) {
                 "gone" => Health::NoPod,
                 "down" => Health::NotRunning,
+                "crashed" => Health::Interrupted,
+                "degraded" => Health::Degraded,
                 "stuck" => Health::Stuck,
                 "wait" => Health::Unsettled,
                 "ok" => Health::Serving,
@@ -118,7 +151,23 @@ mod tests {
             ("ok* ok gone stuck! down", "wait 2"),
             // Without a quorum, the new template may be what brings it back.
             ("stuck! stuck! stuck!", "broken 0"),
-            ("gone stuck! stuck!", "broken 1"),
+            ("stuck stuck! stuck!", "broken 1"),
+            ("crashed! crashed! crashed!", "broken 0"),
+            ("stuck crashed! crashed!", "broken 1"),
+            ("ok* ok crashed!", "broken 2"),
+            // A template that has failed, or may yet, reaches no pod that has served.
+            ("gone stuck! stuck!", "wait 0"),
+            ("down stuck! stuck!", "wait 0"),
+            ("crashed! down ok*!", "wait 1"),
+            ("down crashed! stuck!", "wait 0"),
+            ("stuck crashed! stuck!", "wait 0"),
+            ("down crashed! ok! ok! ok*!", "wait 0"),
+            // No ready pod goes while another one isn't ready.
+            ("ok! ok! degraded*!", "serving 2"),
+            ("ok*! degraded ok!", "wait 1"),
+            ("ok* degraded! degraded!", "serving 1"),
+            ("degraded degraded! degraded!", "wait 0"),
+            ("ok*! degraded! down", "wait 2"),
             ("wait stuck! stuck!", "wait 0"),
             // An election: all members have just stopped serving.
             ("wait! wait! wait!", "wait 0"),

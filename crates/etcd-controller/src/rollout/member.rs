@@ -23,7 +23,9 @@ use operator::children::is_controlled_by;
 use steward_proto::v1 as proto;
 
 use crate::{
-    observe::pods::{container_statuses, pod_condition, running_container, runs_steward, waiting_reason},
+    observe::pods::{
+        container_statuses, is_ready, pod_condition, running_container, runs_steward, waiting_reason,
+    },
     pending_update::is_marked,
 };
 
@@ -35,18 +37,24 @@ const MAX_LAG: u64 = 1000;
 /// How long a starting pod may show no progress: volumes are attached, data is checked, and other members have to
 /// start.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
+/// The kubelet's first report sets a pod's start time and its conditions, at most this far apart.
+const FIRST_REPORT_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
     /// There is no pod, or it is being deleted.
     NoPod,
-    /// No etcd has run since the container was started, or there is no container: the member can't vote.
+    /// No etcd runs in the pod, and the pod has never been ready: the cluster loses nothing with it.
     NotRunning,
+    /// The pod was ready until [`STUCK_AFTER`] ago or earlier, and no etcd runs in it. The kubelet may bring it back.
+    Interrupted,
     /// etcd was started, and hasn't served for [`STUCK_AFTER`]. It may still vote.
     Stuck,
     /// The member may serve soon: its data is restored, it starts, or it has stopped serving a moment ago.
     /// Also if its node doesn't report, and while its pod starts with a template that nobody has asked to replace.
     Unsettled,
+    /// etcd serves, but the pod isn't ready or the steward has a fault.
+    Degraded,
     /// It votes, serves, and has caught up.
     Serving,
 }
@@ -102,7 +110,9 @@ pub(super) fn observe(
         });
         let health = pod.map_or(Health::NoPod, |pod| match health(pod, status, now) {
             // After a power failure, all pods start. An update of Druid must not reach all of them then.
-            Health::NotRunning | Health::Stuck if is_marked(set) && is_starting(pod, now) => {
+            Health::NotRunning | Health::Interrupted | Health::Stuck
+                if is_marked(set) && is_starting(pod, now) =>
+            {
                 Health::Unsettled
             }
             health => health,
@@ -124,14 +134,14 @@ pub(super) fn observe(
 fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Health {
     let reported = reported.filter(|_| runs_steward(pod));
     let Some(etcd) = running_container(pod, "etcd") else {
-        return Health::NotRunning;
+        return health_without_etcd(pod, now);
     };
     // The container keeps running when its etcd has exited and the data is restored.
     if !etcd.ready && reported.is_some_and(is_restoring) {
         return Health::Unsettled;
     }
     if etcd.started != Some(true) {
-        return Health::NotRunning;
+        return health_without_etcd(pod, now);
     }
     if !is_node_reporting(pod) {
         return Health::Unsettled;
@@ -143,7 +153,8 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
         (true, None) if reported.is_some_and(|status| is_behind(status) || is_restarting(status)) => {
             return Health::Unsettled;
         }
-        (true, None) => return Health::Serving,
+        (true, None) if is_ready(pod) => return Health::Serving,
+        (true, None) => return Health::Degraded,
         // It is about to be promoted, and the others need it then.
         (_, Some(_)) if reported.is_some_and(|status| is_learner(status) && !is_behind(status)) => {
             return Health::Unsettled;
@@ -154,13 +165,34 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
                 last_transition_time, ..
             }),
         ) => last_transition_time.as_ref(),
-        (false, _) => pod_condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref()),
+        (false, _) => {
+            let running = etcd.state.as_ref().and_then(|state| state.running.as_ref());
+            readiness_changed_at(pod).max(running.and_then(|running| running.started_at.as_ref()))
+        }
     };
-    if since.is_some_and(|since| has_passed(since, STUCK_AFTER, now)) {
-        Health::Stuck
-    } else {
-        Health::Unsettled
+    match since.filter(|since| has_passed(since, STUCK_AFTER, now)) {
+        Some(_) if etcd.ready => Health::Degraded,
+        Some(_) => Health::Stuck,
+        None => Health::Unsettled,
     }
+}
+
+/// The health of a pod for which the kubelet reports no started etcd. A pod that has served looks like this after each
+/// restart of its container or its node, and after a restart of the kubelet even while etcd serves.
+fn health_without_etcd(pod: &Pod, now: Timestamp) -> Health {
+    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+    let ready_until = readiness_changed_at(pod)
+        .filter(|changed| started.is_some_and(|started| has_passed(started, FIRST_REPORT_WITHIN, changed.0)));
+    match ready_until {
+        _ if is_ready(pod) => Health::Unsettled,
+        Some(until) if has_passed(until, STUCK_AFTER, now) => Health::Interrupted,
+        Some(_) => Health::Unsettled,
+        None => Health::NotRunning,
+    }
+}
+
+fn readiness_changed_at(pod: &Pod) -> Option<&Time> {
+    pod_condition(pod, "Ready")?.last_transition_time.as_ref()
 }
 
 /// Whether nothing is known to be wrong with the pod, and something has happened in it lately.
@@ -222,9 +254,11 @@ pub(super) fn add_answers(members: &mut [Member], answers: &[proto::Member]) {
             let votes = leads(answer) || answer.role() == proto::MemberRole::Follower;
             votes && answer.error.is_empty() && answer.behind < MAX_LAG
         });
-        if member.health == Health::Serving && !(serves && has_leader) {
-            member.health = Health::Unsettled;
-        }
+        member.health = match member.health {
+            Health::Serving if !(serves && has_leader) => Health::Unsettled,
+            Health::Degraded if !serves => Health::Stuck,
+            health => health,
+        };
         if answer.is_some_and(leads) {
             member.role = Some(MemberRole::Leader);
         } else if member.is_leader() {

@@ -129,7 +129,7 @@ fn a_steward_that_runs_may_know_better() {
     assert_eq!(health_of(&pod, &restarting), Health::Unsettled);
     let not_ready = |since| reported("", "False", since);
     assert_eq!(health_of(&pod, &not_ready(JUST_NOW)), Health::Unsettled);
-    assert_eq!(health_of(&pod, &not_ready(LONG_AGO)), Health::Stuck);
+    assert_eq!(health_of(&pod, &not_ready(LONG_AGO)), Health::Degraded);
 }
 
 /// What it reported last may be out of date.
@@ -141,7 +141,7 @@ fn a_steward_that_has_crashed_does_not_count() {
     );
     let not_ready = reported("", "False", LONG_AGO);
     let serving = pod(&crashed, &running("etcd", true, true), LONG_AGO);
-    assert_eq!(health_of(&serving, &not_ready), Health::Serving);
+    assert_eq!(health_of(&serving, &not_ready), Health::Degraded);
     let mut restoring = not_ready;
     restoring["lastRestoration"] = json!({"type": "FromSnapshot", "status": "InProgress"});
     let preparing = |steward| pod(steward, &running("etcd", false, false), LONG_AGO);
@@ -256,4 +256,32 @@ fn answers_correct_what_the_api_server_has() {
     // An election.
     let followers = [answer("t1-0", follower), answer("t1-1", follower)];
     assert_eq!(correct(&followers), [unsettled(false), unsettled(false)]);
+}
+
+#[test]
+fn a_pod_that_has_served_gets_time_to_come_back() {
+    const STARTED: &str = "2026-01-01T11:00:00Z";
+    let steward = running("etcd-steward", true, true);
+    // After a restart of the container, the node and the kubelet.
+    for etcd in [
+        waiting("etcd", "CrashLoopBackOff"),
+        waiting("etcd", "PodInitializing"),
+        running("etcd", false, false),
+    ] {
+        for (since, expected) in [
+            (JUST_NOW, Health::Unsettled),
+            (LONG_AGO, Health::Interrupted),
+            (STARTED, Health::NotRunning),
+        ] {
+            let mut pod = pod(&steward, &etcd, since);
+            pod["status"]["startTime"] = json!(STARTED);
+            assert_eq!(health_of(&pod, &Value::Null), expected, "{pod}");
+        }
+    }
+    let mut back = running("etcd", false, true);
+    back["state"]["running"]["startedAt"] = json!(JUST_NOW);
+    assert_eq!(
+        health_of(&pod(&steward, &back, LONG_AGO), &Value::Null),
+        Health::Unsettled
+    );
 }
