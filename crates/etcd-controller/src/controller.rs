@@ -1,6 +1,6 @@
-//! The driver of a reconcile: observe → issue certificates → validate → plan → build → apply → report → roll out.
+//! The driver of a reconcile: observe → issue certificates → validate → plan → build → apply → roll out → report.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use api::v1alpha1::Etcd;
 use async_trait::async_trait;
@@ -21,9 +21,9 @@ use crate::{
     ownership::has_finalizer,
     plan::{plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     progress::Progress,
-    report::{report, report_changes, status::ReconcileOutcome, write_status},
+    report::{report, report_changes, report_error, status::ReconcileOutcome, write_status},
     requeue::requeue_after,
-    rollout::{limit::RolloutLimit, pause_rollout, roll_out},
+    rollout::{Rollout, limit::RolloutLimit, obstacle::Obstacles, pause_rollout, roll_out},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
     validate::validate,
 };
@@ -40,6 +40,7 @@ pub(crate) struct EtcdController {
     pub(crate) snapshot_attempts: SnapshotAttempts,
     pub(crate) raft_snapshots: RaftSnapshotProgress,
     pub(crate) rollout_limit: RolloutLimit,
+    pub(crate) obstacles: Obstacles,
 }
 
 #[async_trait]
@@ -57,43 +58,89 @@ impl Reconciler for EtcdController {
         }
         pass_on_recovery(ctx, etcd).await?;
 
-        let is_suspended = is_suspended(etcd);
         let mut tls = TlsStep::new(ctx, &self.druid_ca, &self.metrics, etcd);
-        let (progress, has_tls_fault) =
-            if !is_suspended && may_reconcile_spec(etcd, self.config.auto_reconcile) {
-                (self.reconcile_spec(etcd, &mut tls).await?, tls.has_fault())
-            } else if tls.can_renew() {
-                self.reconcile_certificates(etcd, &mut tls).await?;
-                (Progress::Done, tls.has_fault())
-            } else {
-                self.druid_ca.sync_ca_bundle(etcd).await?;
-                (Progress::Done, false)
-            };
-
-        let mut delay = requeue_after(etcd, &progress, has_tls_fault);
-        if is_suspended || etcd.recovery().is_some() {
-            pause_rollout(ctx.caches, &self.rollout_limit, etcd);
-        } else if let Some(next_step) = roll_out(ctx, &self.rollout_limit, etcd, &progress).await? {
-            delay = delay.min(next_step);
-        }
-        Ok(Action::requeue(delay))
+        let delay = if !is_suspended(etcd) && may_reconcile_spec(etcd, self.config.auto_reconcile) {
+            self.reconcile_spec(etcd, &mut tls).await
+        } else {
+            self.reconcile_without_spec(etcd, &mut tls).await
+        };
+        delay.map(Action::requeue)
     }
 }
 
 impl EtcdController {
-    /// Applies the spec and reports the outcome. If the spec fails, the certificates are still renewed.
-    async fn reconcile_spec(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<Progress, ReconcileError> {
+    /// Applies the spec, rolls it out, and reports the outcome. If the spec fails, the certificates are still renewed.
+    /// Returns when to reconcile again.
+    async fn reconcile_spec(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<Duration, ReconcileError> {
         let ctx = self.step_context();
-        let result = match self.apply_spec(etcd, tls).await {
-            Ok(progress) => Ok(progress),
-            Err(error) => Err(tls.renew_despite(error).await),
+        let (rollout, result) = match self.apply_spec(etcd, tls).await {
+            Ok(progress) => (self.continue_rollout(etcd, &progress).await, Ok(progress)),
+            Err(error) => (self.hold_rollout(etcd), Err(tls.renew_despite(error).await)),
         };
-        report(ctx, &self.config, etcd, &result, tls.condition()).await?;
-        let progress = result.inspect_err(|_| pause_rollout(ctx.caches, &self.rollout_limit, etcd))?;
+        report(
+            ctx,
+            &self.config,
+            etcd,
+            &result,
+            rollout.blockage,
+            tls.condition(),
+        )
+        .await?;
+        let progress = result?;
         if matches!(progress, Progress::Done | Progress::NotRenewed { .. }) {
             clear_operation_annotation(ctx.client(), etcd).await?;
         }
-        Ok(progress)
+        Ok(requeue_after(
+            etcd,
+            &progress,
+            tls.has_fault(),
+            rollout.next_step?,
+        ))
+    }
+
+    /// Keeps certificates and rollout going while the spec must not be reconciled. Returns when to reconcile again.
+    async fn reconcile_without_spec(
+        &self,
+        etcd: &Etcd,
+        tls: &mut TlsStep<'_>,
+    ) -> Result<Duration, ReconcileError> {
+        let has_tls_fault = if tls.can_renew() {
+            self.reconcile_certificates(etcd, tls).await?;
+            tls.has_fault()
+        } else {
+            self.druid_ca.sync_ca_bundle(etcd).await?;
+            false
+        };
+        let rollout = self.continue_rollout(etcd, &Progress::Done).await;
+        if let Some(blockage) = rollout.blockage {
+            report_error(&self.context, etcd, blockage.code, &blockage.description).await;
+        }
+        Ok(requeue_after(
+            etcd,
+            &Progress::Done,
+            has_tls_fault,
+            rollout.next_step?,
+        ))
+    }
+
+    async fn continue_rollout(&self, etcd: &Etcd, progress: &Progress) -> Rollout {
+        if is_suspended(etcd) || etcd.recovery().is_some() {
+            return self.hold_rollout(etcd);
+        }
+        roll_out(
+            self.step_context(),
+            &self.rollout_limit,
+            &self.obstacles,
+            etcd,
+            progress,
+        )
+        .await
+    }
+
+    fn hold_rollout(&self, etcd: &Etcd) -> Rollout {
+        pause_rollout(&self.caches, &self.rollout_limit, etcd);
+        self.obstacles.forget(&etcd.uid().unwrap_or_default());
+        Rollout::PAUSED
     }
 
     /// Takes the objects of the cluster one step towards the spec.
@@ -146,6 +193,7 @@ impl EtcdController {
         self.metrics.forget(etcd);
         self.snapshot_attempts.forget(&uid);
         self.raft_snapshots.forget(&uid);
+        self.obstacles.forget(&uid);
         self.rollout_limit.finish(&uid);
         finalize(self.step_context(), &self.config, etcd).await
     }

@@ -1,7 +1,7 @@
 //! The etcd-controller creates the objects of each Etcd, and keeps them as its spec wants them.
 //!
 //! Start with `controller`, which calls the steps of a reconcile in their order: `observe`, `tls`, `validate`, `plan`,
-//! `build`, `apply`, `report` and `rollout`. docs/architecture.md says which module may use which.
+//! `build`, `apply`, `rollout` and `report`. docs/architecture.md says which module may use which.
 
 pub mod build;
 pub mod cluster;
@@ -39,7 +39,7 @@ use crate::{
     controller::EtcdController,
     observe::watches::watches,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
-    rollout::limit::RolloutLimit,
+    rollout::{limit::RolloutLimit, obstacle::Obstacles},
     tls::{
         druid_ca::{DruidCa, replacement::CaReplacement},
         metrics::CertificateMetrics,
@@ -81,6 +81,7 @@ pub async fn run_with(
         caches,
         druid_ca,
         stewards,
+        obstacles: Obstacles::default(),
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     };

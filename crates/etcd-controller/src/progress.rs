@@ -81,3 +81,11 @@ impl Progress {
 
 /// Every Etcd is reconciled this often, because no watch reports changes of Secrets.
 pub(crate) const RESYNC_INTERVAL: Duration = Duration::from_mins(30);
+
+/// Why pods or volumes aren't replaced, as the status shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Blockage {
+    /// The reason of the error.
+    pub(crate) code: &'static str,
+    pub(crate) description: String,
+}

@@ -10,8 +10,14 @@ use tracing::info;
 
 use self::status::ReconcileOutcome;
 use crate::{
-    apply::Changes, config::Config, context::StepContext, error::ReconcileError,
-    etcd_version::MemberVersions, operation::is_observed, progress::Progress, validate::version::target,
+    apply::Changes,
+    config::Config,
+    context::StepContext,
+    error::ReconcileError,
+    etcd_version::MemberVersions,
+    operation::is_observed,
+    progress::{Blockage, Progress},
+    validate::version::target,
 };
 
 /// Writes the status, and publishes an Event for an error that the status doesn't have yet.
@@ -20,6 +26,7 @@ pub(crate) async fn report(
     config: &Config,
     etcd: &Etcd,
     result: &Result<Progress, ReconcileError>,
+    blockage: Option<Blockage>,
     tls_ready: Option<Condition>,
 ) -> Result<(), ReconcileError> {
     let outcome = match result {
@@ -30,15 +37,19 @@ pub(crate) async fn report(
             description: error_chain(error),
         },
     };
+    let outcome = outcome.with(blockage);
     if let Some((code, description)) = outcome.error() {
-        let status = etcd.status.as_ref();
-        let mut reported = status.iter().flat_map(|status| &status.last_errors);
-        if reported.all(|error| error.description != description) {
-            let events = &ctx.operator.events;
-            events.warning(etcd, "Reconcile", code, description).await;
-        }
+        report_error(ctx.operator, etcd, code, description).await;
     }
     write_status(ctx, config, etcd, &outcome, tls_ready).await
+}
+
+/// Publishes an Event for an error, unless the status has the error already.
+pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, description: &str) {
+    let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
+    if reported.all(|error| error.description != description) {
+        context.events.warning(etcd, "Reconcile", code, description).await;
+    }
 }
 
 /// Publishes an Event if objects were missing although the spec had been reconciled before.

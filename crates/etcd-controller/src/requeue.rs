@@ -15,8 +15,13 @@ use crate::{
 /// How often an Etcd is reconciled while a Secret has a fault, or a requested reconcile is unfinished.
 const CORRECTION_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The time until the spec or the certificates need the next reconcile.
-pub(crate) fn requeue_after(etcd: &Etcd, progress: &Progress, has_tls_fault: bool) -> Duration {
+/// The time until the spec, the certificates or the rollout need the next reconcile.
+pub(crate) fn requeue_after(
+    etcd: &Etcd,
+    progress: &Progress,
+    has_tls_fault: bool,
+    rollout: Option<Duration>,
+) -> Duration {
     let is_requested = *progress != Progress::Done && requested_operation(etcd).is_some();
     let correction = (has_tls_fault || is_requested).then_some(CORRECTION_INTERVAL);
     // A new default image of etcd may wait for the maintenance window.
@@ -24,7 +29,7 @@ pub(crate) fn requeue_after(etcd: &Etcd, progress: &Progress, has_tls_fault: boo
         Ok(Due::At(begin)) => Some(backoff::until(begin)),
         _ => None,
     };
-    [progress.continue_after(), correction, window]
+    [progress.continue_after(), correction, window, rollout]
         .into_iter()
         .flatten()
         .fold(RESYNC_INTERVAL, Duration::min)

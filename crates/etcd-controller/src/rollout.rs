@@ -8,8 +8,12 @@ mod decision;
 pub(crate) mod limit;
 mod lost_volumes;
 mod member;
+pub(crate) mod obstacle;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use api::{
     labels::annotation,
@@ -21,7 +25,7 @@ use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Api, Resource as _, ResourceExt as _};
 use operator::{Context, RequestError, cache::decoded, children::is_controlled_by, request_error};
 use serde_json::json;
-use service::{Reason as _, backoff, error_chain};
+use service::{backoff, error_chain};
 use steward_client::{StewardCalls, StewardError, locator};
 use tracing::info;
 
@@ -30,6 +34,7 @@ use self::{
     limit::{Cause, RolloutLimit},
     lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, add_answers, is_restarting, observe},
+    obstacle::{Obstacle, Obstacles},
 };
 use crate::{
     children::members::{annotate_member, delete_pod},
@@ -42,7 +47,7 @@ use crate::{
     },
     pending_update::{Due, due, has_outdated_pods, is_marked},
     plan::version::can_run_template,
-    progress::Progress,
+    progress::{Blockage, Progress},
 };
 
 /// The pause after a step: the next one is possible at once if another pod is broken.
@@ -52,7 +57,7 @@ const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a rollout asks for a member that is ready but doesn't answer the others. That is usual for a new pod, until
 /// DNS caches drop its old address, and no watch reports the end of it.
 const SILENT_MEMBER_INTERVAL: Duration = Duration::from_secs(2);
-/// How often a rollout checks whether etcd has converted its data, or has restarted.
+/// How often a rollout checks whether etcd has converted its data or has restarted, or an obstacle is gone.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// The StatefulSet and its pods as the API server has them now.
@@ -68,48 +73,74 @@ enum Permission {
     Later(Option<Duration>),
 }
 
-/// Replaces the next outdated pod and the next lost volume, if there are any. `progress` is that of the spec. Returns
-/// when to continue if no watch may report what the replacements wait for.
+/// How a step of the rollout has ended.
+enum Attempt {
+    /// Nothing is in the way. The next step follows after this time, or when a watch reports a change.
+    Continue(Option<Duration>),
+    /// The step is repeated after this time.
+    HeldUp(Obstacle, Duration),
+}
+
+/// The result of [`roll_out`].
+pub(crate) struct Rollout {
+    pub(crate) blockage: Option<Blockage>,
+    /// When to continue if no watch may report what the replacements wait for.
+    pub(crate) next_step: Result<Option<Duration>, ReconcileError>,
+}
+
+impl Rollout {
+    pub(crate) const PAUSED: Self = Self {
+        blockage: None,
+        next_step: Ok(None),
+    };
+}
+
+/// Replaces the next outdated pod and the next lost volume, if there are any. `progress` is that of the spec.
 pub(crate) async fn roll_out(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
+    obstacles: &Obstacles,
     etcd: &Etcd,
     progress: &Progress,
-) -> Result<Option<Duration>, ReconcileError> {
+) -> Rollout {
+    let began = Instant::now();
     let replaces_serving = !matches!(progress, Progress::Preparing(_));
-    let pod = replace_outdated_pod(ctx, limit, etcd, replaces_serving).await;
+    let failure = |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
+    let (obstacle, pod) = match take_step(ctx, limit, etcd, replaces_serving).await {
+        Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
+        Ok(Attempt::HeldUp(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
+        Err(error @ ReconcileError::Steward(_)) => {
+            info!(error = error_chain(&error), "a rollout waits for a steward");
+            pause_rollout(ctx.caches, limit, etcd);
+            (failure(&error), Ok(Some(SILENT_MEMBER_INTERVAL)))
+        }
+        Err(error) => (failure(&error), Err(error)),
+    };
     // Also after an error: the rollout may wait for a member that has lost its volume.
     let volume = replace_lost_volume(ctx, etcd).await;
-    Ok(pod?.into_iter().chain(volume?).min())
+    let obstacle = match &volume {
+        Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
+        Ok(_) => obstacle,
+    };
+    let blockage = obstacles.record(etcd, obstacle, began);
+    let next_step = pod.and_then(|pause| {
+        let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
+        Ok(pause.into_iter().chain(volume?).min())
+    });
+    Rollout { blockage, next_step }
 }
 
-/// Takes the next step of a rollout, if there is one. Returns when to continue if no watch may report what
-/// it waits for. Without `replaces_serving`, it only replaces broken pods: the template is about to change again.
-async fn replace_outdated_pod(
-    ctx: StepContext<'_>,
-    limit: &RolloutLimit,
-    etcd: &Etcd,
-    replaces_serving: bool,
-) -> Result<Option<Duration>, ReconcileError> {
-    let result = take_step(ctx, limit, etcd, replaces_serving).await;
-    if let Err(ReconcileError::Steward(error)) = &result {
-        pause_rollout(ctx.caches, limit, etcd);
-        let note = format!("outdated pods aren't replaced yet: {}", error_chain(error));
-        let events = &ctx.operator.events;
-        events.warning(etcd, "Update", error.reason(), note).await;
-    }
-    result
-}
-
+/// Takes the next step of a rollout, if there is one. Without `replaces_serving`, it only replaces broken pods: the
+/// template is about to change again.
 async fn take_step(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
     etcd: &Etcd,
     replaces_serving: bool,
-) -> Result<Option<Duration>, ReconcileError> {
+) -> Result<Attempt, ReconcileError> {
     let Some(Observed { set, pods }) = observe_rollout(ctx, etcd).await? else {
         pause_rollout(ctx.caches, limit, etcd);
-        return Ok(None);
+        return Ok(Attempt::Continue(None));
     };
     let records = decoded(ctx.caches.members_of(etcd));
     let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
@@ -117,7 +148,7 @@ async fn take_step(
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
         if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
             pause_rollout(ctx.caches, limit, etcd);
-            return Ok(pause);
+            return Ok(Attempt::Continue(pause));
         }
         // What the API server has may be out of date.
         are_asked = members.len() > 1;
@@ -126,28 +157,35 @@ async fn take_step(
         }
     }
     match next_step(&members) {
-        RolloutStep::Done => Ok(None),
+        RolloutStep::Done => Ok(Attempt::Continue(None)),
         RolloutStep::WaitFor(other) => {
             info!(member = other.name, health = ?other.health, "a rollout waits for a member");
-            let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
-            Ok(if are_asked {
-                Some(SILENT_MEMBER_INTERVAL)
+            if due(etcd, &set, Timestamp::now()).map_err(ValidateError::from)? != Due::Now {
+                let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
+                return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
+            }
+            let pause = if are_asked {
+                SILENT_MEMBER_INTERVAL
             } else {
-                may_get_stuck.then_some(STUCK_AFTER)
-            })
+                ASK_AGAIN_AFTER
+            };
+            Ok(Attempt::HeldUp(
+                Obstacle::member(other, pod_of(etcd, &pods, other)),
+                pause,
+            ))
         }
         RolloutStep::ReplaceBroken(member) => {
             let why = why_broken(pod_of(etcd, &pods, member), member);
             replace(ctx.operator, etcd, &pods, member, &why).await?;
-            Ok(Some(NEXT_STEP_AFTER))
+            Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
         RolloutStep::ReplaceServing(member) if members.len() == 1 => {
             replace(ctx.operator, etcd, &pods, member, "it is the only member").await?;
-            Ok(Some(NEXT_STEP_AFTER))
+            Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
         RolloutStep::ReplaceServing(member) => {
             let pause = replace_serving(ctx, etcd, &pods, &members, member).await?;
-            Ok(Some(pause))
+            Ok(Attempt::Continue(Some(pause)))
         }
     }
 }

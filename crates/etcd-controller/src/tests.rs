@@ -37,7 +37,7 @@ use crate::{
     error::ReconcileError,
     observe::dereference::dereference,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
-    rollout::limit::RolloutLimit,
+    rollout::{limit::RolloutLimit, obstacle::Obstacles},
     tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
 };
 
@@ -124,6 +124,7 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         caches: server.caches(),
         druid_ca: DruidCa::load_or_create(client, "druid").await.unwrap(),
         stewards,
+        obstacles: Obstacles::default(),
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     }

@@ -14,7 +14,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use crate::{etcd_version::EtcdVersion, observe::member_objects::configuration_refusal, progress::Progress};
+use crate::{
+    etcd_version::EtcdVersion,
+    observe::member_objects::configuration_refusal,
+    progress::{Blockage, Progress},
+};
 
 /// Fields of the status that this controller owns.
 pub(crate) const STATUS_FIELDS: &[&str] = &[
@@ -45,6 +49,8 @@ pub(crate) enum ReconcileOutcome {
     ConfigurationRefused {
         description: String,
     },
+    /// All objects are applied, but pods or volumes can't be replaced.
+    RolloutBlocked(Blockage),
     Failed {
         /// The reason of the error.
         code: &'static str,
@@ -53,6 +59,17 @@ pub(crate) enum ReconcileOutcome {
 }
 
 impl ReconcileOutcome {
+    /// Adds what blocks the rollout. An error of an earlier step comes first: it may be the cause.
+    pub(crate) fn with(self, blockage: Option<Blockage>) -> Self {
+        match (self, blockage) {
+            (Self::Succeeded, Some(blockage)) => Self::RolloutBlocked(blockage),
+            (Self::Unfinished(progress), Some(Blockage { code, description })) => {
+                Self::Unfinished(progress.and(Progress::Blocked { code, description }))
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
     /// Code and description of the error, if there is one.
     pub(crate) fn error(&self) -> Option<(&'static str, &str)> {
         match self {
@@ -67,6 +84,7 @@ impl ReconcileOutcome {
             ) => None,
             Self::ConfigurationRefused { description } => Some((MEMBER_CANNOT_FOLLOW, description)),
             Self::Failed { code, description }
+            | Self::RolloutBlocked(Blockage { code, description })
             | Self::Unfinished(
                 Progress::Blocked { code, description } | Progress::NotRenewed { code, description },
             ) => Some((code, description)),
@@ -102,7 +120,9 @@ pub(crate) fn status(
     let previous = etcd.status.clone().unwrap_or_default();
     let is_finished = matches!(
         outcome,
-        ReconcileOutcome::Succeeded | ReconcileOutcome::ConfigurationRefused { .. }
+        ReconcileOutcome::Succeeded
+            | ReconcileOutcome::ConfigurationRefused { .. }
+            | ReconcileOutcome::RolloutBlocked(_)
     );
     let members = members.map_or_else(BTreeSet::new, |mut members| {
         if is_finished {
@@ -170,6 +190,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
         | ReconcileOutcome::Unfinished(
             Progress::Blocked { description, .. } | Progress::NotRenewed { description, .. },
         )
+        | ReconcileOutcome::RolloutBlocked(Blockage { description, .. })
         | ReconcileOutcome::Failed { description, .. } => (LastOperationState::Error, description.as_str()),
     };
     // The first reconcile of a generation stays a `Create`, although those after it are of type `Reconcile`.

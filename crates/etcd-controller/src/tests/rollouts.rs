@@ -398,3 +398,25 @@ async fn rolling_updates_of_an_earlier_version_end_first() {
         (Some("OnDelete"), None)
     );
 }
+
+/// Each reconcile here is that of a new controller, which takes over what the status has.
+#[tokio::test]
+async fn a_blocked_rollout_stays_in_the_status_until_it_moves() {
+    for (runs, cause) in [(true, "steward main-2"), (false, "ImagePullBackOff")] {
+        let server = cluster([("old", true), ("old", true), ("new", runs)]).await;
+        let errors = || server.get::<Etcd>("main").unwrap().status.unwrap().last_errors;
+        let stewards = Arc::new(FakeStewards {
+            unreachable: true,
+            ..FakeStewards::default()
+        });
+        roll(&server, &stewards).await;
+        assert_eq!(errors(), []);
+        let mut etcd = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
+        etcd["status"]["lastErrors"] = json!([{"code": "RolloutBlocked", "description": ""}]);
+        server.put::<Etcd>(etcd);
+        roll(&server, &stewards).await;
+        assert!(errors()[0].description.contains(cause), "{:?}", errors());
+        roll(&server, &Arc::default()).await;
+        assert_eq!(errors().is_empty(), runs);
+    }
+}

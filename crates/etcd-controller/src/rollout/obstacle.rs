@@ -1,0 +1,144 @@
+//! Decides when an obstacle of a rollout becomes an error in the status. Every rollout meets some that pass.
+
+use std::time::{Duration, Instant};
+
+use api::v1alpha1::Etcd;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use service::error_chain;
+
+use super::member::{Health, Member};
+use crate::{
+    error::ReconcileError,
+    observe::pods::{is_ready, pod_condition, waiting_reason},
+    per_etcd::PerEtcd,
+    progress::Blockage,
+};
+
+const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
+/// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
+const FAULT_PATIENCE: Duration = Duration::from_secs(45);
+/// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
+const START_PATIENCE: Duration = Duration::from_mins(5);
+
+/// What keeps a rollout from its next step.
+pub(super) struct Obstacle {
+    /// Identifies the obstacle across reconciles, in which its description may vary.
+    key: String,
+    /// How long the obstacle may last before it is reported.
+    patience: Duration,
+    blockage: Blockage,
+}
+
+impl Obstacle {
+    /// A request has failed. `consequence` says what isn't done because of that.
+    pub(super) fn failure(consequence: &str, error: &ReconcileError) -> Self {
+        let remedy = match error {
+            ReconcileError::Steward(_) => {
+                ". Check the stewards, and that network policies let the etcd-controller reach them"
+            }
+            _ => "",
+        };
+        let description = format!("{consequence}: {}{remedy}", error_chain(error));
+        Self {
+            key: consequence.to_owned(),
+            patience: FAULT_PATIENCE,
+            blockage: Blockage {
+                code: ROLLOUT_BLOCKED,
+                description,
+            },
+        }
+    }
+
+    /// A member has to serve first.
+    pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
+        let (state, patience) = match (member.health, pod.and_then(fault_of)) {
+            (Health::NoPod, _) => ("its pod is missing or terminates", START_PATIENCE),
+            (_, Some(fault)) => (fault, FAULT_PATIENCE),
+            (Health::Degraded, _) => ("its steward isn't ready", FAULT_PATIENCE),
+            (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_PATIENCE),
+            _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_PATIENCE),
+            _ => ("its pod isn't ready", START_PATIENCE),
+        };
+        let name = &member.name;
+        let description = format!(
+            "outdated pods aren't replaced before member {name} serves ({state}): correct the spec, or repair the member"
+        );
+        Self {
+            key: format!("{name} {patience:?}"),
+            patience,
+            blockage: Blockage {
+                code: ROLLOUT_BLOCKED,
+                description,
+            },
+        }
+    }
+}
+
+/// The reason that the scheduler or the kubelet gives for a pod that doesn't run.
+fn fault_of(pod: &Pod) -> Option<&str> {
+    let unscheduled = pod_condition(pod, "PodScheduled").filter(|scheduled| scheduled.status == "False");
+    waiting_reason(pod).or_else(|| unscheduled?.reason.as_deref())
+}
+
+/// The key of each rollout's obstacle, and from when it is reported.
+#[derive(Debug, Default)]
+pub(crate) struct Obstacles(PerEtcd<Option<(String, Instant)>>);
+
+impl Obstacles {
+    /// Records the obstacle that a reconcile has met in a step that `began` then. Returns what to report.
+    pub(super) fn record(&self, etcd: &Etcd, obstacle: Option<Obstacle>, began: Instant) -> Option<Blockage> {
+        let uid = etcd.uid().unwrap_or_default();
+        let Some(Obstacle {
+            key,
+            patience,
+            blockage,
+        }) = obstacle
+        else {
+            self.0.set(&uid, None);
+            return None;
+        };
+        let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
+        let due = match self.0.get(&uid) {
+            // A reported rollout stays so until it moves, also if a pod that crashes changes its state.
+            Some(Some((before, due))) if before == key || due <= began => due,
+            // The controller has restarted.
+            None if reported.any(|error| error.code == blockage.code) => began,
+            _ => began + patience,
+        };
+        let due = due.min(began + patience);
+        self.0.set(&uid, Some((key, due)));
+        (due <= began + began.elapsed()).then_some(blockage)
+    }
+
+    pub(crate) fn forget(&self, uid: &str) {
+        self.0.forget(uid);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::EtcdSpec;
+
+    use super::*;
+
+    #[test]
+    fn only_an_obstacle_that_outlasts_dns_caches_is_reported() {
+        let (etcd, obstacles) = (Etcd::new("main", EtcdSpec::default()), Obstacles::default());
+        let start = Instant::now();
+        for (second, key, is_reported) in [
+            (0, Some("a"), false),
+            (35, Some("a"), false),
+            (40, Some("b"), false),
+            (80, Some("b"), false),
+            (85, Some("b"), true),
+            (86, Some("a"), true),
+            (90, None, false),
+            (95, Some("a"), false),
+        ] {
+            let obstacle = key.map(|key| Obstacle::failure(key, &ReconcileError::Gone));
+            let blockage = obstacles.record(&etcd, obstacle, start + Duration::from_secs(second));
+            assert_eq!(blockage.is_some(), is_reported, "{second}");
+        }
+    }
+}
