@@ -9,6 +9,8 @@ pub(crate) mod limit;
 mod lost_volumes;
 mod member;
 pub(crate) mod obstacle;
+mod quota;
+mod successor;
 
 use std::{
     sync::Arc,
@@ -156,7 +158,15 @@ async fn take_step(
             ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
         }
     }
-    match next_step(&members) {
+    let step = next_step(&members);
+    if let RolloutStep::ReplaceBroken(member) | RolloutStep::ReplaceServing(member) = step
+        && let Some(pod) = pod_of(etcd, &pods, member)
+        && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
+    {
+        pause_rollout(ctx.caches, limit, etcd);
+        return Ok(Attempt::HeldUp(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
+    }
+    match step {
         RolloutStep::Done => Ok(Attempt::Continue(None)),
         RolloutStep::WaitFor(other) => {
             info!(member = other.name, health = ?other.health, "a rollout waits for a member");

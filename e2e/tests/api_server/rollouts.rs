@@ -5,8 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use api::v1alpha1::Etcd;
 use e2e::{api_server::run, namespace::etcd};
-use k8s_openapi::api::core::v1::Pod;
-use kube::{ResourceExt, api::DeleteParams};
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
+use kube::{
+    ResourceExt,
+    api::{DeleteParams, Patch, PatchParams},
+};
 use serde_json::json;
 
 use crate::stand_ins::{CONTROLLERS, Controller, Kubelet};
@@ -65,6 +68,50 @@ async fn pods_are_replaced_one_at_a_time() -> anyhow::Result<()> {
 
         ns.api::<Etcd>().delete("t1", &DeleteParams::default()).await?;
         ns.wait_until_deleted::<Etcd>("t1").await?;
+        controller.stop().await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn the_only_pod_stays_until_its_successor_is_admitted() -> anyhow::Result<()> {
+    run(&CONTROLLERS, async |ns| {
+        let controller = Controller::start(&ns);
+        let plain = etcd("t1", 1, &json!({}));
+        ns.apply::<Etcd>(&plain).await?;
+        Kubelet(&ns).report(0, true).await?;
+        let before = ns.pod_uids("t1").await?;
+        // No controller of quotas runs, so the test reports the usage.
+        let hard = json!({"pods": "1", "requests.memory": "1Gi"});
+        let quota = json!({
+            "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "full"}, "spec": {"hard": hard},
+        });
+        let (quotas, params) = (ns.api::<ResourceQuota>(), PatchParams::apply("e2e"));
+        quotas.patch("full", &params, &Patch::Apply(quota)).await?;
+        let usage = Patch::Merge(json!({"status": {"hard": hard, "used": hard}}));
+        quotas.patch_status("full", &params, &usage).await?;
+
+        let large = json!({"resources": {"requests": {"memory": "2Gi"}}});
+        for (field, value, cause) in [
+            ("priorityClassName", json!("no-such-class"), "no-such-class"),
+            ("etcd", large, "exceeded quota"),
+        ] {
+            let mut refused = plain.clone();
+            refused["spec"][field] = value;
+            ns.apply::<Etcd>(&refused).await?;
+            let shows_cause = |etcd: &Etcd| {
+                let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+                errors.any(|error| error.description.contains(cause))
+            };
+            ns.wait_until("t1", "show the refusal", shows_cause).await?;
+            ensure!(ns.pod_uids("t1").await? == before, "the pod was replaced");
+        }
+
+        let mut same_size = plain;
+        same_size["spec"]["annotations"] = json!({"template": "second"});
+        ns.apply::<Etcd>(&same_size).await?;
+        ns.wait_for_events("PodReplaced", "t1", 1).await?;
         controller.stop().await
     })
     .await

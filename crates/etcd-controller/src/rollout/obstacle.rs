@@ -15,6 +15,7 @@ use crate::{
     progress::Blockage,
 };
 
+const POD_REFUSED: &str = "PodRefused";
 const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
 /// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
 const FAULT_PATIENCE: Duration = Duration::from_secs(45);
@@ -45,6 +46,22 @@ impl Obstacle {
             patience: FAULT_PATIENCE,
             blockage: Blockage {
                 code: ROLLOUT_BLOCKED,
+                description,
+            },
+        }
+    }
+
+    /// The API server would refuse the successor of a pod.
+    pub(super) fn refusal(refusal: &str) -> Self {
+        let description = format!(
+            "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, or \
+             the policy or quota"
+        );
+        Self {
+            key: POD_REFUSED.to_owned(),
+            patience: Duration::ZERO,
+            blockage: Blockage {
+                code: POD_REFUSED,
                 description,
             },
         }

@@ -420,3 +420,24 @@ async fn a_blocked_rollout_stays_in_the_status_until_it_moves() {
         assert_eq!(errors().is_empty(), runs);
     }
 }
+
+#[tokio::test]
+async fn a_pod_stays_while_its_successor_would_be_refused() {
+    for runs in [true, false] {
+        let server = cluster([("old", true), ("old", runs), ("old", true)]).await;
+        let status = || server.get::<Etcd>("main").unwrap().status.unwrap();
+        *server.refusal.lock().unwrap() = Some("no such class");
+        assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+        assert_eq!(status().last_errors[0].code, "PodRefused");
+        assert!(
+            status()
+                .last_operation
+                .unwrap()
+                .description
+                .contains("no such class")
+        );
+        *server.refusal.lock().unwrap() = None;
+        assert_eq!(roll(&server, &Arc::default()).await, ["main-1"]);
+        assert_eq!(status().last_errors, []);
+    }
+}

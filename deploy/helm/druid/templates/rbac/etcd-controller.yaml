@@ -30,9 +30,10 @@ rules:
   verbs: [get, create, patch]
 # Rollouts replace pods. They are deleted and not evicted: the disruption budget would keep broken ones.
 # A patched annotation makes the kubelet update a pod's configuration and certificates at once.
+# Pods are only created in dry runs, which check a successor before the old pod goes.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list, patch, delete]
+  verbs: [list, create, patch, delete]
 # Volumes are enlarged. They are only deleted if the Etcd says so, and when they are lost.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
