@@ -2,7 +2,10 @@
 //! controller, and Kubernetes would delete it together with the Etcd, whoever created it. Pure.
 
 use api::{labels, v1alpha1::Etcd};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::{
+    api::core::v1::PersistentVolumeClaim,
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
+};
 use kube::{Resource, ResourceExt as _};
 use operator::children::controller_of;
 
@@ -49,6 +52,33 @@ pub(crate) fn ownership<K: Resource<DynamicType = ()>>(
             "it has no owner, and not the labels of this Etcd's objects".to_owned(),
         )),
     }
+}
+
+/// A claim has the name of a member's claim, but the Etcd's StatefulSet hasn't created it.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "PersistentVolumeClaim {name} isn't this Etcd's, so it is neither enlarged nor deleted. If no other application \
+     needs it, give it the labels {labels}"
+)]
+pub struct ForeignClaim {
+    name: String,
+    labels: String,
+}
+
+/// Checks that a claim is the Etcd's. Claims have no owner, but a StatefulSet labels those that it creates with its
+/// selector. Names prove nothing: `data-my-db-0` may belong to `db` or to `my-db`.
+pub(crate) fn check_claim(claim: &PersistentVolumeClaim, etcd: &Etcd) -> Result<(), ForeignClaim> {
+    let wanted = labels::of_etcd(&etcd.name_any());
+    if wanted
+        .iter()
+        .all(|(key, value)| claim.labels().get(key) == Some(value))
+    {
+        return Ok(());
+    }
+    Err(ForeignClaim {
+        name: claim.name_any(),
+        labels: labels::selector(&wanted),
+    })
 }
 
 fn same_name(one: &OwnerReference, other: &OwnerReference) -> bool {

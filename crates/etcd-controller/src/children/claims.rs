@@ -4,14 +4,39 @@
 use api::{labels, names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
-use operator::{RequestError, children::delete, request_error};
+use operator::{Context, RequestError, children::delete, request_error};
+use service::Reason as _;
 
-/// Deletes a claim if it exists. Kubernetes keeps it as long as a pod uses it.
-pub(crate) async fn delete_claim(client: &Client, etcd: &Etcd, name: &str) -> Result<(), RequestError> {
+use crate::{error::ChildError, ownership::check_claim};
+
+/// Reads the claim of a member in order to change or delete it. Fails if the claim isn't the Etcd's.
+pub(crate) async fn own_claim(
+    client: &Client,
+    etcd: &Etcd,
+    name: &str,
+) -> Result<Option<PersistentVolumeClaim>, ChildError> {
     let claim = claims_api(client, etcd).get_opt(name).await;
     let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
-    if let Some(claim) = claim {
-        delete(client, &claim).await?;
+    if let Some(claim) = &claim {
+        check_claim(claim, etcd)?;
+    }
+    Ok(claim)
+}
+
+/// Deletes a claim if it exists. Kubernetes keeps it as long as a pod uses it. A foreign claim stays, with an Event.
+pub(crate) async fn delete_claim(context: &Context, etcd: &Etcd, name: &str) -> Result<(), ChildError> {
+    match own_claim(&context.client, etcd, name).await {
+        Ok(Some(claim)) => {
+            delete(&context.client, &claim).await?;
+        }
+        Ok(None) => {}
+        Err(error @ ChildError::ForeignClaim(_)) => {
+            context
+                .events
+                .warning(etcd, "Reconcile", error.reason(), error.to_string())
+                .await;
+        }
+        Err(error) => return Err(error),
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use api::conditions::shared::UNDECODABLE;
 use operator::{RequestError, apply::ApplyError};
 use service::{Reason, Retry};
 
-use crate::ownership::NotOwned;
+use crate::ownership::{ForeignClaim, NotOwned};
 
 /// Why applying a child of an Etcd failed.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +13,8 @@ pub enum ChildError {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     NotOwned(#[from] NotOwned),
+    #[error(transparent)]
+    ForeignClaim(#[from] ForeignClaim),
     /// Finalizers hold an earlier object of the same name.
     #[error("the earlier {0} is still being deleted")]
     PredecessorLeft(String),
@@ -48,7 +50,7 @@ impl Reason for ChildError {
         match self {
             Self::Apply(error) if error.is_rejection() => "Rejected",
             Self::Apply(_) => "ApiServer",
-            Self::NotOwned(_) => "NotOurs",
+            Self::NotOwned(_) | Self::ForeignClaim(_) => "NotOurs",
             Self::PredecessorLeft(_) => "PredecessorLeft",
             Self::TakeoverUnsupported(_) => "TakeoverUnsupported",
             Self::Undecodable { .. } | Self::MemberUndecodable { .. } => UNDECODABLE,

@@ -13,13 +13,15 @@ use kube::{
 };
 use operator::{Context, RequestError, request_error};
 use serde_json::json;
+use service::Reason as _;
 use tracing::info;
 
 use crate::{
     build::stateful_set::stateful_set,
+    children::claims::own_claim,
     cluster::{Plan, ValidatedCluster},
     context::StepContext,
-    error::{ReconcileError, ValidateError},
+    error::{ChildError, ReconcileError, ValidateError},
     observe::stateful_set::{STORAGE, capacity, replicas, requested_storage},
     progress::Progress,
 };
@@ -57,7 +59,18 @@ pub(crate) async fn grow_volumes(
     };
     for ordinal in first..plan.replicas {
         let claim = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
-        if let Some(refusal) = enlarge(ctx.client(), &cluster.namespace, &claim, &size).await? {
+        let existing = match own_claim(ctx.client(), etcd, &claim).await {
+            Ok(Some(existing)) => existing,
+            Err(error @ ChildError::ForeignClaim(_)) if current != wanted => {
+                return Ok(Progress::Blocked {
+                    code: error.reason(),
+                    description: error.to_string(),
+                });
+            }
+            Ok(None) | Err(ChildError::ForeignClaim(_)) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(refusal) = enlarge(ctx.client(), &existing, &size).await? {
             return Ok(Progress::Blocked {
                 code: "VolumeNotEnlarged",
                 description: format!(
@@ -89,21 +102,20 @@ pub(crate) async fn grow_volumes(
 /// Requests more storage for a claim, unless it has that already. Returns why the API server refuses it.
 async fn enlarge(
     client: &Client,
-    namespace: &str,
-    name: &str,
+    claim: &PersistentVolumeClaim,
     size: &Quantity,
 ) -> Result<Option<String>, RequestError> {
-    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
-    let claim = api.get_opt(name).await;
-    let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
-    let requested = claim.as_ref().map(requested_storage);
-    let is_smaller = |requested: Option<u64>| {
-        requested.is_none_or(|requested| quantity::bytes(size).is_ok_and(|size| requested < size))
-    };
-    if !requested.is_some_and(is_smaller) {
+    let is_smaller = |requested| quantity::bytes(size).is_ok_and(|size| requested < size);
+    if !requested_storage(claim).is_none_or(is_smaller) {
         return Ok(None);
     }
-    let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {STORAGE: size}}}}));
+    let api =
+        Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
+    let name = &claim.name_any();
+    // The UID keeps the patch from another claim that has got the name since.
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": claim.uid()}, "spec": {"resources": {"requests": {STORAGE: size}}},
+    }));
     match api.patch(name, &PatchParams::default(), &patch).await {
         Ok(_) => {
             info!(claim = name, size = size.0, "enlarged a volume");

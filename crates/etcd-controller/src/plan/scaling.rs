@@ -159,7 +159,7 @@ async fn remove_last(
     }
     if etcd.spec.deletes_claims_when_scaled() {
         let claim = names::volume_claim(etcd.volume_claim_template(), &cluster.name, ordinal);
-        delete_claim(ctx.client(), etcd, &claim).await?;
+        delete_claim(ctx.operator, etcd, &claim).await?;
     }
     delete_records(ctx, cluster, &name).await?;
     Ok(Progress::UnderWay(format!("member {name} has left the cluster")))

@@ -32,7 +32,7 @@ use self::{
 };
 use crate::{
     children::{
-        claims::delete_claim,
+        claims::own_claim,
         members::{annotate_member, delete_pod},
     },
     context::StepContext,
@@ -120,6 +120,8 @@ async fn replace_volume(
     pods: &[Pod],
     member: &MemberVolume,
 ) -> Result<(), ReconcileError> {
+    let claim = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), member.ordinal);
+    let lost = own_claim(ctx.client(), etcd, &claim).await?;
     let own_pod = names::pod(&etcd.name_any(), member.ordinal);
     let stewards: Vec<_> = pods
         .iter()
@@ -132,8 +134,9 @@ async fn replace_volume(
         warn_about(ctx.operator, etcd, member, error.reason(), note).await;
         return Err(error.into());
     }
-    let claim = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), member.ordinal);
-    delete_claim(ctx.client(), etcd, &claim).await?;
+    if let Some(lost) = &lost {
+        delete(ctx.client(), lost).await?;
+    }
     // Also if it has changed since: it must not go on with a claim that is being deleted.
     if let Some(pod) = pods.iter().find(|pod| pod.name_any() == own_pod) {
         delete(ctx.client(), pod).await?;

@@ -163,7 +163,8 @@ async fn only_the_claim_of_a_member_that_has_left_is_deleted() {
     let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
     let claim = |ordinal| format!("main-main-{ordinal}");
     for ordinal in 0..3 {
-        let metadata = json!({"name": claim(ordinal), "namespace": "ns", "uid": claim(ordinal)});
+        let (name, labels) = (claim(ordinal), labels::of_etcd("main"));
+        let metadata = json!({"name": name, "namespace": "ns", "uid": name, "labels": labels});
         server.put::<PersistentVolumeClaim>(json!({"metadata": metadata}));
     }
     let has_claim = |ordinal| server.get::<PersistentVolumeClaim>(&claim(ordinal)).is_some();

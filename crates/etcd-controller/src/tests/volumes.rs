@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use super::*;
-use crate::Images;
+use crate::{Images, children::claims::delete_claim};
 
 fn storage(claim: &PersistentVolumeClaim) -> String {
     let resources = claim.spec.as_ref().unwrap().resources.as_ref().unwrap();
@@ -32,7 +32,8 @@ async fn with_volume() -> Arc<Server> {
     reconcile(&server, "main", Config::default()).await.unwrap();
     let requests = json!({"requests": {"storage": "8Gi"}});
     server.put::<PersistentVolumeClaim>(json!({
-        "kind": "PersistentVolumeClaim", "metadata": {"name": "main-main-0", "namespace": "ns"},
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "main-main-0", "namespace": "ns", "labels": labels::of_etcd("main")},
         "spec": {"resources": requests},
     }));
     server
@@ -139,5 +140,25 @@ async fn upg_08_a_stateful_set_comes_back_after_a_crash_at_any_write() {
             assert!(writes > 3, "only {writes} writes");
             break;
         }
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_claim_is_neither_enlarged_nor_deleted() {
+    for labels in [json!({"app": "other"}), json!(labels::of_etcd("other"))] {
+        let server = with_volume().await;
+        let claim = || server.get::<PersistentVolumeClaim>("main-main-0").unwrap();
+        let mut foreign = serde_json::to_value(claim()).unwrap();
+        foreign["metadata"]["labels"] = labels;
+        server.put::<PersistentVolumeClaim>(foreign);
+        want(&server, "20Gi", 1);
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let etcd: Etcd = server.get("main").unwrap();
+        let controller = controller(&server, Config::default(), Arc::default()).await;
+        delete_claim(&controller.context, &etcd, "main-main-0")
+            .await
+            .unwrap();
+        assert_eq!(storage(&claim()), "8Gi");
+        assert_eq!(etcd.status.unwrap().last_errors[0].code, "NotOurs");
     }
 }
