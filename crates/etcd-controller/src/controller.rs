@@ -22,7 +22,7 @@ use crate::{
     plan::{plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     progress::Progress,
     report::{report, report_changes, report_error, status::ReconcileOutcome, write_status},
-    requeue::requeue_after,
+    requeue::{no_later_than, requeue_after},
     rollout::{Rollout, limit::RolloutLimit, obstacle::Obstacles, pause_rollout, roll_out},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
     validate::validate,
@@ -64,7 +64,7 @@ impl Reconciler for EtcdController {
         } else {
             self.reconcile_without_spec(etcd, &mut tls).await
         };
-        delay.map(Action::requeue)
+        no_later_than(delay, tls.reread_after()).map(Action::requeue)
     }
 }
 

@@ -4,8 +4,10 @@ mod certificate;
 mod child;
 mod validate;
 
+use std::time::Duration;
+
 use operator::{RequestError, apply::ApplyError};
-use service::{Reason, Retry};
+use service::{Reason, Retry, error_chain};
 use steward_client::StewardError;
 
 use crate::progress::RESYNC_INTERVAL;
@@ -34,6 +36,9 @@ pub enum ReconcileError {
     /// The Etcd was deleted after the reconcile began.
     #[error("the Etcd is gone")]
     Gone,
+    /// An error that is retried earlier than usual, because a certificate is about to expire.
+    #[error("{}", error_chain(&**.error))]
+    Urgent { error: Box<Self>, retry_after: Duration },
 }
 
 impl Reason for ReconcileError {
@@ -49,6 +54,7 @@ impl Reason for ReconcileError {
             Self::Request(error) => error.reason(),
             Self::Steward(error) => error.reason(),
             Self::Gone => "Gone",
+            Self::Urgent { error, .. } => error.reason(),
         }
     }
 
@@ -57,6 +63,7 @@ impl Reason for ReconcileError {
             Self::Validate(error) => error.retry(),
             Self::Child(error) => error.retry(),
             Self::Gone => return Retry::OnChange,
+            Self::Urgent { retry_after, .. } => Retry::After(*retry_after),
             _ => Retry::Backoff,
         };
         match retry {

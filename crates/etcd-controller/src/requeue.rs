@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use api::v1alpha1::Etcd;
 use jiff::Timestamp;
-use service::backoff;
+use service::{Reason as _, Retry, backoff};
 
 use crate::{
+    error::ReconcileError,
     operation::requested_operation,
     pending_update::{Due, next_window},
-    progress::{Progress, RESYNC_INTERVAL},
+    progress::{Progress, RESYNC_INTERVAL, RETRY_AFTER},
 };
 
 /// How often an Etcd is reconciled while a Secret has a fault, or a requested reconcile is unfinished.
@@ -33,4 +34,45 @@ pub(crate) fn requeue_after(
         .into_iter()
         .flatten()
         .fold(RESYNC_INTERVAL, Duration::min)
+}
+
+/// Brings the next reconcile forward to `limit`, whether this one has succeeded or failed.
+pub(crate) fn no_later_than(
+    delay: Result<Duration, ReconcileError>,
+    limit: Option<Duration>,
+) -> Result<Duration, ReconcileError> {
+    let Some(limit) = limit else {
+        return delay;
+    };
+    delay.map(|delay| delay.min(limit)).map_err(|error| {
+        let usual = match error.retry() {
+            Retry::After(usual) => usual,
+            // A backoff grows to minutes.
+            Retry::Backoff => RETRY_AFTER,
+            Retry::OnChange => return error,
+        };
+        ReconcileError::Urgent {
+            error: Box::new(error),
+            retry_after: usual.min(limit),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ValidateError;
+
+    #[test]
+    fn an_invalid_spec_does_not_delay_the_renewal_of_certificates() {
+        let limit = Duration::from_secs(20);
+        assert_eq!(no_later_than(Ok(RESYNC_INTERVAL), Some(limit)).unwrap(), limit);
+        let invalid = ValidateError::VolumeShrinks {
+            current: "2Gi".to_owned(),
+            wanted: "1Gi".to_owned(),
+        };
+        let error = no_later_than(Err(invalid.into()), Some(limit)).unwrap_err();
+        assert_eq!(error.reason(), "InvalidSpec");
+        assert!(matches!(error.retry(), Retry::After(wait) if wait == limit));
+    }
 }

@@ -15,6 +15,8 @@ pub(crate) mod renewal;
 mod rotation;
 pub(crate) mod secrets;
 
+use std::time::Duration;
+
 use api::v1alpha1::{Condition, Etcd};
 use service::error_chain;
 use tracing::warn;
@@ -46,6 +48,7 @@ pub(crate) struct TlsStep<'a> {
     /// Why cert-manager hasn't issued the certificates that the spec wants.
     issuer_error: Option<CertificateError>,
     condition: Option<Condition>,
+    reread_after: Option<Duration>,
 }
 
 impl<'a> TlsStep<'a> {
@@ -61,6 +64,7 @@ impl<'a> TlsStep<'a> {
             metrics,
             etcd,
             issuer_error: None,
+            reread_after: None,
             condition: condition::reported(etcd),
         }
     }
@@ -87,6 +91,17 @@ impl<'a> TlsStep<'a> {
             None => self.ctx.caches.recent_secrets.forget(self.etcd),
         }
         self.condition = condition::assess(self.etcd, referenced, tls);
+        let in_use = tls
+            .iter()
+            .flat_map(|tls| &tls.validities)
+            .map(|(_, validity)| validity.end);
+        let expiries = in_use.chain([condition::first_expiry(self.etcd, referenced)]);
+        self.reread_after = renewal::reread_after(expiries, referenced.read_at.as_second());
+    }
+
+    /// When the Secrets have to be read again, if a certificate expires too soon for the regular interval.
+    pub(crate) fn reread_after(&self) -> Option<Duration> {
+        self.reread_after
     }
 
     /// Takes the result of [`Self::request`]. If cert-manager hasn't issued the certificates, a valid spec that was
@@ -166,6 +181,7 @@ impl<'a> TlsStep<'a> {
         let mut step = TlsStep::new(self.ctx, self.druid_ca, self.metrics, &etcd);
         let renewed = step.issue_and_apply().await;
         self.condition = step.condition;
+        self.reread_after = step.reread_after.or(self.reread_after);
         if renewed.is_err() {
             self.sync_ca_bundle_or_warn().await;
         }

@@ -91,6 +91,11 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     Some(found.observed(etcd.metadata.generation).since(previous, now))
 }
 
+/// When the first faultless certificate in the Secrets expires, or its CA, in seconds since 1970.
+pub(super) fn first_expiry(etcd: &Etcd, referenced: &Referenced) -> i64 {
+    check_all(&ports(etcd), referenced).1
+}
+
 /// The condition `TLSReady` that is in the Etcd's status already.
 pub(crate) fn reported(etcd: &Etcd) -> Option<Condition> {
     find_condition(&etcd.status.as_ref()?.conditions, condition::TYPE).cloned()
