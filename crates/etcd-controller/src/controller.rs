@@ -21,7 +21,11 @@ use crate::{
     ownership::has_finalizer,
     plan::{plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
     progress::Progress,
-    report::{report, report_changes, report_error, status::ReconcileOutcome, write_status},
+    report::{
+        report, report_changes, report_error,
+        status::{ReconcileOutcome, outcome_of_rollout},
+        write_status,
+    },
     requeue::{no_later_than, requeue_after},
     rollout::{Rollout, limit::RolloutLimit, obstacle::Obstacles, pause_rollout, roll_out},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
@@ -104,17 +108,31 @@ impl EtcdController {
         etcd: &Etcd,
         tls: &mut TlsStep<'_>,
     ) -> Result<Duration, ReconcileError> {
-        let has_tls_fault = if tls.can_renew() {
-            self.reconcile_certificates(etcd, tls).await?;
-            tls.has_fault()
+        let can_renew = tls.can_renew();
+        let renewed = if can_renew {
+            tls.request().await;
+            tls.renew().await
         } else {
             self.druid_ca.sync_ca_bundle(etcd).await?;
-            false
+            Ok(())
         };
-        let rollout = self.continue_rollout(etcd, &Progress::Done).await;
-        if let Some(blockage) = rollout.blockage {
-            report_error(&self.context, etcd, blockage.code, &blockage.description).await;
+        let rollout = match renewed {
+            Ok(()) => self.continue_rollout(etcd, &Progress::Done).await,
+            Err(_) => self.hold_rollout(etcd),
+        };
+        let outcome = if renewed.is_ok() && may_roll_out(etcd) {
+            outcome_of_rollout(etcd, rollout.blockage)
+        } else {
+            ReconcileOutcome::Skipped
+        };
+        if let Some((code, description)) = outcome.error() {
+            report_error(&self.context, etcd, code, description).await;
         }
+        if can_renew || outcome != ReconcileOutcome::Skipped {
+            write_status(self.step_context(), &self.config, etcd, &outcome, tls.condition()).await?;
+        }
+        renewed?;
+        let has_tls_fault = can_renew && tls.has_fault();
         Ok(requeue_after(
             etcd,
             &Progress::Done,
@@ -124,7 +142,7 @@ impl EtcdController {
     }
 
     async fn continue_rollout(&self, etcd: &Etcd, progress: &Progress) -> Rollout {
-        if is_suspended(etcd) || etcd.recovery().is_some() {
+        if !may_roll_out(etcd) {
             return self.hold_rollout(etcd);
         }
         roll_out(
@@ -174,15 +192,6 @@ impl EtcdController {
         Ok(cluster?)
     }
 
-    /// Renews the certificates and reports their condition, while the spec must not be reconciled.
-    async fn reconcile_certificates(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<(), ReconcileError> {
-        tls.request().await;
-        let renewed = tls.renew().await;
-        let outcome = ReconcileOutcome::Skipped;
-        write_status(self.step_context(), &self.config, etcd, &outcome, tls.condition()).await?;
-        renewed
-    }
-
     /// Drops what the steps remember of an Etcd that is being deleted, and deletes its children.
     async fn delete(&self, etcd: &Etcd) -> Result<Action, ReconcileError> {
         if !has_finalizer(etcd) {
@@ -211,4 +220,8 @@ impl EtcdController {
             stewards: &*self.stewards,
         }
     }
+}
+
+fn may_roll_out(etcd: &Etcd) -> bool {
+    !is_suspended(etcd) && etcd.recovery().is_none()
 }

@@ -18,6 +18,7 @@ use crate::{
     etcd_version::EtcdVersion,
     observe::member_objects::configuration_refusal,
     progress::{Blockage, Progress},
+    rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
 };
 
 /// Fields of the status that this controller owns.
@@ -51,6 +52,8 @@ pub(crate) enum ReconcileOutcome {
     },
     /// All objects are applied, but pods or volumes can't be replaced.
     RolloutBlocked(Blockage),
+    /// The spec must not be reconciled now, and the rollout isn't blocked any more.
+    RolloutResumed,
     Failed {
         /// The reason of the error.
         code: &'static str,
@@ -76,6 +79,7 @@ impl ReconcileOutcome {
             Self::Succeeded
             | Self::Deleting
             | Self::Skipped
+            | Self::RolloutResumed
             | Self::Unfinished(
                 Progress::Done
                 | Progress::UnderWay(_)
@@ -89,6 +93,18 @@ impl ReconcileOutcome {
                 Progress::Blocked { code, description } | Progress::NotRenewed { code, description },
             ) => Some((code, description)),
         }
+    }
+}
+
+/// The outcome while the spec must not be reconciled, but an earlier one is rolled out.
+pub(crate) fn outcome_of_rollout(etcd: &Etcd, blockage: Option<Blockage>) -> ReconcileOutcome {
+    let reported = etcd.status.as_ref().and_then(|status| status.last_errors.first());
+    match (reported.map(|error| error.code.as_str()), blockage) {
+        (None | Some(POD_REFUSED | ROLLOUT_BLOCKED), Some(Blockage { code, description })) => {
+            ReconcileOutcome::Unfinished(Progress::Blocked { code, description })
+        }
+        (Some(POD_REFUSED | ROLLOUT_BLOCKED), None) => ReconcileOutcome::RolloutResumed,
+        _ => ReconcileOutcome::Skipped,
     }
 }
 
@@ -174,6 +190,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
     };
     let (state, description) = match outcome {
         ReconcileOutcome::Succeeded => (LastOperationState::Succeeded, "all objects match the spec"),
+        ReconcileOutcome::RolloutResumed => (LastOperationState::Succeeded, "nothing blocks the rollout"),
         ReconcileOutcome::Deleting => (
             LastOperationState::Processing,
             "waiting for the pods to terminate",

@@ -15,8 +15,8 @@ use crate::{
     progress::Blockage,
 };
 
-const POD_REFUSED: &str = "PodRefused";
-const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
+pub(crate) const POD_REFUSED: &str = "PodRefused";
+pub(crate) const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
 /// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
 const FAULT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.

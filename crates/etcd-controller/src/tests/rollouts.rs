@@ -441,3 +441,19 @@ async fn a_pod_stays_while_its_successor_would_be_refused() {
         assert_eq!(status().last_errors, []);
     }
 }
+
+#[tokio::test]
+async fn a_blocked_rollout_is_reported_without_automatic_reconciles() {
+    let server = cluster([("old", true), ("old", true), ("old", true)]).await;
+    for (refusal, state) in [(Some("denied"), "Error"), (None, "Succeeded")] {
+        *server.refusal.lock().unwrap() = refusal;
+        let manual = Config {
+            auto_reconcile: false,
+            ..Config::default()
+        };
+        reconcile(&server, "main", manual).await.unwrap();
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        assert_eq!(status.last_operation.unwrap().state.as_str(), state);
+        assert_eq!(status.last_errors.is_empty(), refusal.is_none());
+    }
+}
