@@ -21,7 +21,6 @@ use etcd_storage::{
 use jiff::Timestamp;
 use snapstore::{
     Layout, Listing, SnapshotKind, SnapshotStore, StoredSnapshot, UnknownObject, manifest::Manifest,
-    name::NameError,
 };
 use tokio::runtime::Handle;
 
@@ -148,15 +147,9 @@ pub struct RemoteChain {
 /// The entry of a snapshot whose suffix names an unknown compression. It can't be read, but a chain that
 /// needs it has a gap without it.
 fn with_unknown_compression(unparsable: UnknownObject) -> Option<(String, StoredSnapshot, Option<String>)> {
-    let NameError::Compression(suffix) = &unparsable.reason else {
-        return None;
-    };
     let full_name = unparsable.object.key.rsplit('/').next()?.to_owned();
-    let name = full_name
-        .trim_end_matches(".final")
-        .strip_suffix(suffix.as_str())?;
     let stored = StoredSnapshot {
-        name: name.parse().ok()?,
+        name: unparsable.snapshot_name()?,
         layout: Layout::V2,
         object: unparsable.object,
         excluded: false,

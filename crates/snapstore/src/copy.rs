@@ -3,12 +3,13 @@
 //! copied. Skips what the target has, so that a copy can be repeated after an interruption.
 
 mod compare;
+mod outcome;
 mod prepare;
+mod selection;
 mod verify;
 mod wait;
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeSet, HashMap, HashSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -17,12 +18,17 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use jiff::{SignedDuration, Timestamp};
 use tracing::{info, warn};
 
-use self::prepare::{PreparedSnapshot, prepare};
 pub use self::wait::{OnTimeout, WaitForFinal};
+use self::{
+    compare::{Difference, compare},
+    outcome::Side,
+    prepare::{PreparedSnapshot, prepare},
+    selection::Selection,
+};
 use crate::{
-    chain::{self, Chain},
+    chain::Chain,
     error::{Error, ErrorKind, Result},
-    listing::{Listing, StoredSnapshot},
+    listing::{Listing, OrphanedManifest, StoredSnapshot},
     name::SnapshotName,
     retention::{self, Policy},
     snapshot_store::SnapshotStore,
@@ -33,6 +39,9 @@ const MAX_PREPARED: usize = 6;
 
 #[derive(Debug, Clone, Default)]
 pub struct CopyOptions {
+    /// Fail, before anything is written, unless a new Etcd on the target would restore from the selected snapshots.
+    /// A second store needs less: it may be shared, and its Etcd finds its own backups there.
+    pub for_new_etcd: bool,
     /// Copy only so many of the newest chains.
     pub max_backups: Option<usize>,
     /// Copy only what this policy keeps.
@@ -57,12 +66,12 @@ pub struct CopyOptions {
 /// How a snapshot at the target is compared with its original.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Comparison {
-    /// By the hashes in their manifests, or by size if there are none.
+    /// By size and manifest. The content is read only if the manifests differ.
     ManifestOrSize,
-    /// By the hashes in their manifests, or by their contents if there are none.
+    /// By manifest and content.
     #[default]
-    ManifestOrContent,
-    /// By what is read from the target, also after each upload.
+    Content,
+    /// By manifest and content, also after each upload.
     ReadBack,
 }
 
@@ -95,9 +104,9 @@ pub struct CopySummary {
     pub replaced: usize,
     /// The last revision of the selected snapshots.
     pub last_revision: Option<i64>,
-    /// Whether a final snapshot is among them.
+    /// Whether the selected snapshots end with a final one.
     pub has_final: bool,
-    /// Skipped because they are too short to be snapshots.
+    /// Selected, but skipped because they are too short to be snapshots.
     pub unusable: Vec<SnapshotName>,
     /// Each failure skips the rest of its chain.
     pub failed: Vec<(SnapshotName, Error)>,
@@ -111,15 +120,19 @@ pub async fn copy(
     options: &CopyOptions,
     observer: Observer,
 ) -> Result<CopySummary> {
-    if let Some(wait) = &options.wait_for_final {
-        wait::for_final(source, wait, &observer).await?;
-    }
-    let mut listing = source.list().await?;
+    let listed = match &options.wait_for_final {
+        Some(wait) => wait::for_final(source, wait, &observer).await?,
+        None => source.list().await?,
+    };
+    let mut listing = listed.clone();
     let mut summary = CopySummary::default();
     // Each further pass has one snapshot less.
     loop {
         let pass = copy_listed(
-            source,
+            Side {
+                store: source,
+                listing: &listed,
+            },
             target,
             &kept(&listing, options),
             options,
@@ -156,7 +169,7 @@ async fn without_damaged(
         let index = rest.snapshots.iter().position(|stored| stored.name == *name)?;
         let suspect = rest.snapshots.remove(index);
         let kept = kept(&rest, options);
-        let chains = select(&kept, options, Timestamp::now());
+        let chains = Selection::new(&kept, options).chains;
         let covering = chains.iter().find(|chain| chain.reaches(name.last_revision));
         if let Some(base) = covering.and_then(|chain| chain.base)
             && may_continue(source, &suspect, base).await
@@ -190,62 +203,56 @@ fn kept(listing: &Listing, options: &CopyOptions) -> Listing {
     listing
 }
 
+/// Copies what `options` select of `listing`, which is a part of the source's.
 async fn copy_listed(
-    source: &SnapshotStore,
+    source: Side<'_>,
     target: &SnapshotStore,
     listing: &Listing,
     options: &CopyOptions,
     observer: Observer,
 ) -> Result<CopySummary> {
-    let chains = select(listing, options, Timestamp::now());
-    let unusable = listing.snapshots.iter().filter(|s| !s.excluded && !s.is_usable());
-    let unusable = unusable.map(|stored| stored.name.clone()).collect();
-    let present = SnapshotIndex::new(&target.list().await?);
-    let selected = || {
-        chains
-            .iter()
-            .flat_map(Chain::snapshots)
-            .map(|stored| &stored.name)
-    };
+    let selection = Selection::new(listing, options);
+    let before = target.list().await?;
+    if options.for_new_etcd {
+        let target = Side {
+            store: target,
+            listing: &before,
+        };
+        outcome::check(source, target, &selection).await?;
+    }
+    let last_final = selection.names().filter(|name| name.is_final).max();
     let mut transfer = Transfer {
-        source,
+        source: source.store,
         target,
         options,
         observer,
-        present,
+        present: SnapshotIndex::new(&before),
+        orphans: before.orphaned_manifests,
         summary: CopySummary {
-            unusable,
-            last_revision: selected().map(|name| name.last_revision).max(),
-            has_final: selected().any(|name| name.is_final),
+            unusable: selection.unusable.clone(),
+            last_revision: selection.names().map(|name| name.last_revision).max(),
+            has_final: last_final.is_some_and(|last| !wait::is_left_behind(last, source.listing)),
             ..CopySummary::default()
         },
     };
-    transfer.report_plan(&chains);
-    for chain in &chains {
+    transfer.report_plan(&selection.chains);
+    for chain in &selection.chains {
         transfer.copy_chain(chain).await?;
     }
+    if options.for_new_etcd {
+        // A cluster may have begun to use the target meanwhile.
+        let listing = &target.list().await?;
+        outcome::check(
+            source,
+            Side {
+                store: target,
+                listing,
+            },
+            &selection,
+        )
+        .await?;
+    }
     Ok(transfer.summary)
-}
-
-/// The chains to copy, the one with the newest full snapshot first.
-fn select<'a>(listing: &'a Listing, options: &CopyOptions, now: Timestamp) -> Vec<Chain<'a>> {
-    let (mut chains, _) = chain::group(&listing.snapshots, StoredSnapshot::is_usable);
-    let created = |chain: &Chain<'_>| chain.base.map(|base| base.name.created_on);
-    let is_young = |created: Timestamp| {
-        options
-            .max_age
-            .is_none_or(|age| now.duration_since(created) <= age)
-    };
-    chains.retain(|chain| created(chain).is_some_and(is_young));
-    // By revision before time: a clock may have been wrong, and names have no fractions of a second.
-    let rank = |chain: &Chain<'_>| {
-        chain
-            .base
-            .map(|base| (base.name.last_revision, base.name.created_on))
-    };
-    chains.sort_by_key(|chain| Reverse(rank(chain)));
-    chains.truncate(options.max_backups.unwrap_or(usize::MAX));
-    chains
 }
 
 /// Snapshots by their names without `.final`.
@@ -253,7 +260,7 @@ struct SnapshotIndex(HashMap<SnapshotName, StoredSnapshot>);
 
 impl SnapshotIndex {
     fn new(listing: &Listing) -> Self {
-        let stored = listing.snapshots.iter();
+        let stored = listing.stored();
         Self(
             stored
                 .map(|stored| (stored.name.clone().with_final(false), stored.clone()))
@@ -276,6 +283,15 @@ impl ComparisonCache {
     }
 }
 
+/// Whether the target has a copy of a snapshot.
+enum Presence {
+    Present,
+    /// The target had the snapshot with a wrong manifest.
+    Repaired,
+    /// The target has no object of that name, or one that is to be replaced.
+    Missing,
+}
+
 struct Transfer<'a> {
     source: &'a SnapshotStore,
     target: &'a SnapshotStore,
@@ -283,6 +299,8 @@ struct Transfer<'a> {
     observer: Observer,
     /// The snapshots at the target.
     present: SnapshotIndex,
+    /// The manifests at the target that have no snapshot.
+    orphans: Vec<OrphanedManifest>,
     summary: CopySummary,
 }
 
@@ -304,9 +322,13 @@ impl Transfer<'_> {
     async fn copy_chain(&mut self, chain: &Chain<'_>) -> Result<()> {
         let mut missing = Vec::new();
         for snapshot in chain.snapshots().filter(|snapshot| snapshot.is_usable()) {
-            match self.is_present(snapshot).await {
-                Ok(true) => self.summary.present += 1,
-                Ok(false) => missing.push(snapshot),
+            match self.presence(snapshot).await {
+                Ok(Presence::Present) => self.summary.present += 1,
+                Ok(Presence::Repaired) => {
+                    self.summary.snapshots += 1;
+                    self.summary.replaced += 1;
+                }
+                Ok(Presence::Missing) => missing.push(snapshot),
                 Err(error) => return self.fail(snapshot, error),
             }
         }
@@ -337,30 +359,73 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Whether the target has a copy of the snapshot. An object that is to be replaced is none.
-    async fn is_present(&self, snapshot: &StoredSnapshot) -> Result<bool> {
+    /// Compares a snapshot with what the target has under its name, and repairs the manifest there.
+    async fn presence(&self, snapshot: &StoredSnapshot) -> Result<Presence> {
         let Some(existing) = self.present.get(snapshot) else {
-            return Ok(false);
+            return self.clear_orphan(snapshot).await.map(|()| Presence::Missing);
         };
-        match compare::compare(self.source, snapshot, self.target, existing, self.options).await {
-            Ok(()) => self.add_manifest(snapshot, existing).await.map(|()| true),
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && self.options.replace => {
-                // The original may be the one that is damaged.
-                prepare::check(self.source, snapshot).await?;
-                warn!(name = %snapshot.name, %error, "replacing it");
-                Ok(false)
-            }
-            Err(error) => Err(error),
+        let is_unchanged = snapshot.object.size == existing.object.size
+            && (snapshot.manifest.is_none() || existing.manifest.is_some());
+        if is_unchanged && self.options.compared.lock().contains(&snapshot.name) {
+            return Ok(Presence::Present);
         }
+        match compare(
+            self.source,
+            snapshot,
+            self.target,
+            existing,
+            self.options.comparison,
+        )
+        .await?
+        {
+            None => {}
+            Some(Difference::MissingManifest) => self.copy_manifest(snapshot, existing).await?,
+            Some(difference) => {
+                self.check_replaceable(snapshot, difference).await?;
+                if difference != Difference::Manifest {
+                    return Ok(Presence::Missing);
+                }
+                self.copy_manifest(snapshot, existing).await?;
+                return Ok(Presence::Repaired);
+            }
+        }
+        self.options.compared.lock().insert(snapshot.name.clone());
+        Ok(Presence::Present)
     }
 
-    /// Copies the manifest of a snapshot that exists at the target without it: a previous copy was
-    /// interrupted.
-    async fn add_manifest(&self, snapshot: &StoredSnapshot, existing: &StoredSnapshot) -> Result<()> {
-        if snapshot.manifest.is_none() || existing.manifest.is_some() {
+    async fn check_replaceable(&self, snapshot: &StoredSnapshot, difference: Difference) -> Result<()> {
+        if !self.options.replace {
+            return Err(difference.error(snapshot, self.target));
+        }
+        // The original may be the one that is damaged.
+        prepare::check(self.source, snapshot).await?;
+        warn!(name = %snapshot.name, "the target's snapshot or its manifest differs, replacing it");
+        Ok(())
+    }
+
+    /// Deletes a wrong manifest that the target has without its snapshot. It would spoil the new copy.
+    async fn clear_orphan(&self, snapshot: &StoredSnapshot) -> Result<()> {
+        let name = snapshot.name.clone().with_final(false);
+        let Some(orphan) = self.orphans.iter().find(|orphan| orphan.snapshot == name) else {
+            return Ok(());
+        };
+        let described = StoredSnapshot {
+            manifest: Some(orphan.object.clone()),
+            ..snapshot.clone()
+        };
+        if self.target.envelope(&described).await? == self.source.envelope(snapshot).await? {
             return Ok(());
         }
+        self.check_replaceable(snapshot, Difference::Manifest).await?;
+        self.target.delete(&orphan.object).await
+    }
+
+    /// Gives `existing` at the target the manifest of its original.
+    async fn copy_manifest(&self, snapshot: &StoredSnapshot, existing: &StoredSnapshot) -> Result<()> {
         let envelope = self.source.envelope(snapshot).await?;
+        if let Some(wrong) = &existing.manifest {
+            self.target.delete(wrong).await?;
+        }
         if let Some(envelope) = envelope.filter(|envelope| !envelope.is_empty()) {
             self.target.put_manifest(&snapshot.name, envelope).await?;
         }
@@ -383,7 +448,13 @@ impl Transfer<'_> {
             .await;
         let stored = stored.map_err(|error| prepare::upload_error(error, snapshot))?;
         if self.options.comparison == Comparison::ReadBack {
-            compare::compare(self.source, snapshot, self.target, &stored, self.options).await?;
+            match compare(self.source, snapshot, self.target, &stored, Comparison::ReadBack).await? {
+                // An upload returns no manifest if the target had the same one.
+                None | Some(Difference::MissingManifest) => {
+                    self.options.compared.lock().insert(snapshot.name.clone())
+                }
+                Some(difference) => return Err(difference.error(snapshot, self.target)),
+            };
         }
         Ok(())
     }

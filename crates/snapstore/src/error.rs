@@ -40,6 +40,10 @@ pub enum ErrorKind {
     Corrupt,
     /// No final snapshot was stored within the timeout.
     NoFinalSnapshot,
+    /// The source of a copy has no full snapshot that the copy selects.
+    NothingToCopy,
+    /// The target of a copy would restore other data than the copied, or has a cluster that the copy would harm.
+    TargetConflict,
     /// The content of an upload couldn't be read to its end, or the caller canceled the upload.
     SourceFailed,
     /// The configuration is invalid.
@@ -69,6 +73,8 @@ impl ErrorKind {
             Self::PayloadRejected => "PayloadRejected",
             Self::Corrupt => "Corrupt",
             Self::NoFinalSnapshot => "NoFinalSnapshot",
+            Self::NothingToCopy => "NothingToCopy",
+            Self::TargetConflict => "TargetConflict",
             Self::SourceFailed => "SourceFailed",
             Self::InvalidConfig => "InvalidConfig",
             Self::Unsupported => "Unsupported",
@@ -101,6 +107,8 @@ impl ErrorKind {
             Self::PayloadRejected => "payload rejected",
             Self::Corrupt => "content is not what was announced",
             Self::NoFinalSnapshot => "no final snapshot",
+            Self::NothingToCopy => "nothing to copy",
+            Self::TargetConflict => "conflict with the target's backups",
             Self::SourceFailed => "source of the upload failed",
             Self::InvalidConfig => "invalid store configuration",
             Self::Unsupported => "not supported by the store",

@@ -74,6 +74,17 @@ pub struct UnknownObject {
     pub reason: NameError,
 }
 
+impl UnknownObject {
+    /// The name without its suffix, if the object is a snapshot with an unknown compression.
+    pub fn snapshot_name(&self) -> Option<SnapshotName> {
+        let NameError::Compression(suffix) = &self.reason else {
+            return None;
+        };
+        let name = self.object.key.rsplit('/').next()?.trim_end_matches(".final");
+        name.strip_suffix(suffix.as_str())?.parse().ok()
+    }
+}
+
 /// Everything below the store's `v2/` and `v1/`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
@@ -95,6 +106,11 @@ impl Listing {
         self.snapshots.is_empty() && others
     }
 
+    /// All snapshots, also those that await their manifest.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = &StoredSnapshot> {
+        self.snapshots.iter().chain(&self.awaiting_manifest)
+    }
+
     /// Moves new snapshots without a manifest to [`awaiting_manifest`](Self::awaiting_manifest).
     pub(crate) fn separate_awaiting_manifest(&mut self, now: Timestamp) {
         let is_waiting = |stored: &mut StoredSnapshot| {
@@ -103,7 +119,8 @@ impl Listing {
             let stored_at = stored.object.last_modified.max(named);
             stored.manifest.is_none() && stored_at.is_some_and(|at| now.duration_since(at) < MANIFEST_TIMEOUT)
         };
-        self.awaiting_manifest = self.snapshots.extract_if(.., is_waiting).collect();
+        self.awaiting_manifest
+            .extend(self.snapshots.extract_if(.., is_waiting));
     }
 
     /// Classifies the objects of a store by their paths.

@@ -27,6 +27,7 @@ pub struct SnapshotStore {
     objects: Arc<dyn ObjectStore>,
     keyring: Keyring,
     writes_manifests: bool,
+    accepts_unknown_keys: bool,
     /// Manifests that are still to be stored, by the names of their snapshots.
     pending_manifests: Mutex<HashMap<SnapshotName, PendingManifest>>,
 }
@@ -46,6 +47,7 @@ impl SnapshotStore {
             objects,
             keyring,
             writes_manifests: true,
+            accepts_unknown_keys: false,
             pending_manifests: Mutex::default(),
         }
     }
@@ -55,6 +57,17 @@ impl SnapshotStore {
         Self {
             writes_manifests: false,
             ..Self::new(objects, Keyring::default())
+        }
+    }
+
+    /// The same store for a reader that needs no keys because it uses no data, like the check of a copy. Unless
+    /// signatures are required, a manifest that is signed with an unknown key counts as unsigned.
+    #[must_use]
+    pub fn accepting_unknown_keys(&self) -> Self {
+        Self {
+            writes_manifests: self.writes_manifests,
+            accepts_unknown_keys: self.signatures() == SignaturePolicy::IfPresent,
+            ..Self::new(Arc::clone(&self.objects), self.keyring.clone())
         }
     }
 
@@ -246,7 +259,12 @@ impl SnapshotStore {
         if self.signatures() == SignaturePolicy::Ignore {
             return Ok(Attestation::Absent);
         }
-        Ok(Attestation::of(envelope, name, &self.keyring.keys()?))
+        Ok(match Attestation::of(envelope, name, &self.keyring.keys()?) {
+            Attestation::UnknownKey { manifest, .. } if self.accepts_unknown_keys => {
+                Attestation::Unsigned(manifest)
+            }
+            attestation => attestation,
+        })
     }
 
     /// What the manifest of a snapshot says, without verifying its signature. `None` if there is none that

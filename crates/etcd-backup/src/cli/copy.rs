@@ -39,7 +39,7 @@ pub struct Args {
     /// Copy no full snapshots that are older than this number of days.
     #[arg(long, value_name = "DAYS")]
     max_backup_age: Option<u32>,
-    /// Wait until the source has a final snapshot.
+    /// Wait until the source's backups end with a final snapshot.
     #[arg(long)]
     wait_for_final_snapshot: bool,
     /// How long to wait for the final snapshot, for example 10m. 0 waits forever.
@@ -51,7 +51,7 @@ pub struct Args {
     /// Keep .final in the names of copied snapshots.
     #[arg(long)]
     keep_final: bool,
-    /// Read each snapshot back from the target, also those that it had before.
+    /// Read each uploaded snapshot back. Those that the target had before are always read.
     #[arg(long)]
     verify: bool,
     /// Replace objects of the target that differ from intact ones of the source.
@@ -79,7 +79,7 @@ impl Args {
             ..WaitForFinal::default()
         };
         CopyOptions {
-            policy: None,
+            for_new_etcd: true,
             max_backups: self.max_backups_to_copy,
             max_age: self
                 .max_backup_age
@@ -115,10 +115,10 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         bytes,
         present,
         replaced,
-        last_revision,
         has_final,
         unusable,
         mut failed,
+        ..
     } = copied?;
     failed.extend(unusable.into_iter().map(|name| {
         let action = format!("copy {name}");
@@ -133,9 +133,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         let total = snapshots + present + failed.len();
         return Err(CliError::Copy { failed, total });
     }
-    if args.verify && last_revision.is_some() {
-        check_restorable(&target).await?;
-    }
+    let last_revision = Some(restorable_revision(&target).await?);
     write_job_report(&JobReport::Copied(Copied {
         copied: snapshots,
         bytes,
@@ -154,11 +152,12 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     Ok(Exit::Done)
 }
 
-/// Each snapshot may be intact, and one be missing between them.
-async fn check_restorable(target: &Arc<SnapshotStore>) -> Result<(), CliError> {
+/// The revision that a restore from the target reaches. Each snapshot may be intact, and one be missing between them.
+async fn restorable_revision(target: &SnapshotStore) -> Result<i64, CliError> {
+    let target = &Arc::new(target.accepting_unknown_keys());
     let mut catalog = Catalog::new(target.list().await?);
     let plan = catalog.find_plan(target, &RestorePoint::Latest, false).await;
-    plan.map(drop).map_err(|error| {
+    plan.map(|plan| plan.chain.end).map_err(|error| {
         CliError::plan(error, |_| {
             "; take a full snapshot at the source, and copy again".to_owned()
         })

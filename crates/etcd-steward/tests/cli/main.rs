@@ -8,6 +8,7 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod contents;
+mod copies;
 mod damage;
 mod detours;
 mod etcd;

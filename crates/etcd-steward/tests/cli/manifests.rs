@@ -22,7 +22,7 @@ use crate::{
 const EARLIER: [&str; 2] = ["Full-00000000-00000020-100", "Incr-00000021-00000030-110"];
 const LATER: [&str; 2] = ["Full-00000000-00000130-200", "Incr-00000131-00000140-210"];
 
-fn open(folder: &Path, keys: Option<&Path>) -> SnapshotStore {
+pub(crate) fn open(folder: &Path, keys: Option<&Path>) -> SnapshotStore {
     let signing = Signing {
         keys: keys.map(Path::to_owned),
         signatures: None,
@@ -32,7 +32,7 @@ fn open(folder: &Path, keys: Option<&Path>) -> SnapshotStore {
         .unwrap()
 }
 
-fn origin(etcd: &str, cluster: &str, since: i64) -> SnapshotMetadata {
+pub(crate) fn origin(etcd: &str, cluster: &str, since: i64) -> SnapshotMetadata {
     SnapshotMetadata {
         etcd_uid: Some(etcd.to_owned()),
         cluster_id: Some(cluster.to_owned()),
@@ -48,7 +48,11 @@ async fn put(store: &SnapshotStore, name: &str, bytes: Vec<u8>, metadata: Snapsh
     stored.manifest.unwrap().key.into()
 }
 
-async fn put_all(store: &SnapshotStore, names: &[&str], metadata: SnapshotMetadata) -> Vec<PathBuf> {
+pub(crate) async fn put_all(
+    store: &SnapshotStore,
+    names: &[&str],
+    metadata: SnapshotMetadata,
+) -> Vec<PathBuf> {
     let mut manifests = Vec::new();
     for name in names {
         manifests.push(put(store, name, snapshot(&name.parse().unwrap()), metadata.clone()).await);
@@ -56,7 +60,7 @@ async fn put_all(store: &SnapshotStore, names: &[&str], metadata: SnapshotMetada
     manifests
 }
 
-fn restored(folder: &Path, args: &[&str]) -> CommandOutput {
+pub(crate) fn restored(folder: &Path, args: &[&str]) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     restore(folder, &dir.path().join("data"), &[args, &["-o=json"]].concat())
 }

@@ -1,58 +1,92 @@
 //! Compares snapshots of the same name in both stores.
 
-use super::{Comparison, CopyOptions};
+use super::{Comparison, prepare};
 use crate::{
     error::{Error, ErrorKind, Result},
     listing::StoredSnapshot,
-    manifest::Manifest,
+    manifest::Attestation,
     snapshot_store::SnapshotStore,
 };
 
-/// Fails if `existing` at the target isn't a copy of `snapshot`.
+/// What keeps a snapshot at the target from being a copy of its original.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Difference {
+    Size {
+        source: u64,
+        target: u64,
+    },
+    Content,
+    /// The content is the same.
+    Manifest,
+    /// The content is the same: a copy was interrupted before the manifest.
+    MissingManifest,
+}
+
+impl Difference {
+    pub(super) fn error(self, snapshot: &StoredSnapshot, target: &SnapshotStore) -> Error {
+        let found = match self {
+            Self::Size { source, target } => format!("{target} bytes under this name, the source {source}"),
+            Self::Content => "other bytes under this name".to_owned(),
+            Self::Manifest => "a damaged or different manifest for it".to_owned(),
+            Self::MissingManifest => "no manifest for it".to_owned(),
+        };
+        Error::new(
+            ErrorKind::AlreadyExists,
+            format!("copy {} to {}", snapshot.name, target.location()),
+            format!(
+                "the target has {found}; `etcd-steward copy --replace` repairs that from an intact original"
+            ),
+        )
+    }
+}
+
+/// How `existing` at the target differs from `snapshot`. Fails if the original turns out to be damaged.
 pub(super) async fn compare(
     source: &SnapshotStore,
     snapshot: &StoredSnapshot,
     target: &SnapshotStore,
     existing: &StoredSnapshot,
-    options: &CopyOptions,
-) -> Result<()> {
-    let differs = |detail: String| {
-        let action = format!("copy {}", snapshot.name);
-        Err(Error::new(ErrorKind::AlreadyExists, action, detail))
-    };
-    let (source_size, target_size) = (snapshot.object.size, existing.object.size);
-    if source_size != target_size {
-        return differs(format!(
-            "the target has {target_size} bytes under this name, the source {source_size}"
-        ));
+    comparison: Comparison,
+) -> Result<Option<Difference>> {
+    if snapshot.object.size != existing.object.size {
+        return Ok(Some(Difference::Size {
+            source: snapshot.object.size,
+            target: existing.object.size,
+        }));
     }
-    if options.compared.lock().contains(&snapshot.name) {
-        return Ok(());
+    let (original, copied) = (source.envelope(snapshot).await?, target.envelope(existing).await?);
+    if comparison == Comparison::ManifestOrSize && original == copied {
+        return Ok(None);
     }
-    let source_manifest = manifest(source, snapshot).await?;
-    let target_manifest = manifest(target, existing).await?;
-    // If the source has a manifest, the target may get it next: then it must match in any case.
-    if source_manifest.is_some() || options.comparison != Comparison::ManifestOrSize {
-        let source_hash = hash(source, snapshot, source_manifest).await?;
-        let reads_both = options.comparison == Comparison::ReadBack && target_manifest.is_some();
-        if source_hash != hash(target, existing, target_manifest).await?
-            || (reads_both && source_hash != hash(target, existing, None).await?)
-        {
-            return differs("the target has other bytes under this name".to_owned());
+    let manifest = match prepare::check_manifest(source, snapshot, original.as_deref()) {
+        // The target may have kept the manifest that is damaged at the source. The chain can go on there.
+        Err(error) if error.kind() == ErrorKind::Corrupt && copied.is_some() && copied != original => {
+            let is_same = prepare::check(target, existing).await? == source.digest(&snapshot.object).await?;
+            return if is_same { Ok(None) } else { Err(error) };
         }
+        checked => checked?,
+    };
+    let expected = match &manifest {
+        Some(manifest) => manifest.sha256.clone(),
+        None => prepare::check(source, snapshot).await?.sha256,
+    };
+    let found = target.digest(&existing.object).await?;
+    if found.sha256 != expected {
+        return Ok(Some(Difference::Content));
     }
-    options.compared.lock().insert(snapshot.name.clone());
-    Ok(())
-}
-
-async fn manifest(store: &SnapshotStore, stored: &StoredSnapshot) -> Result<Option<Manifest>> {
-    Ok(store.attest(stored).await?.into_manifest())
-}
-
-/// SHA-256 of a snapshot, from its manifest if it has one.
-async fn hash(store: &SnapshotStore, stored: &StoredSnapshot, manifest: Option<Manifest>) -> Result<String> {
-    match manifest {
-        Some(manifest) => Ok(manifest.sha256),
-        None => Ok(store.digest(&stored.object).await?.sha256),
+    if copied.is_none() {
+        return Ok(original.map(|_| Difference::MissingManifest));
     }
+    let is_right = if manifest.is_some() {
+        // Only the bytes show a damaged signature to a copy without keys.
+        original == copied
+    } else {
+        match target.verify_manifest(copied.as_deref(), &existing.name)? {
+            Attestation::Invalid(_) => false,
+            attestation => attestation
+                .into_manifest()
+                .is_none_or(|own| own.check(&found).is_ok()),
+        }
+    };
+    Ok((!is_right).then_some(Difference::Manifest))
 }

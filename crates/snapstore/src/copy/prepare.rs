@@ -8,9 +8,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use super::verify;
 use crate::{
     body::Body,
+    digest::Digest,
     error::{Error, ErrorKind, Result},
     listing::StoredSnapshot,
-    manifest::{Attestation, Manifest, SignaturePolicy},
+    manifest::Manifest,
     snapshot_store::SnapshotStore,
 };
 
@@ -47,13 +48,13 @@ pub(super) async fn prepare(source: &SnapshotStore, snapshot: &StoredSnapshot) -
 }
 
 /// Reads a snapshot to its end, and fails if it is damaged.
-pub(super) async fn check(source: &SnapshotStore, snapshot: &StoredSnapshot) -> Result<()> {
+pub(super) async fn check(source: &SnapshotStore, snapshot: &StoredSnapshot) -> Result<Digest> {
     let body = prepare(source, snapshot)
         .await?
         .into_body(source, snapshot)
         .await?;
     let read = body.digest().await;
-    read.map(drop).map_err(|error| upload_error(error, snapshot))
+    read.map_err(|error| upload_error(error, snapshot))
 }
 
 impl PreparedSnapshot {
@@ -70,19 +71,22 @@ impl PreparedSnapshot {
 
 /// Returns the manifest, if there is one. A copy needs no keys: whoever uses the snapshot verifies signatures
 /// with unknown ones.
-fn check_manifest(
+pub(super) fn check_manifest(
     source: &SnapshotStore,
     snapshot: &StoredSnapshot,
     envelope: Option<&[u8]>,
 ) -> Result<Option<Manifest>> {
-    let policy = source.signatures();
-    let checked = match source.verify_manifest(envelope, &snapshot.name)? {
-        Attestation::UnknownKey { manifest, .. } if policy == SignaturePolicy::IfPresent => {
-            Ok(Some(manifest))
-        }
-        attestation => policy.check(attestation),
-    };
-    checked.map_err(|reason| Error::new(ErrorKind::Corrupt, format!("check {}", snapshot.name), reason))
+    let attestation = source
+        .accepting_unknown_keys()
+        .verify_manifest(envelope, &snapshot.name)?;
+    let checked = source.signatures().check(attestation);
+    checked.map_err(|reason| {
+        Error::new(
+            ErrorKind::Corrupt,
+            format!("check {} in {}", snapshot.name, source.location()),
+            reason,
+        )
+    })
 }
 
 /// The content of a snapshot, with an error at its end if it is damaged.

@@ -1,8 +1,9 @@
 //! Waits for the final snapshot of a cluster that is being deleted or moved.
 
-use std::{cmp::Reverse, time::Duration};
+use std::time::Duration;
 
 use etcd_storage::chain::SnapshotKind;
+use jiff::Timestamp;
 use service::backoff::jitter;
 use tokio::time::Instant;
 use tracing::warn;
@@ -10,12 +11,10 @@ use tracing::warn;
 use super::{CopyEvent, Observer};
 use crate::{
     error::{Error, ErrorKind, Result},
-    listing::Listing,
+    listing::{Listing, StoredSnapshot, UnknownObject},
+    name::SnapshotName,
     snapshot_store::SnapshotStore,
 };
-
-/// The final snapshot is one of so many newest full snapshots: others taken by hand may follow it.
-const MAX_FULLS: usize = 4;
 
 /// How to wait for a final snapshot.
 #[derive(Debug, Clone)]
@@ -47,52 +46,73 @@ impl Default for WaitForFinal {
     }
 }
 
-/// Returns when there is a final snapshot, or after the timeout if the copy doesn't need one.
+/// Returns the listing that ends with a final snapshot, or the one after the timeout if the copy doesn't need one.
 pub(super) async fn for_final(
     source: &SnapshotStore,
     wait: &WaitForFinal,
     observer: &Observer,
-) -> Result<()> {
+) -> Result<Listing> {
     let deadline = wait.timeout.map(|timeout| Instant::now() + timeout);
     loop {
-        match source.list().await {
-            Ok(listing) if has_final(&listing) => return Ok(()),
+        let listed = match source.list().await {
+            Ok(listing) if ends_with_final(&listing) => return Ok(listing),
             Err(error) if !error.is_retryable() => return Err(error),
-            Err(error) => warn!(%error, "can't list the source, trying again"),
-            Ok(_) => {}
-        }
+            listed => listed.inspect_err(|error| warn!(%error, "can't list the source")),
+        };
         observer(CopyEvent::Waiting);
         let next = Instant::now() + jitter(wait.interval);
         match deadline {
-            Some(deadline) if Instant::now() >= deadline => return timed_out(source, wait),
+            Some(deadline) if Instant::now() >= deadline => return timed_out(source, wait, listed?),
             Some(deadline) => tokio::time::sleep_until(next.min(deadline)).await,
             None => tokio::time::sleep_until(next).await,
         }
     }
 }
 
-fn timed_out(source: &SnapshotStore, wait: &WaitForFinal) -> Result<()> {
+fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> Result<Listing> {
     if wait.on_timeout == OnTimeout::CopyAnyway {
         warn!(
             source = source.location(),
             "no final snapshot after the timeout, copying the existing ones"
         );
-        return Ok(());
+        return Ok(listing);
     }
     let action = format!("wait for the final snapshot in {}", source.location());
-    Err(Error::new(
-        ErrorKind::NoFinalSnapshot,
-        action,
-        format!("there is none after {:?}", wait.timeout.unwrap_or_default()),
-    ))
+    let last = listing.snapshots.iter().rfind(|stored| stored.name.is_final);
+    let outdated = last
+        .filter(|last| is_left_behind(&last.name, &listing))
+        .map(|last| format!(" (the cluster has stored snapshots since {})", last.name));
+    let detail = format!(
+        "there is none after {:?}{}; hibernate the Etcd or take a final snapshot, and copy again",
+        wait.timeout.unwrap_or_default(),
+        outdated.unwrap_or_default()
+    );
+    Err(Error::new(ErrorKind::NoFinalSnapshot, action, detail))
 }
 
-fn has_final(listing: &Listing) -> bool {
-    let mut fulls: Vec<_> = listing
-        .snapshots
-        .iter()
-        .filter(|s| s.name.kind == SnapshotKind::Full && s.is_usable())
-        .collect();
-    fulls.sort_by_key(|full| Reverse(&full.name));
-    fulls.iter().take(MAX_FULLS).any(|full| full.name.is_final)
+fn ends_with_final(listing: &Listing) -> bool {
+    let mut listing = listing.clone();
+    // A manifest is stored after its snapshot, and a copy without it has no signature.
+    if listing.snapshots.iter().any(|stored| stored.manifest.is_some()) {
+        listing.separate_awaiting_manifest(Timestamp::now());
+    }
+    let is_final = |stored: &&StoredSnapshot| {
+        stored.name.kind == SnapshotKind::Full && stored.name.is_final && stored.is_usable()
+    };
+    let last = listing.snapshots.iter().rfind(is_final);
+    last.is_some_and(|last| !is_left_behind(&last.name, &listing))
+}
+
+/// Whether the cluster went on after the snapshot `last`. A cluster that wakes up shows that before its first
+/// write, with a full snapshot of the same revision. Snapshots that can't be read are evidence too.
+pub(super) fn is_left_behind(last: &SnapshotName, listing: &Listing) -> bool {
+    let included = listing.stored().filter(|stored| !stored.excluded);
+    let unreadable = listing.unknown.iter().filter_map(UnknownObject::snapshot_name);
+    included
+        .map(|stored| stored.name.clone())
+        .chain(unreadable)
+        .any(|name| {
+            name.last_revision > last.last_revision
+                || (name.kind == SnapshotKind::Full && !name.is_final && name > *last)
+        })
 }
