@@ -33,6 +33,9 @@ pub(crate) fn quantity(_: &mut SchemaGenerator) -> Schema {
 }
 
 /// Resources of a container. The API server would refuse the StatefulSet with others, and with it all other changes.
+///
+/// Kubernetes 1.33 ignores the `maxLength` of an int-or-string when it estimates a rule's cost, and charges 3 MB for each
+/// `string()` or `==` of one. The rules use `in` and lists of one element to stay within its budget.
 pub(crate) fn resources(generator: &mut SchemaGenerator) -> Schema {
     let mut schema = embedded::<ResourceRequirements>(generator);
     for field in ["limits", "requests"] {
@@ -44,7 +47,7 @@ pub(crate) fn resources(generator: &mut SchemaGenerator) -> Schema {
                     "x-kubernetes-int-or-string": true,
                     "maxLength": 32,
                     "x-kubernetes-validations": [{
-                        "rule": "isQuantity(string(self)) && !string(self).startsWith('-')",
+                        "rule": "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')",
                         "message": "must be an amount like 500m, 2 or 4Gi",
                     }],
                 },
@@ -60,8 +63,9 @@ pub(crate) fn resources(generator: &mut SchemaGenerator) -> Schema {
         "x-kubernetes-validations".to_owned(),
         json!([{
             "rule": "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) \
-                     || [string(self.limits[name]), string(self.requests[name])].exists(amount, !isQuantity(amount)) \
-                     || !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))",
+                     || [self.limits[name]].all(limit, [self.requests[name]].all(request, \
+                     !isQuantity(string(limit)) || !isQuantity(string(request)) \
+                     || !quantity(string(limit)).isLessThan(quantity(string(request))))))",
             "fieldPath": ".requests",
             "message": "must not be larger than the limits: raise limits, or lower requests",
         }]),

@@ -92,8 +92,8 @@ pub struct EtcdCopyBackupsConfig {
     /// Waits for the final full snapshot of the source before copying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_for_final_snapshot: Option<WaitForFinalSnapshotSpec>,
-    /// Reads each object back from the target, also those that were there before. If false, the target's manifests are
-    /// trusted. What is read from the source is always verified. Default: true.
+    /// Reads each uploaded object back from the target. The source's objects, and those that the target had before, are
+    /// always verified. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<bool>,
     /// The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any

@@ -140,7 +140,7 @@ spec:
                               x-kubernetes-int-or-string: true
                               x-kubernetes-validations:
                               - message: must be an amount like 500m, 2 or 4Gi
-                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                                rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                             maxProperties: 16
                             type: object
                             x-kubernetes-validations:
@@ -154,7 +154,7 @@ spec:
                               x-kubernetes-int-or-string: true
                               x-kubernetes-validations:
                               - message: must be an amount like 500m, 2 or 4Gi
-                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                                rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                             maxProperties: 16
                             type: object
                             x-kubernetes-validations:
@@ -166,7 +166,7 @@ spec:
                         x-kubernetes-validations:
                         - fieldPath: .requests
                           message: "must not be larger than the limits: raise limits, or lower requests"
-                          rule: "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) || [string(self.limits[name]), string(self.requests[name])].exists(amount, !isQuantity(amount)) || !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))"
+                          rule: "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) || [self.limits[name]].all(limit, [self.requests[name]].all(request, !isQuantity(string(limit)) || !isQuantity(string(request)) || !quantity(string(limit)).isLessThan(quantity(string(request))))))"
                       serviceAccountName:
                         description: "The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any rights, which is created for the task."
                         maxLength: 253
@@ -363,7 +363,7 @@ spec:
                           message: "providers Local and Swift can't protect objects from deletion: remove immutability"
                           rule: "!has(self.immutability) || !has(self.provider) || !(self.provider in ['Local', 'local', 'Swift', 'swift', 'openstack'])"
                       verify:
-                        description: "Reads each object back from the target, also those that were there before. If false, the target's manifests are trusted. What is read from the source is always verified. Default: true."
+                        description: "Reads each uploaded object back from the target. The source's objects, and those that the target had before, are always verified. Default: true."
                         type: boolean
                       waitForFinalSnapshot:
                         description: Waits for the final full snapshot of the source before copying.

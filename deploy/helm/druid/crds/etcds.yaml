@@ -251,7 +251,7 @@ spec:
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: must be an amount like 500m, 2 or 4Gi
-                            rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -272,7 +272,7 @@ spec:
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: must be an amount like 500m, 2 or 4Gi
-                            rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -294,20 +294,20 @@ spec:
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (!has(self.limits) || !has(self.requests) ||
-                        self.requests.all(name, !(name in self.limits) || [string(self.limits[name]),
-                        string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                        !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name])))))
+                        self.requests.all(name, !(name in self.limits) || [self.limits[name]].all(limit,
+                        [self.requests[name]].all(request, !isQuantity(string(limit)) || !isQuantity(string(request))
+                        || !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                     - fieldPath: .requests
                       message: "must not be larger than the limits: raise limits, or lower requests"
                       rule: >-
                         (!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in
-                        self.limits) || [string(self.limits[name]),
-                        string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                        !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))) || !(!has(oldSelf.limits) ||
+                        self.limits) || [self.limits[name]].all(limit, [self.requests[name]].all(request,
+                        !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                        !quantity(string(limit)).isLessThan(quantity(string(request))))))) || !(!has(oldSelf.limits) ||
                         !has(oldSelf.requests) || oldSelf.requests.all(name, !(name in oldSelf.limits) ||
-                        [string(oldSelf.limits[name]), string(oldSelf.requests[name])].exists(amount,
-                        !isQuantity(amount)) ||
-                        !quantity(string(oldSelf.limits[name])).isLessThan(quantity(string(oldSelf.requests[name])))))
+                        [oldSelf.limits[name]].all(limit, [oldSelf.requests[name]].all(request,
+                        !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                        !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                   revisionAfterRestore:
                     description: "The revision after a restore by Druid itself. `Raise`: the cluster continues beyond any revision that a client can have seen, and all revisions before are compacted, so that watches and caches notice the restore. `Keep`: it continues at the revision of the backup, and watches that are ahead of it miss events. Default: `Raise`."
                     enum:
@@ -547,7 +547,7 @@ spec:
                               x-kubernetes-int-or-string: true
                               x-kubernetes-validations:
                               - message: must be an amount like 500m, 2 or 4Gi
-                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                                rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                             maxProperties: 16
                             type: object
                             x-kubernetes-validations:
@@ -568,7 +568,7 @@ spec:
                               x-kubernetes-int-or-string: true
                               x-kubernetes-validations:
                               - message: must be an amount like 500m, 2 or 4Gi
-                                rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                                rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                             maxProperties: 16
                             type: object
                             x-kubernetes-validations:
@@ -590,20 +590,20 @@ spec:
                           optionalOldSelf: true
                           rule: >-
                             oldSelf.hasValue() || (!has(self.limits) || !has(self.requests) ||
-                            self.requests.all(name, !(name in self.limits) || [string(self.limits[name]),
-                            string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                            !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name])))))
+                            self.requests.all(name, !(name in self.limits) || [self.limits[name]].all(limit,
+                            [self.requests[name]].all(request, !isQuantity(string(limit)) || !isQuantity(string(request))
+                            || !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                         - fieldPath: .requests
                           message: "must not be larger than the limits: raise limits, or lower requests"
                           rule: >-
                             (!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in
-                            self.limits) || [string(self.limits[name]),
-                            string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                            !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))) || !(!has(oldSelf.limits) ||
+                            self.limits) || [self.limits[name]].all(limit, [self.requests[name]].all(request,
+                            !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                            !quantity(string(limit)).isLessThan(quantity(string(request))))))) || !(!has(oldSelf.limits) ||
                             !has(oldSelf.requests) || oldSelf.requests.all(name, !(name in oldSelf.limits) ||
-                            [string(oldSelf.limits[name]), string(oldSelf.requests[name])].exists(amount,
-                            !isQuantity(amount)) ||
-                            !quantity(string(oldSelf.limits[name])).isLessThan(quantity(string(oldSelf.requests[name])))))
+                            [oldSelf.limits[name]].all(limit, [oldSelf.requests[name]].all(request,
+                            !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                            !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                       triggerFullSnapshotThreshold:
                         description: "Takes a full snapshot, instead of compacting, when this many revisions are in delta snapshots. Default: the operator's, 3000000."
                         format: int64
@@ -1505,7 +1505,7 @@ spec:
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: must be an amount like 500m, 2 or 4Gi
-                            rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -1526,7 +1526,7 @@ spec:
                           x-kubernetes-int-or-string: true
                           x-kubernetes-validations:
                           - message: must be an amount like 500m, 2 or 4Gi
-                            rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                            rule: "type(self) in [int] ? self >= 0 : isQuantity(self) && !self.startsWith('-')"
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
@@ -1548,20 +1548,20 @@ spec:
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (!has(self.limits) || !has(self.requests) ||
-                        self.requests.all(name, !(name in self.limits) || [string(self.limits[name]),
-                        string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                        !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name])))))
+                        self.requests.all(name, !(name in self.limits) || [self.limits[name]].all(limit,
+                        [self.requests[name]].all(request, !isQuantity(string(limit)) || !isQuantity(string(request))
+                        || !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                     - fieldPath: .requests
                       message: "must not be larger than the limits: raise limits, or lower requests"
                       rule: >-
                         (!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in
-                        self.limits) || [string(self.limits[name]),
-                        string(self.requests[name])].exists(amount, !isQuantity(amount)) ||
-                        !quantity(string(self.limits[name])).isLessThan(quantity(string(self.requests[name]))))) || !(!has(oldSelf.limits) ||
+                        self.limits) || [self.limits[name]].all(limit, [self.requests[name]].all(request,
+                        !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                        !quantity(string(limit)).isLessThan(quantity(string(request))))))) || !(!has(oldSelf.limits) ||
                         !has(oldSelf.requests) || oldSelf.requests.all(name, !(name in oldSelf.limits) ||
-                        [string(oldSelf.limits[name]), string(oldSelf.requests[name])].exists(amount,
-                        !isQuantity(amount)) ||
-                        !quantity(string(oldSelf.limits[name])).isLessThan(quantity(string(oldSelf.requests[name])))))
+                        [oldSelf.limits[name]].all(limit, [oldSelf.requests[name]].all(request,
+                        !isQuantity(string(limit)) || !isQuantity(string(request)) ||
+                        !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                   serverPort:
                     description: "Port for peers. Default: 2380."
                     format: int32

@@ -540,6 +540,9 @@ cases:
 
 # --- The pods of copies -------------------------------------------------------------
 - {about: an amount in words, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: much}}}}, refused: must be an amount like 500m}
+- {about: a negative number, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -1}}}}, refused: must be an amount like 500m}
+- {about: a negative amount, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -5m}}}}, refused: must be an amount like 500m}
+- {about: a number above its limit, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: 2}, limits: {cpu: 1500m}}}}, refused: must not be larger than the limits}
 - {about: requests above limits, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {memory: 2Gi}, limits: {memory: 1Gi}}}}, refused: must not be larger than the limits}
 - {about: an unknown resource, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {ram: 1Gi}}}}, refused: unknown resource}
 - about: a copy with an amount in words
