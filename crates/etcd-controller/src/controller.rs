@@ -27,7 +27,7 @@ use crate::{
         write_status,
     },
     requeue::{no_later_than, requeue_after},
-    rollout::{Rollout, limit::RolloutLimit, obstacle::Obstacles, pause_rollout, roll_out},
+    rollout::{Rollout, Rollouts, may_roll_out},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
     validate::validate,
 };
@@ -43,8 +43,7 @@ pub(crate) struct EtcdController {
     pub(crate) metrics: CertificateMetrics,
     pub(crate) snapshot_attempts: SnapshotAttempts,
     pub(crate) raft_snapshots: RaftSnapshotProgress,
-    pub(crate) rollout_limit: RolloutLimit,
-    pub(crate) obstacles: Obstacles,
+    pub(crate) rollouts: Rollouts,
 }
 
 #[async_trait]
@@ -77,29 +76,16 @@ impl EtcdController {
     /// Returns when to reconcile again.
     async fn reconcile_spec(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<Duration, ReconcileError> {
         let ctx = self.step_context();
-        let (rollout, result) = match self.apply_spec(etcd, tls).await {
-            Ok(progress) => (self.continue_rollout(etcd, &progress).await, Ok(progress)),
-            Err(error) => (self.hold_rollout(etcd), Err(tls.renew_despite(error).await)),
+        let (Rollout { blockage, next_step }, result) = match self.apply_spec(etcd, tls).await {
+            Ok(progress) => (self.rollouts.proceed(ctx, etcd, &progress).await, Ok(progress)),
+            Err(error) => (self.rollouts.hold(ctx, etcd), Err(tls.renew_despite(error).await)),
         };
-        report(
-            ctx,
-            &self.config,
-            etcd,
-            &result,
-            rollout.blockage,
-            tls.condition(),
-        )
-        .await?;
+        report(ctx, &self.config, etcd, &result, blockage, tls.condition()).await?;
         let progress = result?;
         if matches!(progress, Progress::Done | Progress::NotRenewed { .. }) {
             clear_operation_annotation(ctx.client(), etcd).await?;
         }
-        Ok(requeue_after(
-            etcd,
-            &progress,
-            tls.has_fault(),
-            rollout.next_step?,
-        ))
+        Ok(requeue_after(etcd, &progress, tls.has_fault(), next_step?))
     }
 
     /// Keeps certificates and rollout going while the spec must not be reconciled. Returns when to reconcile again.
@@ -108,6 +94,7 @@ impl EtcdController {
         etcd: &Etcd,
         tls: &mut TlsStep<'_>,
     ) -> Result<Duration, ReconcileError> {
+        let ctx = self.step_context();
         let can_renew = tls.can_renew();
         let renewed = if can_renew {
             tls.request().await;
@@ -116,12 +103,12 @@ impl EtcdController {
             self.druid_ca.sync_ca_bundle(etcd).await?;
             Ok(())
         };
-        let rollout = match renewed {
-            Ok(()) => self.continue_rollout(etcd, &Progress::Done).await,
-            Err(_) => self.hold_rollout(etcd),
+        let Rollout { blockage, next_step } = match renewed {
+            Ok(()) => self.rollouts.proceed(ctx, etcd, &Progress::Done).await,
+            Err(_) => self.rollouts.hold(ctx, etcd),
         };
         let outcome = if renewed.is_ok() && may_roll_out(etcd) {
-            outcome_of_rollout(etcd, rollout.blockage)
+            outcome_of_rollout(etcd, blockage)
         } else {
             ReconcileOutcome::Skipped
         };
@@ -129,36 +116,11 @@ impl EtcdController {
             report_error(&self.context, etcd, code, description).await;
         }
         if can_renew || outcome != ReconcileOutcome::Skipped {
-            write_status(self.step_context(), &self.config, etcd, &outcome, tls.condition()).await?;
+            write_status(ctx, &self.config, etcd, &outcome, tls.condition()).await?;
         }
         renewed?;
         let has_tls_fault = can_renew && tls.has_fault();
-        Ok(requeue_after(
-            etcd,
-            &Progress::Done,
-            has_tls_fault,
-            rollout.next_step?,
-        ))
-    }
-
-    async fn continue_rollout(&self, etcd: &Etcd, progress: &Progress) -> Rollout {
-        if !may_roll_out(etcd) {
-            return self.hold_rollout(etcd);
-        }
-        roll_out(
-            self.step_context(),
-            &self.rollout_limit,
-            &self.obstacles,
-            etcd,
-            progress,
-        )
-        .await
-    }
-
-    fn hold_rollout(&self, etcd: &Etcd) -> Rollout {
-        pause_rollout(&self.caches, &self.rollout_limit, etcd);
-        self.obstacles.forget(&etcd.uid().unwrap_or_default());
-        Rollout::PAUSED
+        Ok(requeue_after(etcd, &Progress::Done, has_tls_fault, next_step?))
     }
 
     /// Takes the objects of the cluster one step towards the spec.
@@ -202,8 +164,7 @@ impl EtcdController {
         self.metrics.forget(etcd);
         self.snapshot_attempts.forget(&uid);
         self.raft_snapshots.forget(&uid);
-        self.obstacles.forget(&uid);
-        self.rollout_limit.finish(&uid);
+        self.rollouts.forget(&uid);
         finalize(self.step_context(), &self.config, etcd).await
     }
 
@@ -220,8 +181,4 @@ impl EtcdController {
             stewards: &*self.stewards,
         }
     }
-}
-
-fn may_roll_out(etcd: &Etcd) -> bool {
-    !is_suspended(etcd) && etcd.recovery().is_none()
 }

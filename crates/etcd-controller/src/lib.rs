@@ -39,7 +39,7 @@ use crate::{
     controller::EtcdController,
     observe::watches::watches,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
-    rollout::{limit::RolloutLimit, obstacle::Obstacles},
+    rollout::{Rollouts, limit::RolloutLimit},
     tls::{
         druid_ca::{DruidCa, replacement::CaReplacement},
         metrics::CertificateMetrics,
@@ -76,12 +76,11 @@ pub async fn run_with(
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
         context: context.clone(),
-        rollout_limit: RolloutLimit::new(config.max_concurrent_rollouts),
+        rollouts: Rollouts::new(RolloutLimit::new(config.max_concurrent_rollouts)),
         config,
         caches,
         druid_ca,
         stewards,
-        obstacles: Obstacles::default(),
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     };

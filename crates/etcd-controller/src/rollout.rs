@@ -47,6 +47,7 @@ use crate::{
         member_objects::read_records,
         pods::{is_ready, list_pods, runs_steward, waiting_reason},
     },
+    operation::is_suspended,
     pending_update::{Due, due, has_outdated_pods, is_marked},
     plan::version::can_run_template,
     progress::{Blockage, Progress},
@@ -90,15 +91,53 @@ pub(crate) struct Rollout {
     pub(crate) next_step: Result<Option<Duration>, ReconcileError>,
 }
 
-impl Rollout {
-    pub(crate) const PAUSED: Self = Self {
-        blockage: None,
-        next_step: Ok(None),
-    };
+/// What the rollouts of all Etcds keep between reconciles.
+#[derive(Debug)]
+pub(crate) struct Rollouts {
+    pub(crate) limit: RolloutLimit,
+    obstacles: Obstacles,
 }
 
-/// Replaces the next outdated pod and the next lost volume, if there are any. `progress` is that of the spec.
-pub(crate) async fn roll_out(
+impl Rollouts {
+    pub(crate) fn new(limit: RolloutLimit) -> Self {
+        Self {
+            limit,
+            obstacles: Obstacles::default(),
+        }
+    }
+
+    /// Takes the next step of an Etcd's rollout, if the Etcd allows that. `progress` is that of the spec.
+    pub(crate) async fn proceed(&self, ctx: StepContext<'_>, etcd: &Etcd, progress: &Progress) -> Rollout {
+        if may_roll_out(etcd) {
+            roll_out(ctx, &self.limit, &self.obstacles, etcd, progress).await
+        } else {
+            self.hold(ctx, etcd)
+        }
+    }
+
+    /// Replaces nothing in this reconcile.
+    pub(crate) fn hold(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        pause_rollout(ctx.caches, &self.limit, etcd);
+        self.obstacles.forget(&etcd.uid().unwrap_or_default());
+        Rollout {
+            blockage: None,
+            next_step: Ok(None),
+        }
+    }
+
+    pub(crate) fn forget(&self, uid: &str) {
+        self.obstacles.forget(uid);
+        self.limit.finish(uid);
+    }
+}
+
+/// Whether pods and volumes may be replaced: not while the Etcd is suspended or being recovered.
+pub(crate) fn may_roll_out(etcd: &Etcd) -> bool {
+    !is_suspended(etcd) && etcd.recovery().is_none()
+}
+
+/// Replaces the next outdated pod and the next lost volume, if there are any.
+async fn roll_out(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
     obstacles: &Obstacles,
@@ -264,7 +303,7 @@ fn permission(
 
 /// Frees the cluster's place in the rollout limit, but only once all its pods serve: a version that doesn't work
 /// must not reach all clusters. Call it when no further pod is replaced for now.
-pub(crate) fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
+fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
     let serves = caches.stateful_set(etcd).is_none_or(|set| {
         let status = set.status.as_ref();
         status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)

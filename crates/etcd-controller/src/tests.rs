@@ -37,7 +37,7 @@ use crate::{
     error::ReconcileError,
     observe::dereference::dereference,
     plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
-    rollout::{limit::RolloutLimit, obstacle::Obstacles},
+    rollout::{Rollouts, limit::RolloutLimit},
     tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
 };
 
@@ -113,7 +113,7 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
     let client = server.client();
     EtcdController {
         metrics: CertificateMetrics::new(&Registry::default()),
-        rollout_limit: RolloutLimit::new(config.max_concurrent_rollouts),
+        rollouts: Rollouts::new(RolloutLimit::new(config.max_concurrent_rollouts)),
         context: Context::new(
             client.clone(),
             "etcd-controller",
@@ -124,7 +124,6 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         caches: server.caches(),
         druid_ca: DruidCa::load_or_create(client, "druid").await.unwrap(),
         stewards,
-        obstacles: Obstacles::default(),
         snapshot_attempts: SnapshotAttempts::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     }

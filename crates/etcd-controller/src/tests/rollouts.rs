@@ -335,7 +335,7 @@ async fn a_rollout_that_pauses_lets_that_of_another_cluster_begin() {
             ..Config::default()
         };
         let controller = controller(&server, config, stewards).await;
-        let limit = &controller.rollout_limit;
+        let limit = &controller.rollouts.limit;
         assert!(limit.start("u2", Cause::DruidUpdate, true));
         let etcd = server.get::<Etcd>("main").unwrap();
         let _ = controller.reconcile(Arc::new(etcd)).await;
