@@ -25,9 +25,10 @@ rules:
 - apiGroups: [""]
   resources: [services, configmaps, serviceaccounts]
   verbs: [get, list, watch, create, patch, delete]
+# No Secret is deleted. With the admission plugin OwnerReferencesPermissionEnforcement, adopting one needs that right.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create, patch]
+  verbs: [get, create, patch, delete]
 # Rollouts replace pods. They are deleted and not evicted: the disruption budget would keep broken ones.
 # A patched annotation makes the kubelet update a pod's configuration and certificates at once.
 # Pods are only created in dry runs, which check a successor before the old pod goes.
