@@ -1,5 +1,5 @@
 #!/bin/bash
-# Lint the helm chart, and check that a controller that is switched off leaves no object behind.
+# Lint the helm chart, and check what it renders.
 # shellcheck source=cluster/lib.sh
 . "$(dirname "$0")/cluster/lib.sh"
 chart=$HERE/../../deploy/helm/druid
@@ -9,3 +9,14 @@ for controller in etcd-controller custodian compaction-controller opstask-contro
   objects=$(helm template druid "$chart" --kube-version 1.36 --set "controllers.$controller.enabled=false")
   if grep -qE "name: (druid-)?$controller\$" <<<"$objects"; then die "the $controller has objects although it is off"; fi
 done
+
+package=$(mktemp -d)
+trap 'rm -rf "$package"' EXIT
+helm package "$chart" --version 1.0.0+abc --app-version 1.0.0+abc --destination "$package" >/dev/null
+objects=$(helm template druid "$package"/*.tgz --kube-version 1.36 --set image.registry=example.org/druid \
+  --set platform.imageRegistry=mirror.example --set controllers.custodian.resources.requests.cpu=1500m)
+[[ $objects != *+abc* ]] || die "the build metadata of the version is in a label or a tag"
+[[ $objects != *runAsUser* ]] || die "a pod names its user, which OpenShift refuses"
+[[ $objects != *"kind: CustomResourceDefinition"* ]] || die "helm uninstall would delete a CRD, and all Etcds with it"
+[[ $objects == *"image: mirror.example/druid/custodian:1.0.0"* ]] || die "platform.imageRegistry has no effect"
+[[ $(grep -c 'cpu: 1500m' <<<"$objects") == 2 ]] || die "the default CPU limit is below the request"

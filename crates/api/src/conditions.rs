@@ -131,6 +131,8 @@ pub mod tls_ready {
     pub const ROTATING: &str = "CertificatesRotating";
     /// True: the members are prepared for switching TLS between them on or off.
     pub const SWITCHING: &str = "PeerTLSSwitching";
+    /// True: the certificates fit, but the version of etcd ignores an option of TLS.
+    pub const OPTION_IGNORED: &str = "OptionIgnored";
     /// False: a Secret, or a key of it, is missing.
     pub const MISSING: &str = "CertificateMissing";
     /// False: a Secret holds something else than a certificate.

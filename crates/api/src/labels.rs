@@ -63,6 +63,14 @@ pub mod annotation {
     /// The value of [`OPERATION`] that ends the trust in replaced authorities as soon as nobody needs them, instead of
     /// after a week. Also on the Secret `druid-ca`.
     pub const OPERATION_DROP_OLD_CA: &str = "drop-old-ca";
+    /// On a Secret with CAs: they were replaced for the [`OPERATION_ROTATE_CA`] that a manifest still has.
+    pub const ROTATED_FOR_MANIFEST: &str = "druid.gardener.cloud/rotated-for-manifest";
+    /// On a ServiceAccount, with any value: the members of the Etcd of the same name may run as it.
+    pub const PREPARED_ACCOUNT: &str = "druid.gardener.cloud/prepared";
+    /// On a member's pod: the hash of `spec.serviceAccount.annotations`.
+    pub const ACCOUNT_HASH: &str = "druid.gardener.cloud/service-account-hash";
+    /// On a StatefulSet and its ConfigMap: the defaults that were chosen for the pods, as JSON.
+    pub const POD_DEFAULTS: &str = "druid.gardener.cloud/pod-defaults";
     /// On the Secret `druid-ca`: how far the replacement of the authority is.
     pub const AUTHORITY_ROTATION: &str = "druid.gardener.cloud/ca-rotation";
     /// Present with any value: the spec isn't reconciled; status goes on and deletion isn't held up.

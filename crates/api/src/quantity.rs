@@ -55,6 +55,11 @@ pub fn is_equal(one: &str, other: &str) -> bool {
     one == other || matches!((value(one), value(other)), (Ok(one), Ok(other)) if one == other)
 }
 
+/// Whether one quantity is less than another. False if either is malformed.
+pub fn is_less(one: &Quantity, other: &Quantity) -> bool {
+    matches!((scaled(&one.0, 9), scaled(&other.0, 9)), (Ok(one), Ok(other)) if one < other)
+}
+
 /// The quantity times ten to the power of `decimals`, rounded up.
 fn scaled(text: &str, decimals: i32) -> Result<u128, InvalidQuantity> {
     let malformed = || InvalidQuantity::Malformed(text.to_owned());

@@ -125,6 +125,23 @@ pub(crate) fn object_name(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// Hosts that a certificate is valid for.
+pub(crate) fn hosts(_: &mut SchemaGenerator) -> Schema {
+    let label = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
+    json_schema!({
+        "type": "array",
+        "maxItems": 32,
+        "items": {
+            "type": "string",
+            "maxLength": 253,
+            "x-kubernetes-validations": [{
+                "rule": format!("isIP(self) || self.matches('^([*][.])?{label}([.]{label})*$')"),
+                "message": "must be an IP address or a DNS name in lower case, without a scheme or a port",
+            }],
+        },
+    })
+}
+
 /// The image of a container.
 pub(crate) fn image(_: &mut SchemaGenerator) -> Schema {
     let host = "([A-Za-z0-9][-A-Za-z0-9.]*|[[][0-9A-Fa-f:]+[]])(:[0-9]+)?/";

@@ -207,7 +207,8 @@ impl CompactionController {
                     spec,
                     host_path: host_path.as_deref(),
                 };
-                create(client, &retention::build(etcd, store, &self.config)?).await?;
+                let job = retention::build(etcd, store, &self.config)?;
+                create(client, &self.context.platform.adapt_job(client, job).await?).await?;
             }
             (Some(_), Some(job)) => {
                 if let Some((job, result)) = self.unreported_result(&job).await? {
@@ -279,6 +280,7 @@ impl CompactionController {
             attempt,
             last_revision: backlog.last_revision,
         })?;
+        let job = self.context.platform.adapt_job(client, job).await?;
         // Both have the same name.
         self.delete_job(last_job).await?;
         if !create(client, &job).await? {

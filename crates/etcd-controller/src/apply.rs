@@ -2,6 +2,7 @@
 
 pub(crate) mod recovery;
 mod recreation;
+mod service_account;
 mod update;
 
 use api::{
@@ -9,7 +10,7 @@ use api::{
     member_record,
     v1alpha1::Etcd,
 };
-use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease, core::v1::ServiceAccount};
+use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
 use kube::{
     Api, ResourceExt as _,
     api::{Patch, PatchParams},
@@ -24,7 +25,10 @@ use operator::{
 };
 use serde_json::json;
 
-use self::{recreation::delete_stateful_set_for_resize, update::mark_pending_update};
+use self::{
+    recreation::delete_stateful_set_for_resize, service_account::apply_service_account,
+    update::mark_pending_update,
+};
 use crate::{
     build::Objects,
     children::{Child, apply_child, existing_or_created, kind_and_name, mounts::refresh_mounts},
@@ -94,8 +98,7 @@ async fn apply_objects(
         stateful_set,
     } = objects;
     let mut changes = Changes::default();
-    let service_account = with_pull_secrets_of_others(caches, service_account);
-    changes.add(apply_child(context, &caches.service_accounts, &service_account).await?);
+    changes.add(apply_service_account(context, caches, etcd, service_account).await?);
     changes.add(apply_child(context, &caches.roles, role).await?);
     changes.add(apply_child(context, &caches.role_bindings, role_binding).await?);
     let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
@@ -123,24 +126,6 @@ async fn apply_objects(
     changes.add(apply_child(context, &caches.stateful_sets, stateful_set).await?);
     remove_orphans(context, caches, etcd, objects).await?;
     Ok(changes)
-}
-
-/// The ServiceAccount with the pull secrets that others have added: their list can only be applied as a whole.
-fn with_pull_secrets_of_others(caches: &Caches, wanted: &ServiceAccount) -> ServiceAccount {
-    let mut wanted = wanted.clone();
-    let (namespace, name) = (wanted.namespace().unwrap_or_default(), wanted.name_any());
-    if let Some(own) = wanted.image_pull_secrets.take() {
-        let existing = cached(&caches.service_accounts, &namespace, &name);
-        let existing = existing.and_then(|existing| existing.0.as_ref().ok()?.image_pull_secrets.clone());
-        let mut all = existing.unwrap_or_default();
-        for secret in own {
-            if !all.contains(&secret) {
-                all.push(secret);
-            }
-        }
-        wanted.image_pull_secrets = Some(all);
-    }
-    wanted
 }
 
 /// Fails if a member's record can't be decoded: it must not be taken for an empty one.

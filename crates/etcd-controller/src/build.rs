@@ -4,6 +4,7 @@ pub mod config;
 pub mod disruption_budget;
 pub mod members;
 pub mod pod;
+mod pod_defaults;
 pub mod rbac;
 pub mod services;
 pub mod stateful_set;
@@ -53,7 +54,7 @@ pub fn build(cluster: &ValidatedCluster, plan: &Plan) -> Result<Objects, EncodeE
         service_account: rbac::service_account(cluster),
         role: rbac::role(cluster, plan),
         role_binding: rbac::role_binding(cluster),
-        config_map: config::planned_config_map(cluster, plan)?,
+        config_map: pod_defaults::record(cluster, config::planned_config_map(cluster, plan)?),
         peer_service: services::peer(cluster),
         client_service: services::client(cluster),
         disruption_budget: disruption_budget::disruption_budget(cluster, plan),
@@ -66,7 +67,7 @@ pub fn build(cluster: &ValidatedCluster, plan: &Plan) -> Result<Objects, EncodeE
             .filter(|_| plan.member_objects.include_etcd_members())
             .map(|ordinal| members::member(cluster, plan, ordinal))
             .collect(),
-        stateful_set: stateful_set::stateful_set(cluster, plan),
+        stateful_set: pod_defaults::record(cluster, stateful_set::stateful_set(cluster, plan)),
     })
 }
 

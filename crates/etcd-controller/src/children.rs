@@ -154,7 +154,7 @@ async fn without_predecessor<K: Child>(
     }
 }
 
-async fn read<K: Child>(context: &Context, wanted: &K) -> Result<Option<K>, ChildError> {
+pub(crate) async fn read<K: Child>(context: &Context, wanted: &K) -> Result<Option<K>, ChildError> {
     let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
     let child = kind_and_name(wanted);
     match api.get_opt(&wanted.name_any()).await {

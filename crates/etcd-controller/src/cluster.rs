@@ -20,7 +20,11 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
-use operator::store::StoreMounts;
+use operator::{
+    platform::{Admission, Platform},
+    store::StoreMounts,
+};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{config::Images, progress::Progress};
@@ -67,6 +71,17 @@ impl ValidatedCluster {
     /// The name of a member in etcd, of its EtcdMember and of its Lease.
     pub fn member_name(&self, ordinal: u32) -> String {
         names::member(&self.name, self.member_name_prefix.as_deref(), ordinal)
+    }
+
+    /// The cluster with the platform's registry and proxy, and with the defaults of its pods.
+    pub(crate) fn on_platform(mut self, platform: &Platform, defaults: PodDefaults) -> Self {
+        self.images.etcd = platform.image(&self.images.etcd);
+        self.images.steward = platform.image(&self.images.steward);
+        if self.steward.backup.store.is_some() {
+            self.store.env.extend(platform.proxy_env());
+        }
+        self.pod.defaults = defaults;
+        self
     }
 
     /// Whether the spec wants members that serve clients, and no hibernation.
@@ -306,11 +321,23 @@ pub struct StewardOptions {
 pub struct PodOptions {
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
+    /// Annotations of the ServiceAccount.
+    pub account_annotations: BTreeMap<String, String>,
+    pub defaults: PodDefaults,
     pub scheduling: SchedulingConstraints,
     pub priority_class: Option<String>,
     pub run_as_root: bool,
     pub etcd_resources: Option<ResourceRequirements>,
     pub steward_resources: Option<ResourceRequirements>,
+}
+
+/// Defaults that are chosen before the first pod runs, and then kept. Etcds of earlier versions have none.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PodDefaults {
+    /// Whether members prefer different nodes and zones.
+    pub spread: bool,
+    pub admission: Admission,
 }
 
 /// The members' data volumes.

@@ -40,7 +40,7 @@ pub struct Images {
 impl Default for Images {
     fn default() -> Self {
         Self {
-            etcd: "registry.k8s.io/etcd:3.6.6-0".to_owned(),
+            etcd: "registry.k8s.io/etcd:3.6.16-0".to_owned(),
             steward: operator::pod::default_steward_image(),
             pull_secrets: Vec::new(),
         }

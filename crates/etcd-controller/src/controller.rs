@@ -16,7 +16,7 @@ use crate::{
     context::StepContext,
     deletion::{ensure_finalizer, finalize},
     error::ReconcileError,
-    observe::{caches::Caches, dereference::dereference},
+    observe::{caches::Caches, dereference::dereference, pod_defaults::pod_defaults},
     operation::{clear_operation_annotation, is_suspended, may_reconcile_spec, requested_operation},
     ownership::has_finalizer,
     plan::{plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
@@ -100,7 +100,7 @@ impl EtcdController {
             tls.request().await;
             tls.renew().await
         } else {
-            self.druid_ca.sync_ca_bundle(etcd).await?;
+            tls.sync_ca_bundle().await?;
             Ok(())
         };
         let Rollout { blockage, next_step } = match renewed {
@@ -151,7 +151,9 @@ impl EtcdController {
         let referenced = tls.issue(referenced).await?;
         let cluster = validate(etcd, &referenced, &self.config.images);
         tls.assess(&referenced, cluster.as_ref().ok().map(|cluster| &cluster.tls));
-        Ok(cluster?)
+        let cluster = cluster?;
+        let defaults = pod_defaults(&self.context, &self.caches, etcd, &cluster).await?;
+        Ok(cluster.on_platform(&self.context.platform, defaults))
     }
 
     /// Drops what the steps remember of an Etcd that is being deleted, and deletes its children.

@@ -4,6 +4,7 @@ pub(crate) mod caches;
 pub(crate) mod certificate_sources;
 pub mod dereference;
 pub(crate) mod member_objects;
+pub(crate) mod pod_defaults;
 pub(crate) mod pods;
 pub(crate) mod recent_secrets;
 pub(crate) mod stateful_set;

@@ -17,22 +17,16 @@ use operator::{RequestError, request_error};
 use serde_json::json;
 use tracing::debug;
 
-use crate::pki::ca_set::CaRequest;
-
 /// The annotation that requests a reconcile, in either spelling.
 pub(crate) fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
     annotation_with(etcd, OPERATION_RECONCILE)
 }
 
-/// What is requested for the CAs that Druid makes for this Etcd, and the value of the annotation.
-pub(crate) fn requested_ca_operation(etcd: &Etcd) -> Option<(CaRequest, &'static str)> {
-    let requests = [
-        (CaRequest::Rotate, OPERATION_ROTATE_CA),
-        (CaRequest::DropOld, OPERATION_DROP_OLD_CA),
-    ];
-    requests
-        .into_iter()
-        .find(|(_, value)| annotation_with(etcd, value).is_some())
+/// Whether something is requested for the CAs that Druid makes for this Etcd.
+pub(crate) fn has_ca_request(etcd: &Etcd) -> bool {
+    [OPERATION_ROTATE_CA, OPERATION_DROP_OLD_CA]
+        .iter()
+        .any(|value| annotation_with(etcd, value).is_some())
 }
 
 fn annotation_with(etcd: &Etcd, operation: &str) -> Option<&'static str> {

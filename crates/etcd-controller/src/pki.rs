@@ -63,7 +63,7 @@ pub enum Usage {
 /// A certificate to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateSpec {
-    /// For people who read the certificate; nothing checks it.
+    /// With authentication on, etcd takes that of a client as the name of its user.
     pub common_name: String,
     /// Subject alternative names: DNS names, IP addresses and URIs.
     pub names: Vec<String>,
@@ -72,8 +72,8 @@ pub struct CertificateSpec {
 
 impl CertificateSpec {
     /// The server certificate of the stewards of an Etcd.
-    pub fn steward(etcd: &str, namespace: &str) -> Self {
-        let mut names = server_hosts(etcd, namespace);
+    pub fn steward(etcd: &str, namespace: &str, cluster_domain: &str) -> Self {
+        let mut names = server_hosts(etcd, namespace, cluster_domain);
         names.extend([server_name(etcd, namespace), etcd_uri(etcd, namespace)]);
         Self {
             common_name: format!("steward of {etcd}"),
@@ -102,25 +102,25 @@ impl CertificateSpec {
 }
 
 /// The hosts under which clients reach the members of an Etcd.
-pub(crate) fn server_hosts(etcd: &str, namespace: &str) -> Vec<String> {
+pub(crate) fn server_hosts(etcd: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
     let client = api::names::client_service(etcd);
     let mut hosts = vec![
         api::names::local_host(etcd),
         client.clone(),
         format!("{client}.{namespace}"),
         format!("{client}.{namespace}.svc"),
-        format!("{client}.{namespace}.svc.cluster.local"),
+        format!("{client}.{namespace}.svc.{cluster_domain}"),
         "localhost".to_owned(),
         "127.0.0.1".to_owned(),
     ];
-    hosts.extend(pod_hosts(etcd, namespace));
+    hosts.extend(pod_hosts(etcd, namespace, cluster_domain));
     hosts
 }
 
 /// The hosts under which members reach each other.
-pub(crate) fn pod_hosts(etcd: &str, namespace: &str) -> [String; 2] {
+pub(crate) fn pod_hosts(etcd: &str, namespace: &str, cluster_domain: &str) -> [String; 2] {
     let domain = format!("*.{}.{namespace}.svc", api::names::peer_service(etcd));
-    [domain.clone(), format!("{domain}.cluster.local")]
+    [domain.clone(), format!("{domain}.{cluster_domain}")]
 }
 
 fn etcd_uri(etcd: &str, namespace: &str) -> String {
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn a_certificate_is_current_for_two_thirds_of_its_validity() {
         let ca = Authority::create().unwrap();
-        let spec = CertificateSpec::steward("t1", "lab");
+        let spec = CertificateSpec::steward("t1", "lab", "cluster.local");
         let certified = ca.issue(&spec).unwrap();
         assert!(ca.is_current(&certified.certificate, &spec, now()));
         let days = |n: i64| now() + n * 86_400;

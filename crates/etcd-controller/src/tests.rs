@@ -7,6 +7,8 @@ mod founders;
 mod lost_volumes;
 mod member_objects;
 mod mounts;
+mod platforms;
+mod release;
 mod rollouts;
 mod scaling;
 mod versions;
@@ -213,11 +215,11 @@ async fn an_etcd_is_created_with_one_request_for_each_object() {
         .iter()
         .filter(|request| request.method == "GET")
         .collect();
-    // The pods of another operator aren't taken over.
-    assert_eq!(read.len(), 1, "{read:?}");
-    assert!(read[0].path.ends_with("/statefulsets/main"));
+    // The namespace and its quotas decide on defaults, and the pods of another operator aren't taken over.
+    assert_eq!(read.len(), 3, "{read:?}");
+    assert!(read[2].path.ends_with("/statefulsets/main"));
     // Also the finalizer and the status.
-    assert_eq!((written(&server).len(), requests.len()), (16, 19), "{requests:?}");
+    assert_eq!((written(&server).len(), requests.len()), (16, 21), "{requests:?}");
 }
 
 #[tokio::test]

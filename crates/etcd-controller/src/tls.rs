@@ -4,6 +4,7 @@
 //! them, [`rotation`] and [`peer_switch`] hold back what the members can't use yet, and [`secrets`] builds what the pods
 //! mount. [`druid_ca`] signs the certificates with which controllers and users call the stewards.
 
+mod ca_request;
 pub(crate) mod cert_manager;
 pub(crate) mod condition;
 pub(crate) mod druid_ca;
@@ -131,9 +132,11 @@ impl<'a> TlsStep<'a> {
             apply_secret(ctx.operator, &secret, tls.applied_client_secret.as_ref()).await?;
         }
         if tls.keeps_steward_secret {
-            self.druid_ca.sync_ca_bundle(etcd).await?;
+            self.sync_ca_bundle().await?;
         } else {
-            self.druid_ca.apply_for_cluster(etcd, tls).await?;
+            self.druid_ca
+                .apply_for_cluster(etcd, tls, &ctx.operator.platform.cluster_domain)
+                .await?;
         }
         Ok(())
     }
@@ -199,9 +202,15 @@ impl<'a> TlsStep<'a> {
         self.apply(&tls?).await
     }
 
+    /// Renews only the certificates of the stewards and their users.
+    pub(crate) async fn sync_ca_bundle(&self) -> Result<(), CertificateError> {
+        let cluster_domain = &self.ctx.operator.platform.cluster_domain;
+        self.druid_ca.sync_ca_bundle(self.etcd, cluster_domain).await
+    }
+
     /// Passes Druid's CA on to the stewards of an Etcd with errors: a replacement of that CA waits for them too.
     async fn sync_ca_bundle_or_warn(&self) {
-        if let Err(error) = self.druid_ca.sync_ca_bundle(self.etcd).await {
+        if let Err(error) = self.sync_ca_bundle().await {
             let error = error_chain(&error);
             warn!(error, "failed to renew the certificates of the stewards");
         }

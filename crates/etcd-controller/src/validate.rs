@@ -10,7 +10,7 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Map, Value};
 
 use crate::{
-    cluster::{EtcdOptions, PodOptions, Ports, StewardOptions, ValidatedCluster, VolumeOptions},
+    cluster::{EtcdOptions, PodDefaults, PodOptions, Ports, StewardOptions, ValidatedCluster, VolumeOptions},
     config::Images,
     error::ValidateError,
     etcd_version::{EtcdVersion, MemberVersions},
@@ -151,6 +151,8 @@ fn pod_options(etcd: &Etcd) -> PodOptions {
     PodOptions {
         labels: spec.labels.clone(),
         annotations: spec.annotations.clone(),
+        account_annotations: spec.service_account.clone().unwrap_or_default().annotations,
+        defaults: PodDefaults::default(),
         scheduling: spec.scheduling_constraints.clone().unwrap_or_default(),
         priority_class: spec.priority_class_name.clone().filter(|class| !class.is_empty()),
         run_as_root: spec.runs_as_root(),

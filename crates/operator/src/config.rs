@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use service::{health::ServerConfig, telemetry::TelemetryConfig};
 
-use crate::feature_gates::FeatureGates;
+use crate::{feature_gates::FeatureGates, platform::Platform};
 
 /// Environment variables of the form `DRUID__SERVER__PORT=8080` override `server.port`.
 const ENV_PREFIX: &str = "DRUID__";
 
 /// The value of a key that contains one of these words isn't logged.
-const SECRET_WORDS: [&str; 4] = ["password", "token", "secretkey", "credential"];
+const SECRET_WORDS: [&str; 5] = ["password", "token", "secretkey", "credential", "proxy"];
 
 /// The configuration of a controller: what all of them share, and its own part under `controller`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
     deny_unknown_fields,
@@ -29,6 +29,8 @@ pub struct Config<T> {
     pub feature_gates: FeatureGates,
     /// Election among the replicas of this controller.
     pub leader_election: LeaderElection,
+    /// How pods and certificates are adapted to the Kubernetes cluster.
+    pub platform: Platform,
     /// Health and metrics endpoint.
     pub server: ServerConfig,
     /// Logs and traces.

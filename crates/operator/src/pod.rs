@@ -1,7 +1,7 @@
 //! What all pods that run the steward's image have in common. Pure.
 
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EnvVar, PodSecurityContext, SeccompProfile, SecurityContext,
+    Capabilities, Container, EnvVar, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
 };
 
 /// User and group of all containers, unless they run as root.
@@ -46,6 +46,14 @@ pub fn restricted_container(name: &str, image: &str, as_root: bool) -> Container
         }),
         ..Container::default()
     }
+}
+
+/// All containers of a pod, with its init containers.
+pub fn containers_mut(pod: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
+    pod.init_containers
+        .iter_mut()
+        .flatten()
+        .chain(&mut pod.containers)
 }
 
 pub fn pod_security(as_root: bool) -> PodSecurityContext {

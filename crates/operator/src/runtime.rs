@@ -19,10 +19,12 @@ use tracing::{error, info};
 use crate::{
     apply::Applier,
     config::{self, Config, Flags},
+    crds,
     feature_gates::FeatureGates,
     fence::Fence,
     leader::Elector,
     metrics::ControllerMetrics,
+    platform::Platform,
 };
 
 /// Reconciles that a controller runs at the same time.
@@ -57,6 +59,7 @@ pub struct Context {
     /// Reconciles that run at the same time.
     pub concurrency: u16,
     pub feature_gates: FeatureGates,
+    pub platform: Platform,
 }
 
 impl Debug for Context {
@@ -79,6 +82,7 @@ impl Context {
             namespace,
             concurrency: MAX_CONCURRENT_RECONCILES,
             feature_gates: FeatureGates::default(),
+            platform: Platform::default(),
             watch_client: client.clone(),
             client,
         }
@@ -96,9 +100,11 @@ where
     let command = Flags::augment_args(
         Command::new(component)
             .version(version)
-            .about("A controller of Druid"),
+            .about("A controller of Druid")
+            .subcommand(Command::new(crds::COMMAND).about("Create or update the CRDs, and exit")),
     );
-    let flags = match Flags::from_arg_matches(&command.get_matches()) {
+    let matches = command.get_matches();
+    let flags = match Flags::from_arg_matches(&matches) {
         Ok(flags) => flags,
         Err(error) => error.exit(),
     };
@@ -108,7 +114,11 @@ where
         Ok(runtime) => runtime,
         Err(error) => return fail(component, &error.into()),
     };
-    match runtime.block_on(start(component, version, &flags, run)) {
+    let result = match matches.subcommand_name() {
+        Some(crds::COMMAND) => runtime.block_on(crds::apply()),
+        _ => runtime.block_on(start(component, version, &flags, run)),
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(component, &error),
     }
@@ -148,6 +158,7 @@ where
         shutdown: signal::shutdown()?,
         watch_client: clients.watching,
         feature_gates: config.feature_gates,
+        platform: config.platform,
         ..Context::new(clients.fenced, component, &instance, namespace)
     };
     context

@@ -62,6 +62,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let jobs = TaskJobs {
         client: context.client.clone(),
         images: config.images,
+        platform: context.platform.clone(),
     };
     let ((trigger, triggered), (copy_trigger, copy_triggered)) = (Trigger::new(), Trigger::new());
     let (members, tasks) = watches(&context, trigger.clone(), copy_trigger);

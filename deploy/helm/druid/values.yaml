@@ -11,9 +11,21 @@ image:
 # Default images of the etcd clusters.
 etcd:
   # Any image with etcd in its PATH. For Etcds that don't set spec.etcd.image.
-  image: registry.k8s.io/etcd:3.6.6-0
+  image: registry.k8s.io/etcd:3.6.16-0
   # For Etcds that don't set spec.backup.image. Default: <registry>/etcd-steward:<tag>.
   stewardImage: ""
+
+# How members and Jobs are adapted to the cluster. See docs/usage/platforms.md.
+platform: {}
+  # userIDs: Auto
+  # defaultLimits: {cpu: 500m, memory: 1Gi}
+  # imageRegistry: mirror.example.com
+  # storeProxy: http://proxy.example.com:3128
+  # noProxy: []
+  # clusterDomain: cluster.local
+
+# Update the CRDs with a Job if the cluster has other ones than this chart. Switch it off if you apply them yourself.
+upgradeCRDs: true
 
 # Each controller has its own Deployment and roles, and can be disabled.
 controllers:
@@ -22,22 +34,22 @@ controllers:
     replicas: 1
     # The section `controller` of the configuration file. See docs/reference/configuration.md.
     config: {}
-    resources: {requests: {cpu: 20m, memory: 32Mi}, limits: {memory: 256Mi}}
+    resources: {requests: {cpu: 20m, memory: 32Mi}, limits: {cpu: 1, memory: 256Mi}}
   custodian:
     enabled: true
     replicas: 1
     config: {}
-    resources: {requests: {cpu: 20m, memory: 32Mi}, limits: {memory: 256Mi}}
+    resources: {requests: {cpu: 20m, memory: 32Mi}, limits: {cpu: 1, memory: 256Mi}}
   compaction-controller:
     enabled: true
     replicas: 1
     config: {}
-    resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+    resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 1, memory: 256Mi}}
   opstask-controller:
     enabled: true
     replicas: 1
     config: {}
-    resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+    resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 1, memory: 256Mi}}
 
 # Refuse to install a controller that another release has: both would manage the same Etcds. For this, helm needs the right
 # to list ClusterRoles.
@@ -68,3 +80,5 @@ topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
+# Added to `runAsNonRoot` and the default seccomp profile. Without `runAsUser`, the platform or the image chooses the user.
+podSecurityContext: {}

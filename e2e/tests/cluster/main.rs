@@ -5,5 +5,6 @@ mod compaction;
 mod control;
 mod documented;
 mod examples;
+mod platforms;
 mod recovery;
 mod tasks;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
+use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements, Toleration};
 use kube::{CustomResource, KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use super::{Condition, StoreSpec, TaskState, condition::conditions};
 use crate::{
     duration::GoDuration,
     open_enum::open_enum,
-    schema::{labels, object_name, resources},
+    schema::{embedded, labels, object_name, resources},
     tolerant::null_as_default,
 };
 
@@ -109,6 +109,10 @@ pub struct EtcdCopyBackupsConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub node_selector: BTreeMap<String, String>,
+    /// Taints that the Job's pod tolerates.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "embedded::<Vec<Toleration>>", length(max = 64))]
+    pub tolerations: Vec<Toleration>,
     /// Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]

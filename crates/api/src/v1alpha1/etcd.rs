@@ -20,11 +20,11 @@ pub use backup::{
 };
 pub use bootstrap::{BootstrapMember, BootstrapWithExistingClusterSpec, BootstrapWithExistingClusterStatus};
 pub use config::{
-    AdditionalAdvertisePeerUrls, ClientServiceConfig, EtcdConfig, FreelistType, MetricsLevel,
+    AdditionalAdvertisePeerUrls, ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel,
     TrafficDistribution,
 };
 use k8s_openapi::{
-    api::core::v1::{Affinity, TopologySpreadConstraint},
+    api::core::v1::{Affinity, Toleration, TopologySpreadConstraint},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
 };
 use kube::{CustomResource, KubeSchema};
@@ -196,6 +196,9 @@ pub struct EtcdSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
     pub priority_class_name: Option<String>,
+    /// The ServiceAccount of the members and of their Jobs. It has the name of the Etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account: Option<ServiceAccountConfig>,
     /// Storage class of the volumes. Default: the cluster's. Can't be set, changed or removed later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
@@ -217,7 +220,7 @@ pub struct EtcdSpec {
     /// When changes may be made that nobody has asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceSpec>,
-    /// Runs the containers as root. Default: false, they run as user and group 65532.
+    /// Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_as_root: Option<bool>,
 }
@@ -251,7 +254,8 @@ open_enum! {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SchedulingConstraints {
-    /// Affinity of the pods. Default: none; spread members over nodes and zones with it.
+    /// Affinity of the pods. Without `podAffinity`, `podAntiAffinity` and `topologySpreadConstraints`, the members of
+    /// a new Etcd prefer different nodes and zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "embedded::<Affinity>")]
     pub affinity: Option<Affinity>,
@@ -259,4 +263,17 @@ pub struct SchedulingConstraints {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "embedded::<Vec<TopologySpreadConstraint>>")]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
+    /// Taints that the members and their Jobs tolerate. Default: none.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "embedded::<Vec<Toleration>>", length(max = 64))]
+    pub tolerations: Vec<Toleration>,
+}
+
+/// The ServiceAccount of an Etcd.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct ServiceAccountConfig {
+    /// Annotations of the ServiceAccount, such as that of a cloud identity. A change replaces the pods.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "annotations")]
+    pub annotations: BTreeMap<String, String>,
 }

@@ -53,6 +53,7 @@ pub fn spec(cluster: &ValidatedCluster, plan: &Plan) -> PodSpec {
         }]),
         affinity: scheduling.affinity,
         topology_spread_constraints: Some(scheduling.topology_spread_constraints),
+        tolerations: Some(scheduling.tolerations).filter(|tolerations| !tolerations.is_empty()),
         priority_class_name: cluster.pod.priority_class.clone(),
         termination_grace_period_seconds: Some(30),
         ..PodSpec::default()

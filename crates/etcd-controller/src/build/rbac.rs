@@ -12,12 +12,14 @@ use crate::cluster::{Plan, ValidatedCluster};
 /// Identity of the members' pods. Only the steward's container mounts its token.
 pub fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
     let pull_secrets = &cluster.images.pull_secrets;
+    let mut metadata = meta(
+        cluster,
+        component::SERVICE_ACCOUNT,
+        names::service_account(&cluster.name),
+    );
+    metadata.annotations = Some(cluster.pod.account_annotations.clone()).filter(|own| !own.is_empty());
     ServiceAccount {
-        metadata: meta(
-            cluster,
-            component::SERVICE_ACCOUNT,
-            names::service_account(&cluster.name),
-        ),
+        metadata,
         automount_service_account_token: Some(false),
         // Without any, those that somebody else has added stay.
         image_pull_secrets: (!pull_secrets.is_empty()).then(|| pull_secrets.clone()),

@@ -64,6 +64,7 @@ pub fn client(cluster: &ValidatedCluster) -> Service {
                 port("client", cluster.ports.client),
                 port("backuprestore", cluster.ports.steward),
             ]),
+            ip_family_policy: config.ip_family_policy.map(|policy| policy.to_string()),
             traffic_distribution: config
                 .traffic_distribution
                 .map(|distribution| distribution.to_string()),

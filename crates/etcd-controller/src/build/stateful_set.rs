@@ -18,7 +18,7 @@ use k8s_openapi::{
 use kube::api::ObjectMeta;
 use operator::apply::hash;
 
-use super::{config::initial_cluster, meta, pod};
+use super::{config::initial_cluster, meta, pod, pod_defaults};
 use crate::cluster::{Plan, ValidatedCluster};
 
 /// The StatefulSet. Its pods start in parallel: the members of a new cluster need each other to become ready.
@@ -58,11 +58,20 @@ fn template(cluster: &ValidatedCluster, plan: &Plan, name: &str) -> PodTemplateS
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels(cluster, name)),
-            annotations: Some(cluster.pod.annotations.clone()),
+            annotations: Some(pod_annotations(cluster)),
             ..ObjectMeta::default()
         }),
-        spec: Some(pod::spec(cluster, plan)),
+        spec: Some(pod_defaults::apply(cluster, pod::spec(cluster, plan))),
     }
+}
+
+/// A pod gets its cloud identity when it is created, so the template changes with the ServiceAccount's annotations.
+fn pod_annotations(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
+    let (mut annotations, of_account) = (cluster.pod.annotations.clone(), &cluster.pod.account_annotations);
+    if !of_account.is_empty() {
+        annotations.insert(annotation::ACCOUNT_HASH.to_owned(), hash(of_account));
+    }
+    annotations
 }
 
 /// The user's labels; Druid's own replace those of the same key.

@@ -15,6 +15,11 @@ pub enum ChildError {
     NotOwned(#[from] NotOwned),
     #[error(transparent)]
     ForeignClaim(#[from] ForeignClaim),
+    #[error(
+        "ServiceAccount {0} isn't this Etcd's. Nothing of it is changed: if it was prepared for the members, annotate it \
+         with druid.gardener.cloud/prepared=true. Otherwise, and for the account default, create the Etcd with another name"
+    )]
+    UnpreparedAccount(String),
     /// Finalizers hold an earlier object of the same name.
     #[error("the earlier {0} is still being deleted")]
     PredecessorLeft(String),
@@ -50,7 +55,7 @@ impl Reason for ChildError {
         match self {
             Self::Apply(error) if error.is_rejection() => "Rejected",
             Self::Apply(_) => "ApiServer",
-            Self::NotOwned(_) | Self::ForeignClaim(_) => "NotOurs",
+            Self::NotOwned(_) | Self::ForeignClaim(_) | Self::UnpreparedAccount(_) => "NotOurs",
             Self::PredecessorLeft(_) => "PredecessorLeft",
             Self::TakeoverUnsupported(_) => "TakeoverUnsupported",
             Self::Undecodable { .. } | Self::MemberUndecodable { .. } => UNDECODABLE,

@@ -183,7 +183,7 @@ mod tests {
     }
 
     fn spec() -> CertificateSpec {
-        CertificateSpec::steward("main", "ns")
+        CertificateSpec::steward("main", "ns", "cluster.local")
     }
 
     /// A CA signs for ten years.

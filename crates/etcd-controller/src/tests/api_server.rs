@@ -194,9 +194,11 @@ impl Server {
             "certificates",
             "etcdmembers",
             "leases",
+            "limitranges",
             "nodes",
             "persistentvolumeclaims",
             "pods",
+            "resourcequotas",
         ];
         if lists.contains(&kind) {
             let folder = format!("{path}/");

@@ -56,7 +56,11 @@ pub(crate) struct CertificateRequest {
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct CertificateStatus {
+    /// How often the certificate was issued.
+    revision: Option<i64>,
+    last_failure_time: Option<String>,
     #[serde(default)]
     conditions: Vec<Condition>,
 }
@@ -71,14 +75,17 @@ struct PrivateKey {
 
 /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
 pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Result<(), CertificateError> {
-    let (wanted, mut pending) = (certificates(etcd), None);
+    let (mut wanted, mut pending) = (certificates(etcd, &context.platform.cluster_domain), None);
     let namespace = etcd.namespace().unwrap_or_default();
     let api = Api::<Certificate>::namespaced(context.client.clone(), &namespace);
-    for certificate in &wanted {
+    for certificate in &mut wanted {
         let name = certificate.name_any();
         let existing = api.get_opt(&name).await;
         let existing = existing.map_err(request_error(format!("read Certificate {name}")))?;
-        let applied = context.applier.apply(certificate, existing.as_ref()).await;
+        if let Some(existing) = &existing {
+            keep_common_name(certificate, existing);
+        }
+        let applied = context.applier.apply(&*certificate, existing.as_ref()).await;
         let change = applied.map_err(|error| {
             if error.is_not_found() {
                 CertificateError::NoCertManager
@@ -108,7 +115,8 @@ pub(crate) async fn own_issued_secrets(
         return Ok(());
     };
     let api = Api::<Secret>::namespaced(ctx.client().clone(), &referenced.namespace);
-    for name in certificates(etcd).iter().map(kube::ResourceExt::name_any) {
+    let certificates = certificates(etcd, &ctx.operator.platform.cluster_domain);
+    for name in certificates.iter().map(kube::ResourceExt::name_any) {
         let secret = referenced.secrets.get(&name);
         let owners = secret.map(kube::ResourceExt::owner_references);
         let Some(owners) = owners.filter(|owners| owners.iter().all(|other| other.uid != owner.uid)) else {
@@ -146,6 +154,18 @@ async fn delete_unwanted(
     Ok(())
 }
 
+/// Keeps the common name that an earlier version has requested, which may be a user in etcd. It changes only with the
+/// issuer, or if that has refused the certificate from the start.
+fn keep_common_name(wanted: &mut Certificate, existing: &Certificate) {
+    let status = existing.status.as_ref();
+    let is_refused =
+        status.is_some_and(|status| status.revision.is_none() && status.last_failure_time.is_some());
+    // cert-manager may have filled in the kind and the group of the issuer.
+    if existing.spec.issuer_ref.name == wanted.spec.issuer_ref.name && !is_refused {
+        wanted.spec.common_name.clone_from(&existing.spec.common_name);
+    }
+}
+
 /// Whether the Secret has what the Certificate wants now.
 fn is_issued(certificate: &Certificate) -> bool {
     let conditions = certificate.status.as_ref().map(|status| &status.conditions[..]);
@@ -154,7 +174,7 @@ fn is_issued(certificate: &Certificate) -> bool {
 }
 
 /// The Certificates of the ports that have an issuer. Each has the name of its Secret.
-fn certificates(etcd: &Etcd) -> Vec<Certificate> {
+fn certificates(etcd: &Etcd, cluster_domain: &str) -> Vec<Certificate> {
     let (name, tls) = (etcd.name_any(), &etcd.spec.etcd);
     let mut certificates = Vec::new();
     if let Some(issuer) = tls
@@ -166,12 +186,30 @@ fn certificates(etcd: &Etcd) -> Vec<Certificate> {
             names::issued_server_secret(&name),
             names::issued_client_secret(&name),
         );
-        certificates.push(certificate(etcd, server, issuer, server_certificate(etcd)));
-        certificates.push(certificate(etcd, client, issuer, client_certificate(etcd)));
+        certificates.push(certificate(
+            etcd,
+            server,
+            "server",
+            issuer,
+            server_certificate(etcd, cluster_domain),
+        ));
+        certificates.push(certificate(
+            etcd,
+            client,
+            "client",
+            issuer,
+            client_certificate(etcd),
+        ));
     }
     if let Some(issuer) = tls.peer_url_tls.as_ref().and_then(|tls| tls.issuer_ref.as_ref()) {
         let peer = names::issued_peer_secret(&name);
-        certificates.push(certificate(etcd, peer, issuer, peer_certificate(etcd)));
+        certificates.push(certificate(
+            etcd,
+            peer,
+            "peer",
+            issuer,
+            peer_certificate(etcd, cluster_domain),
+        ));
     }
     certificates
 }
@@ -179,6 +217,7 @@ fn certificates(etcd: &Etcd) -> Vec<Certificate> {
 fn certificate(
     etcd: &Etcd,
     name: String,
+    role: &str,
     issuer: &IssuerReference,
     spec: pki::CertificateSpec,
 ) -> Certificate {
@@ -196,7 +235,8 @@ fn certificate(
         spec: CertificateRequest {
             secret_name: name,
             issuer_ref: issuer.clone(),
-            common_name: spec.common_name,
+            // Vault only signs common names that have the form of a host name.
+            common_name: format!("{}-{role}", etcd.name_any()),
             dns_names,
             ip_addresses,
             usages: usages.iter().map(|usage| (*usage).to_owned()).collect(),

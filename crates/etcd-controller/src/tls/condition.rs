@@ -12,6 +12,7 @@ use kube::ResourceExt as _;
 
 use crate::{
     cluster::{RotationStep, Tls},
+    etcd_version::EtcdVersion,
     observe::{
         certificate_sources::{
             CertificateSource, PortSources, ValueSource, of_client_port, of_peer_port, of_steward_port,
@@ -23,6 +24,9 @@ use crate::{
 
 /// A certificate is about to expire if less than a tenth of its validity is left, but not earlier than this.
 const MAX_NOTICE_SECONDS: i64 = 14 * 24 * 60 * 60;
+
+const SKIP_IS_IGNORED: &str = "etcd 3.5 ignores spec.etcd.peerUrlTls.skipClientSANVerification, and checks the names of \
+                               its peers: remove the field, or use etcd 3.6";
 
 /// Certificates of one port, and what that of its server must be valid for.
 struct PortRequirements {
@@ -65,6 +69,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
         let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
         let waiting = rotation.filter(|rotation| rotation.step != RotationStep::Refused);
         texts.extend(waiting.map(ToString::to_string));
+        texts.extend(is_skip_ignored(etcd).then(|| SKIP_IS_IGNORED.to_owned()));
         Condition::new(
             condition::TYPE,
             ConditionStatus::False,
@@ -80,6 +85,13 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
             ConditionStatus::True,
             condition::ROTATING,
             message,
+        )
+    } else if is_skip_ignored(etcd) {
+        Condition::new(
+            condition::TYPE,
+            ConditionStatus::True,
+            condition::OPTION_IGNORED,
+            SKIP_IS_IGNORED,
         )
     } else {
         let expiry = Timestamp::from_second(first_expiry).unwrap_or(Timestamp::MAX);
@@ -115,6 +127,18 @@ pub(crate) fn hosts(etcd: &Etcd) -> [Vec<String>; 2] {
     [clients, pods]
 }
 
+fn wants_skip(etcd: &Etcd) -> bool {
+    let peer_tls = etcd.spec.etcd.peer_url_tls.as_ref();
+    peer_tls.and_then(|tls| tls.skip_client_san_verification) == Some(true)
+}
+
+/// Whether `skipClientSANVerification` is set in vain: before 3.6, etcd's configuration file has no such option.
+pub(super) fn is_skip_ignored(etcd: &Etcd) -> bool {
+    let wanted = etcd.spec.etcd.image.as_deref().and_then(EtcdVersion::of_image);
+    let mut versions = [wanted, EtcdVersion::running(etcd)].into_iter().flatten();
+    wants_skip(etcd) && versions.any(|version| (version.major, version.minor) < (3, 6))
+}
+
 fn ports(etcd: &Etcd) -> Vec<PortRequirements> {
     let [clients, peers] = hosts(etcd);
     let client_port = of_client_port(etcd);
@@ -125,8 +149,7 @@ fn ports(etcd: &Etcd) -> Vec<PortRequirements> {
     } else {
         CertificateRole::Server
     };
-    let peer_tls = etcd.spec.etcd.peer_url_tls.as_ref();
-    let skips_names = peer_tls.and_then(|tls| tls.skip_client_san_verification) == Some(true);
+    let skips_names = wants_skip(etcd) && !is_skip_ignored(etcd);
     let has_peers = peers.len() > 1 && !skips_names;
     let ports = [
         (client_port, role, clients, false),

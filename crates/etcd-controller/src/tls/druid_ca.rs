@@ -124,7 +124,12 @@ impl DruidCa {
     }
 
     /// Applies the certificates of an Etcd's stewards and users.
-    pub(crate) async fn apply_for_cluster(&self, etcd: &Etcd, tls: &Tls) -> Result<(), CertificateError> {
+    pub(crate) async fn apply_for_cluster(
+        &self,
+        etcd: &Etcd,
+        tls: &Tls,
+        cluster_domain: &str,
+    ) -> Result<(), CertificateError> {
         let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
         let cas = self.cas();
         let ca = cas.trusted();
@@ -137,7 +142,8 @@ impl DruidCa {
         let certified = |existing: Option<&Secret>, spec: &CertificateSpec| {
             cas.current_or_new(existing.and_then(certified_key), spec, Timestamp::now())
         };
-        let [(client_secret, client), (steward_secret, steward)] = of_stewards(&name, &namespace);
+        let [(client_secret, client), (steward_secret, steward)] =
+            of_stewards(&name, &namespace, cluster_domain);
         self.apply_for_etcd(etcd, &client_secret, |existing| {
             let certified = certified(existing, &client)?;
             Ok(secrets::steward_client(etcd, &ca, &certified))
@@ -154,7 +160,11 @@ impl DruidCa {
 
     /// Renews the certificates of an Etcd's stewards and users where nothing else of the Etcd can be applied: a replacement
     /// of the CA waits for all stewards. Nothing is created.
-    pub(crate) async fn sync_ca_bundle(&self, etcd: &Etcd) -> Result<(), CertificateError> {
+    pub(crate) async fn sync_ca_bundle(
+        &self,
+        etcd: &Etcd,
+        cluster_domain: &str,
+    ) -> Result<(), CertificateError> {
         let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
         let cas = self.cas();
         let ca = cas.trusted();
@@ -164,7 +174,7 @@ impl DruidCa {
         if self.checked.lock().get(&key).is_some_and(is_checked) {
             return Ok(());
         }
-        for (secret, spec) in of_stewards(&name, &namespace) {
+        for (secret, spec) in of_stewards(&name, &namespace, cluster_domain) {
             let existing = self.read(&namespace, &secret).await?;
             let Some(existing) = existing.filter(|existing| is_controlled_by(existing, etcd)) else {
                 continue;
@@ -235,7 +245,7 @@ impl DruidCa {
 
 /// The Secrets of an Etcd with certificates of the CA. The users' one comes first: when the stewards have followed a
 /// change, their users have it too.
-fn of_stewards(etcd: &str, namespace: &str) -> [(String, CertificateSpec); 2] {
+fn of_stewards(etcd: &str, namespace: &str, cluster_domain: &str) -> [(String, CertificateSpec); 2] {
     [
         (
             names::steward_client_secret(etcd),
@@ -243,7 +253,7 @@ fn of_stewards(etcd: &str, namespace: &str) -> [(String, CertificateSpec); 2] {
         ),
         (
             names::steward_tls_secret(etcd),
-            CertificateSpec::steward(etcd, namespace),
+            CertificateSpec::steward(etcd, namespace, cluster_domain),
         ),
     ]
 }

@@ -3,19 +3,25 @@
 
 use std::net::IpAddr;
 
-use api::{labels::component, names, steward::tls, v1alpha1::Etcd};
+use api::{
+    labels::{annotation::ROTATED_FOR_MANIFEST, component},
+    names,
+    steward::tls,
+    v1alpha1::Etcd,
+};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::ResourceExt as _;
-use operator::Context;
+use kube::{Api, ResourceExt as _};
+use operator::{Context, RequestError, request_error};
 use tracing::info;
 
+use super::ca_request::{Handling, has_record};
 use crate::{
     children::{apply_secret, child_meta},
     cluster::SecretData,
     error::{CertificateError, ReconcileError},
     observe::dereference::Referenced,
-    operation::{clear, requested_ca_operation},
+    operation::{clear, has_ca_request},
     ownership::{Ownership, ownership},
     pki::{
         CertificateSpec, CertifiedKey, PkiError, Usage,
@@ -44,35 +50,47 @@ pub(crate) async fn renew_managed_tls(
     etcd: &Etcd,
     referenced: &mut Referenced,
 ) -> Result<(), ReconcileError> {
-    let request = requested_ca_operation(etcd);
-    let ports = ports(etcd);
-    if ports.is_empty() {
-        if let Some((_, operation)) = request {
-            let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
-            let events = &context.events;
-            events.warning(etcd, "RotateCA", "NotManaged", note).await;
-            clear(&context.client, etcd, operation).await?;
-        }
-        return Ok(());
-    }
     let mut secret = empty_secret(etcd);
     let name = secret.name_any();
-    let existing = referenced.secrets.remove(&name);
-    let is_own = |existing: &&Secret| matches!(ownership(*existing, &secret), Ok(Ownership::Current));
-    let stored = existing
-        .as_ref()
-        .filter(is_own)
-        .and_then(|secret| secret.data.as_ref());
-    let ca_request = request.map(|(request, _)| request);
-    let data = renewed(&ports, stored, ca_request, referenced.read_at);
-    secret.data = Some(data.map_err(CertificateError::from)?);
-    apply_secret(context, &secret, existing.as_ref()).await?;
-    referenced.secrets.insert(name, secret);
-    if let Some((_, operation)) = request {
-        info!(operation, "changed the CAs of this Etcd");
+    let existing = referenced.secrets.get(&name);
+    let own = existing.filter(|existing| matches!(ownership(*existing, &secret), Ok(Ownership::Current)));
+    let handling = handling(context, etcd, own).await?;
+    let ports = ports(etcd, &context.platform.cluster_domain);
+    if !ports.is_empty() {
+        let stored = own.and_then(|own| own.data.as_ref());
+        let data = renewed(&ports, stored, handling.request, referenced.read_at);
+        secret.data = Some(data.map_err(CertificateError::from)?);
+        if handling.records_rotation {
+            secret
+                .annotations_mut()
+                .insert(ROTATED_FOR_MANIFEST.to_owned(), "true".to_owned());
+        }
+        apply_secret(context, &secret, existing).await?;
+        if let Some(request) = handling.request.filter(|_| stored != secret.data.as_ref()) {
+            info!(?request, "changed the CAs of this Etcd");
+        }
+        referenced.secrets.insert(name, secret);
+    } else if handling.request.is_some() {
+        let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
+        context.events.warning(etcd, "RotateCA", "NotManaged", note).await;
+    }
+    if let Some(operation) = handling.clears {
         clear(&context.client, etcd, operation).await?;
     }
     Ok(())
+}
+
+/// Reads the Etcd again if it has to do with a request: the cache doesn't keep who has set an annotation.
+async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Result<Handling, RequestError> {
+    if !has_ca_request(etcd) && !secret.is_some_and(has_record) {
+        return Ok(Handling::default());
+    }
+    let api = Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace().unwrap_or_default());
+    let live = api
+        .get(&etcd.name_any())
+        .await
+        .map_err(request_error("read the Etcd"))?;
+    Ok(Handling::of(&live.metadata, secret))
 }
 
 fn empty_secret(etcd: &Etcd) -> Secret {
@@ -84,7 +102,7 @@ fn empty_secret(etcd: &Etcd) -> Secret {
 }
 
 /// The ports whose certificates Druid makes. Each has a CA of its own: clients must not pass for members.
-fn ports(etcd: &Etcd) -> Vec<ManagedPort> {
+fn ports(etcd: &Etcd, cluster_domain: &str) -> Vec<ManagedPort> {
     let (client_tls, peer_tls) = (
         etcd.spec.etcd.client_url_tls.as_ref(),
         etcd.spec.etcd.peer_url_tls.as_ref(),
@@ -97,7 +115,7 @@ fn ports(etcd: &Etcd) -> Vec<ManagedPort> {
             certificates: vec![
                 (
                     (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY),
-                    server_certificate(etcd),
+                    server_certificate(etcd, cluster_domain),
                 ),
                 ((tls::CLIENT_CERT, tls::CLIENT_KEY), client_certificate(etcd)),
             ],
@@ -107,18 +125,33 @@ fn ports(etcd: &Etcd) -> Vec<ManagedPort> {
         ports.push(ManagedPort {
             ca: ("peer-authority.crt", "peer-authority.key"),
             trusted: tls::PEER_CA,
-            certificates: vec![((tls::PEER_CERT, tls::PEER_KEY), peer_certificate(etcd))],
+            certificates: vec![(
+                (tls::PEER_CERT, tls::PEER_KEY),
+                peer_certificate(etcd, cluster_domain),
+            )],
         });
     }
     ports
 }
 
 /// The certificate that etcd presents to its clients.
-pub(crate) fn server_certificate(etcd: &Etcd) -> CertificateSpec {
+pub(crate) fn server_certificate(etcd: &Etcd, cluster_domain: &str) -> CertificateSpec {
     let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let mut names = server_hosts(&name, &namespace, cluster_domain);
+    let additional = etcd
+        .spec
+        .etcd
+        .client_url_tls
+        .iter()
+        .flat_map(|tls| &tls.additional_names);
+    for host in additional.map(|host| canonical(host)) {
+        if !names.contains(&host) {
+            names.push(host);
+        }
+    }
     CertificateSpec {
         common_name: format!("server of {name}"),
-        names: server_hosts(&name, &namespace),
+        names,
         usage: Usage::Server,
     }
 }
@@ -133,19 +166,19 @@ pub(crate) fn client_certificate(etcd: &Etcd) -> CertificateSpec {
 }
 
 /// The certificate that members present to each other.
-pub(crate) fn peer_certificate(etcd: &Etcd) -> CertificateSpec {
+pub(crate) fn peer_certificate(etcd: &Etcd, cluster_domain: &str) -> CertificateSpec {
     CertificateSpec {
         common_name: format!("member of {}", etcd.name_any()),
-        names: peer_hosts(etcd),
+        names: peer_hosts(etcd, cluster_domain),
         usage: Usage::Server,
     }
 }
 
 /// The names in the peers' certificate. etcd looks up the name of a peer that connects, and compares it with the
-/// wildcards. If the Kubernetes cluster has an unusual domain, that fails, and etcd resolves the other names.
-fn peer_hosts(etcd: &Etcd) -> Vec<String> {
+/// wildcards. If the Kubernetes cluster has another domain, that fails, and etcd resolves the other names.
+fn peer_hosts(etcd: &Etcd, cluster_domain: &str) -> Vec<String> {
     let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
-    let mut hosts = pod_hosts(&name, &namespace).to_vec();
+    let mut hosts = pod_hosts(&name, &namespace, cluster_domain).to_vec();
     hosts.extend((0..MAX_MEMBERS).map(|ordinal| names::pod_host(&name, &namespace, ordinal)));
     let additional = etcd.spec.etcd.additional_advertise_peer_urls.iter();
     let additional = additional.flat_map(|member| &member.urls);
@@ -155,13 +188,17 @@ fn peer_hosts(etcd: &Etcd) -> Vec<String> {
     hosts
 }
 
-/// The host in a URL, an IP address as certificates have it.
+/// The host in a URL.
 fn host(url: &str) -> Option<String> {
     let (_, rest) = url.split_once("://")?;
     let (host, _port) = rest.split('/').next()?.rsplit_once(':')?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let address = host.parse::<IpAddr>().map(|address| address.to_string());
-    Some(address.unwrap_or_else(|_| host.to_owned()))
+    Some(canonical(host.trim_start_matches('[').trim_end_matches(']')))
+}
+
+/// A host as it is read from a certificate. An IPv6 address has many spellings.
+fn canonical(host: &str) -> String {
+    host.parse::<IpAddr>()
+        .map_or_else(|_| host.to_owned(), |address| address.to_string())
 }
 
 /// What the Secret is to contain.

@@ -95,7 +95,7 @@ pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     };
     let now = referenced.read_at.as_second();
     let [clients, mut peers] = condition::hosts(etcd);
-    if tls.skip_peer_san_verification {
+    if tls.skip_peer_san_verification && !condition::is_skip_ignored(etcd) {
         // One shows whether the name is right, and etcd doesn't compare the names with addresses.
         peers.truncate(1);
     }

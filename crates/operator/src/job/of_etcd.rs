@@ -49,6 +49,11 @@ impl StewardJob {
             pod_labels: etcd.spec.labels.clone(),
             pod_annotations: etcd.spec.annotations.clone(),
             pod: PodSpec {
+                tolerations: etcd
+                    .spec
+                    .scheduling_constraints
+                    .as_ref()
+                    .map(|own| own.tolerations.clone()),
                 service_account_name: Some(names::service_account(&etcd.name_any())),
                 affinity: is_local.then(|| near_members(etcd)),
                 ..PodSpec::default()

@@ -68,7 +68,7 @@ impl Handler for EtcdCopyBackups {
 
 impl EtcdCopyBackups {
     async fn job(&self, task: &EtcdOpsTask, config: &EtcdCopyBackupsConfig) -> Result<StewardJob, TaskError> {
-        let TaskJobs { client, images } = &self.0;
+        let TaskJobs { client, images, .. } = &self.0;
         let mut job = StewardJob {
             image: images.steward.clone(),
             args: args(config),
@@ -77,6 +77,7 @@ impl EtcdCopyBackups {
             pod: PodSpec {
                 service_account_name: Some(self.service_account(task, config).await?),
                 node_selector: Some(config.node_selector.clone()),
+                tolerations: Some(config.tolerations.clone()),
                 image_pull_secrets: Some([&images.pull_secrets[..], &config.image_pull_secrets].concat()),
                 ..PodSpec::default()
             },

@@ -14,6 +14,7 @@ use kube::{Api, Client, ResourceExt as _};
 use operator::{
     children::{create, delete, is_controlled_by},
     job::{JobResult, STARTUP_TIME, StewardJob, blocked, is_ready, is_running, pods_of, report_of},
+    platform::Platform,
     request_error,
 };
 use service::job_report::JobReport;
@@ -38,6 +39,7 @@ pub(crate) type JobFlow = ControlFlow<Execution, Option<JobReport>>;
 pub(crate) struct TaskJobs {
     pub(crate) client: Client,
     pub(crate) images: Images,
+    pub(crate) platform: Platform,
 }
 
 /// The name of the task's Job. It is the value of a label, too.
@@ -62,7 +64,9 @@ impl TaskJobs {
                 retries: RETRIES,
                 ..wanted.await?
             };
-            if !create(&self.client, &job.build(&name, component::TASK_JOB, task)).await? {
+            let job = job.build(&name, component::TASK_JOB, task);
+            let job = self.platform.adapt_job(&self.client, job).await?;
+            if !create(&self.client, &job).await? {
                 let message = format!("Job {name} belongs to something else: waiting until it is deleted");
                 return Err(TaskError::transient(ERROR_CODE, "JobExists", message));
             }

@@ -362,6 +362,24 @@ spec:
                         - fieldPath: .immutability
                           message: "providers Local and Swift can't protect objects from deletion: remove immutability"
                           rule: "!has(self.immutability) || !has(self.provider) || !(self.provider in ['Local', 'local', 'Swift', 'swift', 'openstack'])"
+                      tolerations:
+                        description: Taints that the Job's pod tolerates.
+                        items:
+                          properties:
+                            effect:
+                              type: string
+                            key:
+                              type: string
+                            operator:
+                              type: string
+                            tolerationSeconds:
+                              format: int64
+                              type: integer
+                            value:
+                              type: string
+                          type: object
+                        maxItems: 64
+                        type: array
                       verify:
                         description: "Reads each uploaded object back from the target. The source's objects, and those that the target had before, are always verified. Default: true."
                         type: boolean

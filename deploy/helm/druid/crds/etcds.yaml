@@ -1091,6 +1091,13 @@ spec:
                             (self.all(name,
                             name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
                             name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                      ipFamilyPolicy:
+                        description: "Whether the Service has addresses of IPv4 and IPv6: `SingleStack`, `PreferDualStack` or `RequireDualStack`. Default: a new Service has one address, and an existing one keeps what it has."
+                        enum:
+                        - SingleStack
+                        - PreferDualStack
+                        - RequireDualStack
+                        type: string
                       labels:
                         additionalProperties:
                           maxLength: 63
@@ -1125,6 +1132,20 @@ spec:
                   clientUrlTls:
                     description: Certificates of the client port. Unset serves plain HTTP.
                     properties:
+                      additionalNames:
+                        description: >-
+                          Further DNS names and IP addresses in the server's certificate, such as those
+                          of a load balancer. Needs `managed` or `issuerRef`.
+                        items:
+                          maxLength: 253
+                          type: string
+                          x-kubernetes-validations:
+                          - message: must be an IP address or a DNS name in lower case, without a scheme or a port
+                            rule: >-
+                              isIP(self) ||
+                              self.matches('^([*][.])?[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$')
+                        maxItems: 32
+                        type: array
                       clientTLSSecretRef:
                         description: >-
                           Secret with the certificate that Druid presents as a client (keys `tls.crt` and
@@ -1262,6 +1283,17 @@ spec:
                         !has(self.serverTLSSecretRef) || has(self.clientTLSSecretRef)) ||
                         !(has(oldSelf.managed) || has(oldSelf.issuerRef) || !has(oldSelf.tlsCASecretRef) ||
                         !has(oldSelf.serverTLSSecretRef) || has(oldSelf.clientTLSSecretRef))
+                    - fieldPath: .additionalNames
+                      message: "needs managed or issuerRef: put the names into your own certificate instead"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (!has(self.additionalNames) || has(self.managed) ||
+                        has(self.issuerRef))
+                    - fieldPath: .additionalNames
+                      message: "needs managed or issuerRef: put the names into your own certificate instead"
+                      rule: >-
+                        (!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)) ||
+                        !(!has(oldSelf.additionalNames) || has(oldSelf.managed) || has(oldSelf.issuerRef))
                   defragmentationSchedule:
                     description: "When members are defragmented, one after the other, the leader last, if that reclaims space. Default: `0 0 */3 * *`."
                     maxLength: 128
@@ -1421,7 +1453,7 @@ spec:
                             (has(self.name) && self.name != '') || !(has(oldSelf.name) && oldSelf.name !=
                             '')
                       skipClientSANVerification:
-                        description: "Doesn't check that a peer's certificate names the address that it dials from. Default: false."
+                        description: "Doesn't check that a peer's certificate names the address that it dials from. etcd 3.5 ignores it. Default: false."
                         type: boolean
                       tlsCASecretRef:
                         description: Secret with the bundle of CA certificates that both sides are checked against.
@@ -1486,7 +1518,7 @@ spec:
                     - message: "must be at least 16Mi, since at its quota, etcd refuses all writes: is the unit missing?"
                       rule: "!isQuantity(string(self)) || string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('16Mi'))"
                   resources:
-                    description: "Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, no limits."
+                    description: "Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, and only the limits that a ResourceQuota requires."
                     properties:
                       claims:
                         items:
@@ -1730,13 +1762,15 @@ spec:
                 - message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
                   rule: self <= 0 || (self < 10 && self % 2 == 1)
               runAsRoot:
-                description: "Runs the containers as root. Default: false, they run as user and group 65532."
+                description: "Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns."
                 type: boolean
               schedulingConstraints:
                 description: Where pods may run.
                 properties:
                   affinity:
-                    description: "Affinity of the pods. Default: none; spread members over nodes and zones with it."
+                    description: >-
+                      Affinity of the pods. Without `podAffinity`, `podAntiAffinity` and
+                      `topologySpreadConstraints`, the members of a new Etcd prefer different nodes and zones.
                     properties:
                       nodeAffinity:
                         properties:
@@ -2122,6 +2156,24 @@ spec:
                             type: array
                         type: object
                     type: object
+                  tolerations:
+                    description: "Taints that the members and their Jobs tolerate. Default: none."
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 64
+                    type: array
                   topologySpreadConstraints:
                     description: "How pods spread over the topology. Default: none."
                     items:
@@ -2197,6 +2249,31 @@ spec:
                     additionalProperties:
                       type: string
                     type: object
+                type: object
+              serviceAccount:
+                description: >-
+                  The ServiceAccount of the members and of their Jobs. It has the name of the
+                  Etcd.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      Annotations of the ServiceAccount, such as that of a cloud identity. A change
+                      replaces the pods.
+                    maxProperties: 256
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (self.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      rule: >-
+                        (self.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
                 type: object
               sharedConfig:
                 description: Settings that etcd and its backup share.

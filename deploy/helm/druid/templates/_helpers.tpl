@@ -1,8 +1,13 @@
 {{- define "druid.labels" -}}
-helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
-app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
+helm.sh/chart: {{ include "druid.labelValue" (printf "%s-%s" .root.Chart.Name .root.Chart.Version) }}
+app.kubernetes.io/version: {{ include "druid.labelValue" .root.Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .root.Release.Service }}
 {{ include "druid.selector" . }}
+{{- end }}
+
+{{/* A version may have build metadata after a `+`, which neither labels nor tags allow. */}}
+{{- define "druid.labelValue" -}}
+{{ replace "+" "_" . | trunc 63 | trimAll "-_." | quote }}
 {{- end }}
 
 {{- define "druid.selector" -}}
@@ -11,7 +16,7 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 {{- end }}
 
 {{- define "druid.tag" -}}
-{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.tag | default (splitList "+" .Chart.AppVersion | first) }}
 {{- end }}
 
 {{- define "druid.steward" -}}
@@ -41,4 +46,69 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
   "server" (dict "bindAddress" "0.0.0.0" "port" 8080)
   "telemetry" $telemetry
   "controller" $config) }}
+{{- with .root.Values.platform }}
+platform: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The image of one controller. The registry is replaced as the controllers do it for members and Jobs. */}}
+{{- define "druid.image" -}}
+{{- $image := printf "%s/%s:%s" .root.Values.image.registry .name (include "druid.tag" .root) }}
+{{- with (.root.Values.platform).imageRegistry }}
+{{- if not (hasPrefix (printf "%s/" .) $image) }}
+{{- $image = printf "%s/%s" . (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $image "") }}
+{{- end }}
+{{- end }}
+{{- $image }}
+{{- end }}
+
+{{/* What all pods of the chart share. They name no user, so that OpenShift can assign one. The images have their own. */}}
+{{- define "druid.pod" -}}
+{{- $restricted := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") -}}
+securityContext: {{- mergeOverwrite $restricted (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers of one controller's image share. */}}
+{{- define "druid.container" -}}
+image: {{ include "druid.image" . }}
+imagePullPolicy: {{ .root.Values.image.pullPolicy }}
+resources: {{- include "druid.resources" (.controller.resources | default dict) | nindent 2 }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Raises the CPU limit to the request: values that only set a large request are merged with the default limit. */}}
+{{- define "druid.resources" -}}
+{{- $resources := deepCopy . }}
+{{- if and (.requests).cpu (.limits).cpu }}
+{{- if gt (include "druid.cores" .requests.cpu | float64) (include "druid.cores" .limits.cpu | float64) }}
+{{- $_ := set $resources.limits "cpu" .requests.cpu }}
+{{- end }}
+{{- end }}
+{{- toYaml $resources }}
+{{- end }}
+
+{{- define "druid.cores" -}}
+{{ toString . | replace "m" "e-3" }}
+{{- end }}
+
+{{/* Annotations of an object that exists only while the hook runs. The argument is its place in the order. */}}
+{{- define "druid.hook" -}}
+helm.sh/hook: pre-install,pre-upgrade
+helm.sh/hook-weight: {{ quote . }}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}

@@ -36,6 +36,16 @@ use. Controllers read the Secrets of users by name, and never list them.
   verbs: [get, update]
 {{- end }}
 
+{{/* For controllers that make pods: the IDs and limits that a namespace requires. */}}
+{{- define "druid.admissionRules" -}}
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [get]
+- apiGroups: [""]
+  resources: [resourcequotas, limitranges]
+  verbs: [list]
+{{- end }}
+
 {{/* Binds the controller's ClusterRole and Role to its ServiceAccount. */}}
 {{- define "druid.roleBindings" }}
 ---

@@ -47,22 +47,10 @@ spec:
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true
-      {{- with $.Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $.Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "druid.pod" $ | nindent 6 }}
       containers:
       - name: {{ $name }}
-        image: {{ $.Values.image.registry }}/{{ $name }}:{{ include "druid.tag" $ }}
-        imagePullPolicy: {{ $.Values.image.pullPolicy }}
+        {{- include "druid.container" $ctx | nindent 8 }}
         args: [--config=/etc/druid/config.yaml]
         env:
         - name: POD_NAME
@@ -82,22 +70,11 @@ spec:
           httpGet: {path: /readyz, port: http}
           periodSeconds: 2
           timeoutSeconds: 5
-        resources: {{- toYaml $controller.resources | nindent 10 }}
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: config, mountPath: /etc/druid, readOnly: true}
       volumes:
       - name: config
         configMap: {name: {{ $name }}}
-      {{- with $.Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $.Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
       {{- with $.Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -540,6 +540,13 @@ cases:
 
 # --- The pods of copies -------------------------------------------------------------
 - {about: an amount in words, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: much}}}}, refused: must be an amount like 500m}
+- {about: a copy with tolerations, kind: EtcdCopyBackupsTask, with: {spec: {tolerations: [{operator: Exists}]}}}
+- {about: further names, kind: Etcd, with: {spec: {etcd: {clientUrlTls: {managed: {}, additionalNames: ["*.example.org", "fd00::1"]}}}}}
+- {about: a further name with a port, kind: Etcd, with: {spec: {etcd: {clientUrlTls: {managed: {}, additionalNames: ["example.org:2379"]}}}}, refused: without a scheme or a port}
+- about: further names for certificates of the user
+  kind: Etcd
+  with: {spec: {etcd: {clientUrlTls: {tlsCASecretRef: {name: a}, serverTLSSecretRef: {name: b}, clientTLSSecretRef: {name: c}, additionalNames: [example.org]}}}}
+  refused: needs managed or issuerRef
 - {about: a negative number, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -1}}}}, refused: must be an amount like 500m}
 - {about: a negative amount, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -5m}}}}, refused: must be an amount like 500m}
 - {about: a number above its limit, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: 2}, limits: {cpu: 1500m}}}}, refused: must not be larger than the limits}

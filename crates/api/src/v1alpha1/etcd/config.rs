@@ -71,7 +71,8 @@ pub struct EtcdConfig {
     /// Which metrics etcd exposes: `basic` or `extensive` (adds histograms per RPC). Default: `basic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<MetricsLevel>,
-    /// Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, no limits.
+    /// Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, and only the limits that a
+    /// ResourceQuota requires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
     pub resources: Option<ResourceRequirements>,
@@ -148,6 +149,22 @@ pub struct ClientServiceConfig {
     /// Which endpoints are preferred: `PreferSameZone`, `PreferSameNode` or `PreferClose`. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic_distribution: Option<TrafficDistribution>,
+    /// Whether the Service has addresses of IPv4 and IPv6: `SingleStack`, `PreferDualStack` or `RequireDualStack`.
+    /// Default: a new Service has one address, and an existing one keeps what it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip_family_policy: Option<IpFamilyPolicy>,
+}
+
+open_enum! {
+    /// Which families of IP addresses a Service has.
+    pub enum IpFamilyPolicy {
+        /// The first family of the Kubernetes cluster.
+        SingleStack,
+        /// Both, if the Kubernetes cluster has both.
+        PreferDualStack,
+        /// Both.
+        RequireDualStack,
+    }
 }
 
 open_enum! {

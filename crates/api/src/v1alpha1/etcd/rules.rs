@@ -229,6 +229,12 @@ pub(super) fn certificates_have_one_source() -> Rule {
     )
 }
 
+pub(super) fn additional_names_are_issued() -> Rule {
+    Rule::new("!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)")
+        .field_path(".additionalNames")
+        .message("needs managed or issuerRef: put the names into your own certificate instead")
+}
+
 pub(super) fn steward_has_a_client_certificate() -> Rule {
     Rule::new(
         "has(self.managed) || has(self.issuerRef) || !has(self.tlsCASecretRef) \

@@ -5,7 +5,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules;
-use crate::{schema::object_name, v1alpha1::SecretReference};
+use crate::{
+    schema::{hosts, object_name},
+    tolerant::null_as_default,
+    v1alpha1::SecretReference,
+};
 
 /// Certificates of the client port: those in the named Secrets, `managed` ones, or those of an issuer.
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
@@ -13,7 +17,8 @@ use crate::{schema::object_name, v1alpha1::SecretReference};
 #[x_kube(
     validation = rules::certificates_have_a_source(),
     validation = rules::certificates_have_one_source(),
-    validation = rules::steward_has_a_client_certificate()
+    validation = rules::steward_has_a_client_certificate(),
+    validation = rules::additional_names_are_issued()
 )]
 pub struct TlsConfig {
     /// Druid makes the certificates, and renews them. Clients find theirs in the Secret `<etcd>-client-tls`.
@@ -23,6 +28,11 @@ pub struct TlsConfig {
     /// same Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerReference>,
+    /// Further DNS names and IP addresses in the server's certificate, such as those of a load balancer. Needs `managed`
+    /// or `issuerRef`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "hosts")]
+    pub additional_names: Vec<String>,
     /// Secret with the bundle of CA certificates that both sides are checked against.
     #[serde(rename = "tlsCASecretRef", default, skip_serializing_if = "Option::is_none")]
     pub tls_ca_secret_ref: Option<SecretKeyReference>,
@@ -93,7 +103,7 @@ pub struct PeerTlsConfig {
     /// Ignored: peers present their server certificate.
     #[serde(rename = "clientTLSSecretRef", default, skip_serializing_if = "Option::is_none")]
     pub client_tls_secret_ref: Option<UnusedSecretReference>,
-    /// Doesn't check that a peer's certificate names the address that it dials from. Default: false.
+    /// Doesn't check that a peer's certificate names the address that it dials from. etcd 3.5 ignores it. Default: false.
     #[serde(rename = "skipClientSANVerification", default, skip_serializing_if = "Option::is_none")]
     pub skip_client_san_verification: Option<bool>,
 }

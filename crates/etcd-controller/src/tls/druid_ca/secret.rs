@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::{
-    labels::annotation::{AUTHORITY_ROTATION, OPERATION, OPERATION_DROP_OLD_CA, OPERATION_ROTATE_CA},
+    labels::annotation::{AUTHORITY_ROTATION, OPERATION, OPERATION_LEGACY, ROTATED_FOR_MANIFEST},
     names,
 };
 use jiff::Timestamp;
@@ -24,7 +24,10 @@ use crate::{
         ca_set::{CaRequest, CaSet, CaStep},
         check::Bundle,
     },
-    tls::secrets::tls_data,
+    tls::{
+        ca_request::{Handling, has_record},
+        secrets::tls_data,
+    },
 };
 
 /// Names that a message lists. There may be thousands.
@@ -50,7 +53,14 @@ pub(super) async fn advance(
     loop {
         let now = Timestamp::now();
         let secret = read(api, names::DRUID_CA_SECRET).await?;
-        let request = secret.as_ref().and_then(requested);
+        let handling = secret
+            .as_ref()
+            .map(|secret| Handling::of(&secret.metadata, Some(secret)));
+        let Handling {
+            request,
+            clears,
+            records_rotation,
+        } = handling.unwrap_or_default();
         let stored = secret.as_ref().and_then(certified_key);
         let trusted = trusted(api, secret.as_ref()).await?;
         let mut cas = CaSet::renewed(stored, &trusted, request, now)?;
@@ -66,19 +76,12 @@ pub(super) async fn advance(
         let wanted = WantedSecret {
             data: tls_data(&cas.trusted(), cas.signing().certified_key()),
             progress: progress(&cas, &waits_for),
-            clears_request: request.is_some() && is_done,
+            clears_request: clears.is_some() && is_done,
+            records_rotation,
         };
         if wanted.write(api, namespace, secret.as_ref()).await? {
             return Ok(Advance { cas, waits_for });
         }
-    }
-}
-
-fn requested(secret: &Secret) -> Option<CaRequest> {
-    match secret.annotations().get(OPERATION)?.as_str() {
-        OPERATION_ROTATE_CA => Some(CaRequest::Rotate),
-        OPERATION_DROP_OLD_CA => Some(CaRequest::DropOld),
-        _ => None,
     }
 }
 
@@ -120,6 +123,7 @@ struct WantedSecret {
     data: SecretData,
     progress: Option<String>,
     clears_request: bool,
+    records_rotation: bool,
 }
 
 impl WantedSecret {
@@ -142,9 +146,12 @@ impl WantedSecret {
             }
             Some(existing) if !self.changes(existing) => return Ok(true),
             Some(existing) => {
-                let mut annotations = BTreeMap::from([(AUTHORITY_ROTATION, self.progress.as_deref())]);
+                let mut annotations = BTreeMap::from([
+                    (AUTHORITY_ROTATION, self.progress.as_deref()),
+                    (ROTATED_FOR_MANIFEST, self.records_rotation.then_some("true")),
+                ]);
                 if self.clears_request {
-                    annotations.insert(OPERATION, None);
+                    annotations.extend([(OPERATION, None), (OPERATION_LEGACY, None)]);
                 }
                 let version = existing.resource_version();
                 let metadata = json!({"resourceVersion": version, "annotations": annotations});
@@ -165,6 +172,7 @@ impl WantedSecret {
         let data = existing.data.as_ref();
         let is_there = |(key, value)| data.and_then(|data| data.get(key)) == Some(value);
         self.clears_request
+            || self.records_rotation != has_record(existing)
             || existing.annotations().get(AUTHORITY_ROTATION) != self.progress.as_ref()
             || !self.data.iter().all(is_there)
     }

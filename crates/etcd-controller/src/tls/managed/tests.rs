@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::tls::renewal::only_tls_settings;
 
+const DOMAIN: &str = "cluster.local";
 const CERTIFICATES: [(&str, &str); 3] = [
     (tls::CLIENT_CA, tls::CLIENT_SERVER_CERT),
     (tls::CLIENT_CA, tls::CLIENT_CERT),
@@ -25,7 +26,7 @@ fn after(days: i64) -> Timestamp {
 }
 
 fn renew(stored: Option<&SecretData>, request: Option<CaRequest>, days: i64) -> SecretData {
-    renewed(&ports(&etcd(&all())), stored, request, after(days)).unwrap()
+    renewed(&ports(&etcd(&all()), DOMAIN), stored, request, after(days)).unwrap()
 }
 
 fn bundle(data: &SecretData, key: &str) -> Bundle {
@@ -51,7 +52,7 @@ fn tls_10_certificates_have_all_names_of_the_members() {
     config["additionalAdvertisePeerURLs"] = json!([
         {"memberName": "main-0", "urls": ["https://10.0.0.1:2380", "https://[fd00:0::1]:2380", "https://lb.example.org:2380"]},
     ]);
-    let data = renewed(&ports(&etcd(&config)), None, None, after(0)).unwrap();
+    let data = renewed(&ports(&etcd(&config), DOMAIN), None, None, after(0)).unwrap();
     let has = |key: &str, host: &str| bundle(&data, key).leaf().unwrap().is_valid_for(host);
     for host in [
         "main-2.main-peer.ns.svc",
@@ -82,8 +83,11 @@ fn tls_10_hosts_of_additional_urls_stay() {
     config["additionalAdvertisePeerURLs"] =
         json!([{"memberName": "main-0", "urls": ["https://lb.example.org:2380"]}]);
     let etcd = etcd(&config);
-    assert!(peer_hosts(&etcd).contains(&"lb.example.org".to_owned()));
-    assert_eq!(peer_hosts(&only_tls_settings(&etcd)), peer_hosts(&etcd));
+    assert!(peer_hosts(&etcd, DOMAIN).contains(&"lb.example.org".to_owned()));
+    assert_eq!(
+        peer_hosts(&only_tls_settings(&etcd), DOMAIN),
+        peer_hosts(&etcd, DOMAIN)
+    );
 }
 
 /// TLS-10: the members leave a URL one after the other.
@@ -93,7 +97,7 @@ fn tls_10_a_host_that_was_replaced_stays_until_the_certificate_is_renewed() {
         let urls = [format!("https://{host}:2380")];
         let mut config = all();
         config["additionalAdvertisePeerURLs"] = json!([{"memberName": "main-0", "urls": urls}]);
-        renewed(&ports(&etcd(&config)), stored, None, after(days)).unwrap()
+        renewed(&ports(&etcd(&config), DOMAIN), stored, None, after(days)).unwrap()
     };
     let has = |data: &SecretData, host: &str| {
         let certificate = bundle(data, tls::PEER_CERT);
@@ -173,12 +177,12 @@ fn clients_have_a_week_for_the_new_authority_and_another_for_their_certificate()
 fn a_port_without_managed_certificates_has_none_in_the_secret() {
     let first = renew(None, None, 0);
     let config = json!({"peerUrlTls": {"managed": {}}});
-    let left = renewed(&ports(&etcd(&config)), Some(&first), None, after(1)).unwrap();
+    let left = renewed(&ports(&etcd(&config), DOMAIN), Some(&first), None, after(1)).unwrap();
     assert!(
         left.keys().all(|key| key.starts_with("peer")),
         "{:?}",
         left.keys()
     );
     assert_eq!(left[tls::PEER_CERT], first[tls::PEER_CERT]);
-    assert!(ports(&etcd(&json!({}))).is_empty());
+    assert!(ports(&etcd(&json!({})), DOMAIN).is_empty());
 }

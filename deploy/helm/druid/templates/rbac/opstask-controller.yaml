@@ -7,6 +7,7 @@ metadata:
   name: {{ include "druid.clusterRole" $controller }}
   labels: {{- include "druid.labels" $controller | nindent 4 }}
 rules:
+{{ include "druid.admissionRules" . }}
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds, etcdmembers]
   verbs: [get, list, watch]

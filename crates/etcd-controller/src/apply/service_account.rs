@@ -1,0 +1,102 @@
+//! Applies the members' ServiceAccount, or uses one that was prepared for a cloud identity. A prepared one gets neither
+//! an owner nor Druid's labels, so nothing deletes it.
+
+use api::{labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::{LocalObjectReference, ServiceAccount};
+use kube::{
+    Api, ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use operator::{Context, apply::Change, request_error};
+use serde_json::json;
+
+use crate::{
+    children::{apply_child, cached_child, kind_and_name, read},
+    error::ChildError,
+    observe::caches::Caches,
+    operation::observed_generation,
+    ownership::ownership,
+};
+
+/// Annotations that show that a ServiceAccount was prepared. Without one, it may be another application's, whose rights
+/// the members must not get.
+const SIGNS_OF_PREPARATION: [&str; 4] = [
+    "eks.amazonaws.com/role-arn",
+    "iam.gke.io/gcp-service-account",
+    "azure.workload.identity/client-id",
+    PREPARED_ACCOUNT,
+];
+
+pub(super) async fn apply_service_account(
+    context: &Context,
+    caches: &Caches,
+    etcd: &Etcd,
+    wanted: &ServiceAccount,
+) -> Result<(String, Change), ChildError> {
+    let mut existing = cached_child(&caches.service_accounts, wanted)?;
+    if existing.is_none() {
+        // A new Etcd probably has none yet: creating it saves a read.
+        if observed_generation(etcd).is_none() && context.applier.create(wanted).await? {
+            return Ok((kind_and_name(wanted), Change::Created));
+        }
+        existing = read(context, wanted).await?;
+    }
+    let wanted = ServiceAccount {
+        image_pull_secrets: pull_secrets(existing.as_ref(), wanted),
+        ..wanted.clone()
+    };
+    match existing.filter(|existing| ownership(existing, &wanted).is_err()) {
+        None => apply_child(context, &caches.service_accounts, &wanted).await,
+        Some(account) if is_prepared(&account) => Ok((
+            kind_and_name(&wanted),
+            complete(context, &account, &wanted).await?,
+        )),
+        Some(account) => Err(ChildError::UnpreparedAccount(account.name_any())),
+    }
+}
+
+/// The account `default` never is: all pods of the namespace would get the rights of the members.
+fn is_prepared(account: &ServiceAccount) -> bool {
+    account.name_any() != "default"
+        && SIGNS_OF_PREPARATION
+            .iter()
+            .any(|key| account.annotations().contains_key(*key))
+}
+
+/// The wanted pull secrets with those that others have added: their list can only be written as a whole.
+fn pull_secrets(
+    existing: Option<&ServiceAccount>,
+    wanted: &ServiceAccount,
+) -> Option<Vec<LocalObjectReference>> {
+    let mut all = existing
+        .and_then(|existing| existing.image_pull_secrets.clone())
+        .unwrap_or_default();
+    for secret in wanted.image_pull_secrets.as_ref()? {
+        if !all.contains(secret) {
+            all.push(secret.clone());
+        }
+    }
+    Some(all)
+}
+
+/// Adds the pull secrets and annotations that a prepared account lacks.
+async fn complete(
+    context: &Context,
+    account: &ServiceAccount,
+    wanted: &ServiceAccount,
+) -> Result<Change, ChildError> {
+    let mut annotations = wanted.annotations().clone();
+    annotations.extend(account.annotations().clone());
+    let present = account.image_pull_secrets.as_ref();
+    let secrets = wanted.image_pull_secrets.as_ref().or(present);
+    if annotations == *account.annotations() && secrets == present {
+        return Ok(Change::None);
+    }
+    let metadata = json!({"resourceVersion": account.resource_version(), "annotations": annotations});
+    let patch = Patch::Merge(json!({"metadata": metadata, "imagePullSecrets": secrets}));
+    Api::<ServiceAccount>::namespaced(context.client.clone(), &account.namespace().unwrap_or_default())
+        .patch(&account.name_any(), &PatchParams::default(), &patch)
+        .await
+        .map_err(request_error("complete the prepared ServiceAccount"))?;
+    Ok(Change::Updated)
+}

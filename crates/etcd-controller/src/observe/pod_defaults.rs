@@ -1,0 +1,62 @@
+//! Chooses the defaults of a new Etcd's pods, and finds those of an existing one. They are recorded, so that neither a
+//! change of the namespace nor an update of Druid gives running members another user, place or limit.
+
+use api::{labels::annotation::POD_DEFAULTS, names, v1alpha1::Etcd};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::{Resource, ResourceExt as _};
+use operator::{
+    Context, RequestError,
+    children::{controller_of, is_controlled_by},
+};
+
+use super::{
+    caches::{Caches, cached},
+    stateful_set::replicas,
+};
+use crate::cluster::{PodDefaults, ValidatedCluster};
+
+pub(crate) async fn pod_defaults(
+    context: &Context,
+    caches: &Caches,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+) -> Result<PodDefaults, RequestError> {
+    let (namespace, name) = (&cluster.namespace, &cluster.name);
+    // Either object may be missing: the StatefulSet is created again for larger volumes.
+    let set = cached(&caches.stateful_sets, namespace, &names::stateful_set(name));
+    let config = cached(&caches.config_maps, namespace, &names::config_map(name));
+    let recorded = set
+        .and_then(|set| recorded_on(&*set, etcd))
+        .or_else(|| recorded_on(&*config?, etcd));
+
+    let is_refused = cluster.applied.as_ref().is_some_and(has_no_pods);
+    let may_choose = cluster.is_forming && (recorded.is_none() || is_refused);
+    if !may_choose {
+        return Ok(recorded.unwrap_or_default());
+    }
+    let priority_class = cluster.pod.priority_class.as_deref();
+    let admission = context
+        .platform
+        .admission(&context.client, namespace, priority_class);
+    Ok(PodDefaults {
+        spread: true,
+        admission: admission.await?,
+    })
+}
+
+/// `None` for an object of another Etcd. One without an owner is about to be adopted, and its pods may be running.
+fn recorded_on(object: &impl Resource, etcd: &Etcd) -> Option<PodDefaults> {
+    let is_own = controller_of(object).is_none() || is_controlled_by(object, etcd);
+    let text = object.annotations().get(POD_DEFAULTS);
+    is_own.then(|| {
+        text.and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default()
+    })
+}
+
+/// Whether Kubernetes has tried to create pods, and there is none.
+fn has_no_pods(set: &StatefulSet) -> bool {
+    let status = set.status.as_ref();
+    replicas(set) > 0
+        && status.is_some_and(|status| status.observed_generation.is_some() && status.replicas == 0)
+}

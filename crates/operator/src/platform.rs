@@ -1,0 +1,181 @@
+//! What differs between Kubernetes clusters, and how the pods of members and Jobs are adapted to it.
+
+mod admission;
+mod limits;
+
+use k8s_openapi::{
+    api::{batch::v1::Job, core::v1::EnvVar},
+    apimachinery::pkg::api::resource::Quantity,
+};
+use kube::{Client, ResourceExt as _};
+use serde::{Deserialize, Serialize};
+
+pub use self::admission::Admission;
+use crate::{
+    pod::{containers_mut, env_var},
+    request::RequestError,
+};
+
+/// Hosts that no proxy can reach: the pod itself, Services, and the endpoints that give a pod its cloud identity.
+const NEVER_PROXIED: &str =
+    "localhost,127.0.0.1,::1,.svc,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
+
+/// The section `platform` of the configuration, the same for all controllers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Platform {
+    #[serde(rename = "userIDs")]
+    pub user_ids: UserIds,
+    pub default_limits: DefaultLimits,
+    /// Replaces the registry of every image, also of those that Etcds name. It may have a path.
+    pub image_registry: Option<String>,
+    /// URL of the HTTP proxy through which object stores are reached.
+    pub store_proxy: Option<String>,
+    /// Hosts, domains and networks of stores that are reached without the proxy.
+    pub no_proxy: Vec<String>,
+    /// The DNS domain of the Kubernetes cluster.
+    pub cluster_domain: String,
+}
+
+impl Default for Platform {
+    fn default() -> Self {
+        Self {
+            user_ids: UserIds::default(),
+            default_limits: DefaultLimits::default(),
+            image_registry: None,
+            store_proxy: None,
+            no_proxy: Vec::new(),
+            cluster_domain: "cluster.local".to_owned(),
+        }
+    }
+}
+
+/// Who chooses the user and group of pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserIds {
+    /// OpenShift, in namespaces to which it has assigned IDs. Otherwise Druid.
+    #[default]
+    Auto,
+    /// Druid.
+    Fixed,
+    /// An admission plugin: the pods name none.
+    Unset,
+}
+
+/// Limits of each container that a ResourceQuota would refuse for having none.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DefaultLimits {
+    pub cpu: Quantity,
+    pub memory: Quantity,
+}
+
+impl Default for DefaultLimits {
+    fn default() -> Self {
+        Self {
+            cpu: Quantity("500m".to_owned()),
+            memory: Quantity("1Gi".to_owned()),
+        }
+    }
+}
+
+impl Platform {
+    /// The name under which an image is pulled.
+    pub fn image(&self, image: &str) -> String {
+        let registry = self.image_registry.as_deref().unwrap_or_default();
+        let registry = registry.trim_end_matches('/');
+        if registry.is_empty() || image.starts_with(&format!("{registry}/")) {
+            return image.to_owned();
+        }
+        // Container runtimes tell a host from the first part of a path in the same way.
+        let path = match image.split_once('/') {
+            Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => path,
+            _ => image,
+        };
+        format!("{registry}/{path}")
+    }
+
+    /// The variables that lead a steward's requests to its stores through the proxy.
+    pub fn proxy_env(&self) -> Vec<EnvVar> {
+        let Some(proxy) = self.store_proxy.as_deref().filter(|url| !url.is_empty()) else {
+            return Vec::new();
+        };
+        // The kubelet expands `$(NAME)` and `$$`, which a password may contain.
+        let proxy = proxy.replace('$', "$$");
+        let mut direct = vec![NEVER_PROXIED.to_owned(), format!(".{}", self.cluster_domain)];
+        direct.extend_from_slice(&self.no_proxy);
+        vec![
+            env_var("HTTPS_PROXY", &proxy),
+            env_var("HTTP_PROXY", &proxy),
+            env_var("NO_PROXY", &direct.join(",")),
+        ]
+    }
+
+    /// Adapts a Job to the platform and to its namespace. Call it right before the Job is created.
+    pub async fn adapt_job(&self, client: &Client, mut job: Job) -> Result<Job, RequestError> {
+        let namespace = job.namespace().unwrap_or_default();
+        if let Some(pod) = job.spec.as_mut().and_then(|spec| spec.template.spec.as_mut()) {
+            self.admission(client, &namespace, pod.priority_class_name.as_deref())
+                .await?
+                .adapt(pod);
+            for container in containers_mut(pod) {
+                container.image = container.image.as_deref().map(|image| self.image(image));
+                container.env.get_or_insert_default().extend(self.proxy_env());
+            }
+        }
+        Ok(job)
+    }
+
+    /// Reads what a namespace requires of pods with this priority class.
+    pub async fn admission(
+        &self,
+        client: &Client,
+        namespace: &str,
+        priority_class: Option<&str>,
+    ) -> Result<Admission, RequestError> {
+        let user = match self.user_ids {
+            UserIds::Auto => admission::assigned_user(client, namespace).await?,
+            UserIds::Fixed => admission::User::Fixed,
+            UserIds::Unset => admission::User::Unset,
+        };
+        let DefaultLimits { cpu, memory } = self.default_limits.clone();
+        let defaults = [("cpu".to_owned(), cpu), ("memory".to_owned(), memory)].into();
+        let limits = admission::required_limits(client, namespace, priority_class, defaults).await?;
+        Ok(Admission { user, limits })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_registry_of_an_image_is_replaced() {
+        let platform = Platform {
+            image_registry: Some("mirror.example/all/".to_owned()),
+            ..Platform::default()
+        };
+        for (image, path) in [
+            ("registry.example/etcd:3.6", "etcd:3.6"),
+            ("host:5000/a/etcd@sha256:12", "a/etcd@sha256:12"),
+            ("localhost/etcd", "etcd"),
+            ("druid/etcd-steward:1", "druid/etcd-steward:1"),
+            ("etcd:3.6", "etcd:3.6"),
+            ("mirror.example/all/etcd", "etcd"),
+        ] {
+            assert_eq!(platform.image(image), format!("mirror.example/all/{path}"));
+            assert_eq!(Platform::default().image(image), image);
+        }
+    }
+
+    #[test]
+    fn the_password_of_the_proxy_is_neither_expanded_nor_logged() {
+        let platform = Platform {
+            store_proxy: Some("http://me:hush$$@proxy.example:3128".to_owned()),
+            ..Platform::default()
+        };
+        let expected = env_var("HTTPS_PROXY", "http://me:hush$$$$@proxy.example:3128");
+        assert!(platform.proxy_env().contains(&expected));
+        assert!(!crate::config::redacted(&platform).contains("hush"));
+    }
+}
