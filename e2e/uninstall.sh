@@ -25,7 +25,11 @@ after=$(k get etcd,pod,pvc,etcdmember -o jsonpath='{.items[*].metadata.uid}')
 value=$(k exec kept-0 -c etcd -- etcdctl get uninstall --print-value-only)
 [[ $value == kept ]] || fail "the key is '$value' after the chart was uninstalled"
 
+# The CRDs that an uninstalled release leaves may be those of an earlier version.
+crd=crd/etcds.druid.gardener.cloud
+kubectl patch $crd --type=json -p '[{"op": "remove", "path": "/spec/versions/0/additionalPrinterColumns"}]' >/dev/null
 e2e/install.sh >/dev/null
+[[ $(kubectl get $crd -o jsonpath='{.spec.versions[0].additionalPrinterColumns}') ]] || fail "helm hasn't updated the CRDs"
 k delete service kept-client >/dev/null
 for _ in {1..60}; do
   if k get service kept-client >/dev/null 2>&1; then back=1 && break; fi

@@ -1,0 +1,81 @@
+{{/*
+helm creates the CRDs in crds/, and never updates or deletes them. This hook updates them if the cluster has others. As
+templates, they couldn't replace CRDs that an earlier chart or kubectl has created. `helm template` sees no cluster, and
+renders no hook: tools that use it apply crds/ themselves.
+*/}}
+{{- $program := "" }}
+{{- range $name, $controller := .Values.controllers }}
+{{- if $controller.enabled }}{{ $program = $name }}{{ end }}
+{{- end }}
+{{- $names := list }}
+{{- $installed := false }}
+{{- $outdated := false }}
+{{- if ne (toString .Values.upgradeCRDs) "false" }}
+{{- range $path, $_ := .Files.Glob "crds/*.yaml" }}
+{{- $crd := $.Files.Get $path | fromYaml }}
+{{- $live := lookup $crd.apiVersion $crd.kind "" $crd.metadata.name }}
+{{- $names = append $names $crd.metadata.name }}
+{{- $installed = or $installed (not (empty $live)) }}
+{{- $outdated = or $outdated (ne (toJson $crd.spec.versions) (toJson (dig "spec" "versions" list $live))) }}
+{{- end }}
+{{- end }}
+{{- if and $program $installed $outdated }}
+{{- $ctx := dict "root" $ "name" "crds" }}
+{{- $name := include "druid.clusterRole" $ctx | trunc 63 | trimSuffix "-" }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+  annotations: {{- include "druid.hook" 0 | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+  annotations: {{- include "druid.hook" 0 | nindent 4 }}
+rules:
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions]
+  resourceNames: {{ toJson $names }}
+  verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+  annotations: {{- include "druid.hook" 1 | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
+subjects:
+- {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+  annotations: {{- include "druid.hook" 2 | nindent 4 }}
+spec:
+  backoffLimit: 3
+  template:
+    metadata:
+      # The sidecar of a mesh would keep the Job from ending.
+      labels: {{- merge (dict "sidecar.istio.io/inject" "false") (include "druid.selector" $ctx | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      annotations: {{- merge (dict "linkerd.io/inject" "disabled") (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
+    spec:
+      serviceAccountName: {{ $name }}
+      restartPolicy: Never
+      {{- include "druid.pod" $ | nindent 6 }}
+      {{- with (.Values.affinity).nodeAffinity }}
+      affinity: {nodeAffinity: {{ toJson . }}}
+      {{- end }}
+      containers:
+      - name: apply-crds
+        args: [apply-crds]
+        {{- include "druid.container" (dict "root" $ "name" $program "controller" (get .Values.controllers $program)) | nindent 8 }}
+{{- end }}
