@@ -38,6 +38,8 @@ check:
 [group("tests")]
 test: check build
     e2e/lint-chart.sh
+    {{ tools }} actionlint
+    actionlint
     e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker
     just up
     {{ cluster }}/stores.sh up gcs azurite
@@ -108,6 +110,12 @@ fresh *args:
 build:
     {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
     cargo build --workspace --bins
+
+# The chart's package, the images and the command lines, with checksums, in target/dist. `release dev` doesn't optimize
+[group("code")]
+release profile="":
+    {{ tools }} helm
+    deploy/release.sh {{ profile }}
 
 # Format all code
 [group("code")]

@@ -14,17 +14,16 @@ for name; do
   if [[ $name == druid ]]; then names+=("${programs[@]}"); else names+=("$name"); fi
 done
 set -- "${names[@]}"
-certificates=/etc/ssl/certs/ca-certificates.crt
-[[ -f $certificates ]] || die "install ca-certificates"
+[[ -f $CA_CERTIFICATES ]] || die "install ca-certificates"
 
 program() { # program NAME: its image
   local file files=("$built/$1")
   if [[ $1 == etcd-steward ]]; then files+=("$built/etcd-launcher"); fi
   for file in "${files[@]}"; do
     [[ -f $file ]] || die "there is no $file: cargo build --workspace"
-    if [[ $(readelf -lW "$file") == *INTERP* ]]; then die "$file is not a static program: see .cargo/config.toml"; fi
+    need_static "$file"
   done
-  IMAGE_USER=65532 IMAGE_STRIP=1 "$HERE/image.sh" "druid/$1:dev" "[\"/$1\"]" "${files[@]/%/=/}" "$certificates=$certificates"
+  IMAGE_USER=65532 IMAGE_STRIP=1 "$HERE/image.sh" "druid/$1:dev" "[\"/$1\"]" "${files[@]/%/=/}" "$CA_CERTIFICATES=$CA_CERTIFICATES"
 }
 
 plain_etcd() { # plain_etcd MINOR
