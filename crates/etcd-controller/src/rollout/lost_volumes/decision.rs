@@ -11,6 +11,8 @@ pub(super) struct MemberVolume {
     pub(super) name: String,
     pub(super) ordinal: u32,
     pub(super) serves: bool,
+    /// Whether its steward runs, and the cluster doesn't take it as a learner.
+    pub(super) waits_to_join: bool,
     pub(super) volume: Volume,
     /// Since when its volume is known to be lost. It stays until the member serves again.
     pub(super) lost_since: Option<Timestamp>,
@@ -76,7 +78,9 @@ pub(super) fn next_step(members: &[MemberVolume], wait: Option<Duration>, now: T
     if let Some(new) = members.iter().filter(is_lost).find(|member| !is_recorded(member)) {
         return VolumeStep::Record(new);
     }
-    if let Some(other) = members.iter().filter(is_recorded).find(|member| !is_lost(member)) {
+    // Older patch releases of etcd add no learner while a voter is down, so the next lost member has to be removed first.
+    let is_starting = |member: &&MemberVolume| !is_lost(member) && !member.waits_to_join;
+    if let Some(other) = members.iter().filter(is_recorded).find(is_starting) {
         return VolumeStep::WaitFor(other);
     }
     let has_copy = |lost: &MemberVolume| {
@@ -106,7 +110,8 @@ mod tests {
         Timestamp::from_second(minute * 60).unwrap()
     }
 
-    /// Members as words: `ok` serves, `down` doesn't, `noclaim` and `lost` as the variants; then since when the volume
+    /// Members as words: `ok` serves, `down` doesn't, `refused` waits to join,
+    /// `noclaim` and `lost` as the variants; then since when the volume
     /// is lost, in minutes, and `x` for data of another cluster or `-` for none.
     fn parse(text: &str) -> Vec<MemberVolume> {
         let member = |(ordinal, word): (usize, &str)| {
@@ -123,8 +128,9 @@ mod tests {
                 name: format!("t1-{ordinal}"),
                 ordinal: u32::try_from(ordinal).unwrap(),
                 serves: state == "ok",
+                waits_to_join: state == "refused",
                 volume: match state {
-                    "ok" | "down" => Volume::Usable,
+                    "ok" | "down" | "refused" => Volume::Usable,
                     "noclaim" => Volume::NoClaim,
                     "lost" => Volume::Lost(String::new()),
                     other => panic!("{other}"),
@@ -167,6 +173,8 @@ mod tests {
             ("ok ok ok lost30 lost", "record 4"),
             ("ok ok ok lost40 lost30", "replace 4"),
             ("ok ok ok lost30 down20", "wait for 4"),
+            ("ok ok ok lost30 refused20", "replace 3"),
+            ("ok ok ok lost55 refused20", "until 65"),
             ("ok ok ok lost30 ok20", "forget 4"),
             // Somebody has deleted the claim of a pod that waits for its node.
             ("ok noclaim ok", "delete pod 1"),

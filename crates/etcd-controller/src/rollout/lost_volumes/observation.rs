@@ -52,6 +52,8 @@ pub(super) async fn observe_volumes(
             serves: pod
                 .and_then(|pod| pod_condition(pod, "Ready"))
                 .is_some_and(|ready| ready.status == "True"),
+            waits_to_join: pod
+                .is_some_and(|pod| waits_with(condition::WAITING_TO_JOIN, pod, record.map(AsRef::as_ref))),
             volume,
             lost_since: record.and_then(|record| lost_since(record, pod)),
             cluster_id: record.and_then(|record| record.status.as_ref()?.cluster_id.clone()),
@@ -117,20 +119,25 @@ fn is_scheduled(pod: &Pod) -> bool {
 
 /// The state of a mounted volume, which is only lost if the steward can't write to it.
 fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
-    let status = record.and_then(|record| record.status.as_ref());
-    let initialized = status.and_then(|status| find_condition(&status.conditions, condition::INITIALIZED));
-    // An earlier pod may have reported it, about another volume.
-    let created = pod.metadata.creation_timestamp.as_ref();
-    let is_read_only = initialized.is_some_and(|initialized| {
-        initialized.is_false()
-            && initialized.reason == condition::VOLUME_READ_ONLY
-            && initialized.last_transition_time.as_ref() >= created
-    });
-    if is_read_only && runs_steward(pod) {
+    if waits_with(condition::VOLUME_READ_ONLY, pod, record) {
         Volume::Lost("it is mounted read-only".to_owned())
     } else {
         Volume::Usable
     }
+}
+
+/// Whether the steward in this pod reports `reason` for not starting etcd.
+fn waits_with(reason: &str, pod: &Pod, record: Option<&EtcdMember>) -> bool {
+    let status = record.and_then(|record| record.status.as_ref());
+    let initialized = status.and_then(|status| find_condition(&status.conditions, condition::INITIALIZED));
+    // An earlier pod may have reported it, about another volume.
+    let created = pod.metadata.creation_timestamp.as_ref();
+    let waits = initialized.is_some_and(|initialized| {
+        initialized.is_false()
+            && initialized.reason == reason
+            && initialized.last_transition_time.as_ref() >= created
+    });
+    waits && runs_steward(pod)
 }
 
 /// Since when a volume is lost: the recorded time, or the creation of the pod if that is later.
