@@ -201,6 +201,8 @@ pub mod member {
     pub const QUORUM_MISSING: &str = "QuorumMissing";
     /// Of `Ready`, False: etcd answers, and completes no linearizable read.
     pub const NO_QUORUM: &str = "NoQuorum";
+    /// Of `Ready`, False: the cluster has a quorum, and refuses writes because of the alarm `CORRUPT`.
+    pub const CORRUPT_ALARM: &str = "CorruptAlarm";
     pub const LEARNER: &str = "LearnerCatchingUp";
     pub const DONE: &str = "Done";
     /// Of a restoration: no member of a cluster that had formed had data left.
@@ -238,6 +240,7 @@ pub mod member {
     pub const DATA_STALE: &str = "DataStale";
     pub const DATA_LOST: &str = "DataLost";
     pub const DATA_CORRUPT: &str = "DataCorrupt";
+    pub const NEWER_DATABASE: &str = "NewerDatabase";
 
     // Of `Initialized`, False: a step failed, and is tried again.
     pub const CERTIFICATE_MISSING: &str = "CertificateMissing";

@@ -124,6 +124,8 @@ pub mod annotation {
     /// On a member's Lease: `<memberID>:<clusterID>:<index>`, the Raft index that the member is known to have
     /// stored. A volume with a lower index was put back to an earlier state.
     pub const RAFT_INDEX: &str = "druid.gardener.cloud/raft-index";
+    /// Beside [`RAFT_INDEX`]: the UID of the Etcd that the index applies to.
+    pub const RAFT_INDEX_ETCD_UID: &str = "druid.gardener.cloud/raft-index-etcd-uid";
     /// On the Lease of the delta snapshots: the size of all since the newest full one, before compression.
     pub const ACCUMULATED_DELTA_SIZE: &str = "druid.gardener.cloud/accumulated-delta-size";
     /// On pods: keeps the cluster autoscaler from evicting them; never copied to compaction pods.

@@ -155,6 +155,7 @@ fn watched_part(lease: &Guarded<Lease>, etcds: &Store<Guarded<Etcd>>) -> impl Pa
     let heartbeat = spec.filter(|_| !is_expected).cloned();
     let mut record = lease.annotations().clone();
     record.remove(annotation::RAFT_INDEX);
+    record.remove(annotation::RAFT_INDEX_ETCD_UID);
     (heartbeat, record)
 }
 

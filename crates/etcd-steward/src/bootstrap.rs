@@ -10,6 +10,7 @@ mod join;
 pub mod launcher_service;
 mod observation;
 mod restore;
+pub mod source_check;
 
 use std::time::Duration;
 
@@ -139,6 +140,7 @@ impl Bootstrap {
             attempts.pause = attempts.pause.min(max_pause);
             self.report_blocked(&mut attempts, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
+            attempts.setbacks.blocked_for = attempts.blocked_since.elapsed();
             attempts.pause = if has_changed {
                 FIRST_PAUSE
             } else {
@@ -371,7 +373,8 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir) {
 
 /// For the restore of a cluster that had formed before: all its members have lost their data.
 fn describe_data_loss(observation: &Observation) -> Option<String> {
-    (observation.input.formation == ClusterFormation::Formed).then(|| {
+    let input = &observation.input;
+    (input.formation == ClusterFormation::Formed && input.data != DataState::Outdated).then(|| {
         let uncovered = match &observation.uncovered {
             Some(uncovered) => uncovered.to_string(),
             None => "how many revisions were uncovered isn't known".to_owned(),

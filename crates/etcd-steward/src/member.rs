@@ -4,6 +4,7 @@
 pub mod cluster_record;
 pub mod context;
 pub mod etcd_process;
+pub mod from_leader;
 pub mod kubernetes;
 pub mod learner;
 pub mod monitor;

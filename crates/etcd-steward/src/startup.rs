@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use self::{cluster::ClusterTasks, tasks::Tasks};
 use crate::{
+    bootstrap::source_check::SourceChecks,
     config::{self, Args},
     etcd_config::running::RunningConfig,
     metrics::Metrics,
@@ -104,6 +105,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
         store_location: setup.store_location(),
         maintenance,
         operations,
+        source_checks: SourceChecks::default(),
         running_config: setup.running_config.clone(),
         registry,
     };

@@ -1,9 +1,9 @@
 //! Checks whether etcd can start from a data directory. Nothing is written, and a directory in use isn't
 //! read.
 //!
-//! [`sanity`] checks what must be there after a clean shutdown: folders, meta pages, the last revision, the
-//! ids in the log. [`full`] reads everything, as is needed after a crash: every page of the database, every
-//! record of the log, the `.snap` file that etcd starts from. It also checks that these match each other.
+//! [`sanity`] checks the database's meta pages and last revision, every record of the log, the `.snap` file that etcd
+//! starts from, and that these match each other: even after a clean shutdown, a copy of the volume may have files of
+//! different ages. [`full`] also reads every page of the database, as is needed after a crash.
 
 mod database;
 
@@ -58,11 +58,10 @@ pub struct DataDir {
     pub compact_revision: i64,
     /// Index of the last raft entry that was applied to the database; 0 when it isn't stored.
     pub consistent_index: u64,
-    /// Index of the last raft entry in the log, or of the newest snapshot if that is later. Only after a full
-    /// validation.
-    pub last_log_index: Option<u64>,
-    /// Commit index in the log. Only after a full validation.
-    pub commit_index: Option<u64>,
+    /// Index of the last raft entry in the log, or of the newest snapshot if that is later.
+    pub last_log_index: u64,
+    /// Commit index in the log.
+    pub commit_index: u64,
     /// The members in the database.
     pub members: Vec<StoredMember>,
     /// From the log.
@@ -83,7 +82,7 @@ pub struct DataDir {
     pub has_only_founders: bool,
 }
 
-/// Checks the parts of a data directory in a few milliseconds. Waits up to `lock_timeout` for another process
+/// Checks a data directory without reading all of its database. Waits up to `lock_timeout` for another process
 /// to close it.
 pub fn sanity(data_dir: &Path, lock_timeout: Duration) -> Verdict {
     verdict(validate(data_dir, lock_timeout, None))
@@ -136,7 +135,7 @@ fn verdict(result: Result<DataDir, Rejection>) -> Verdict {
     }
 }
 
-/// Validates all of the data directory if there is a `progress`, else only its parts.
+/// Validates all of the data directory if there is a `progress`, else all but the pages of the database.
 fn validate(
     data_dir: &Path,
     lock_timeout: Duration,
@@ -173,18 +172,15 @@ fn validate(
     let log = if let Some(progress) = progress {
         progress.size.store(db_size, Ordering::Relaxed);
         let (log, pages) = read_all(&db, &wal, progress)?;
-        let newest = log.snapshots.iter().map(|snapshot| snapshot.index).max();
-        valid.last_log_index = Some(log.last_index.max(newest.unwrap_or(0)));
-        valid.commit_index = Some(log.commit);
         valid.db_size_in_use = Some(pages.used * db.page_size() as u64);
-        check_raft_index(&snap, &log, info.consistent_index)?;
         log
-    } else if is_new {
-        // It is short.
-        wal::read(&wal).map_err(from_wal)?
     } else {
-        wal::read_identity(&wal).map_err(from_wal)?
+        wal::read(&wal).map_err(from_wal)?
     };
+    check_raft_index(&snap, &log, info.consistent_index)?;
+    let snapshots = log.snapshots.iter().map(|snapshot| snapshot.index);
+    valid.last_log_index = snapshots.fold(log.last_index, u64::max);
+    valid.commit_index = log.commit;
     valid.has_only_founders = is_new && log.has_only_founders();
     (valid.cluster_id, valid.member_id) = (log.cluster_id, log.member_id);
     Ok(valid)

@@ -14,7 +14,7 @@ mod write;
 
 pub(crate) use self::{
     error::Error,
-    read::{WalInfo, find_cluster, read, read_identity},
+    read::{WalInfo, find_cluster, read},
     write::{FIRST_TERM, create},
 };
 

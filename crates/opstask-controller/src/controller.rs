@@ -150,6 +150,7 @@ impl TaskController {
             record_intent(&self.context.client, etcd, &context.task).await?;
         }
         let errors = handler.unmet_preconditions(&context);
+        let errors = handler.confirm_unmet(&context, errors).await;
         if !errors.is_empty() {
             return self
                 .reject(&context.task, condition::PRECONDITIONS_UNMET, errors)

@@ -5,6 +5,7 @@ mod controller;
 mod copy_backups_controller;
 mod dereference;
 mod handlers;
+mod lock_controller;
 mod metrics;
 mod preconditions;
 mod queue;
@@ -88,6 +89,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     tokio::join!(
         reconcile::run("etcdopstask", tasks.reconcile_on(triggered), reconciler, &context),
         reconcile::run("etcdcopybackupstask", copies, copy_reconciler, &context),
+        lock_controller::run(&context),
     );
     Ok(())
 }

@@ -25,6 +25,11 @@ pub(crate) trait Handler: Send + Sync {
     /// One error for each precondition that isn't met.
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError>;
 
+    /// Drops those of the unmet preconditions that the members contradict: the Etcd's status may be outdated.
+    async fn confirm_unmet(&self, _context: &TaskContext, unmet: Vec<TaskError>) -> Vec<TaskError> {
+        unmet
+    }
+
     /// Starts the work, or checks how far it is.
     async fn execute(
         &self,

@@ -24,13 +24,12 @@ impl StewardClient {
         carried(target, StewardError::answer(target, response)?.operation)
     }
 
-    /// What is left of the steward's member, and what it has done for the recovery with this UID.
+    /// What is left of the steward's member, and what it has done for a recovery.
     pub async fn recovery_state(
         &self,
         target: &Target,
-        recovery_uid: String,
+        request: GetRecoveryStateRequest,
     ) -> Result<GetRecoveryStateResponse, StewardError> {
-        let request = GetRecoveryStateRequest { recovery_uid };
         StewardError::answer(target, self.members(target)?.get_recovery_state(request).await)
     }
 

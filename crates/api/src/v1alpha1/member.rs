@@ -216,11 +216,19 @@ impl EtcdMemberStatus {
     }
 
     /// The cluster that the latest restore of any of these members has made. At first only the restored member records it,
-    /// and the records of the others are outdated.
+    /// and the records of the others are outdated. The clocks of the nodes only decide between restores that don't
+    /// name each other.
     pub fn restored_cluster<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Option<&'a str> {
-        let restored = statuses.into_iter().filter_map(|status| {
-            let start_time = status.restoration_of_cluster()?.start_time.as_ref()?;
-            Some((start_time.0, status.cluster_id.as_deref()?))
+        let all: Vec<_> = statuses
+            .into_iter()
+            .filter_map(Self::restoration_of_cluster)
+            .collect();
+        let restored = all.iter().filter_map(|restoration| {
+            let cluster = restoration.cluster_id.as_ref()?;
+            let is_replaced = all
+                .iter()
+                .any(|other| other.replaced_cluster_ids.contains(cluster));
+            (!is_replaced).then_some((restoration.start_time.as_ref()?.0, cluster.as_str()))
         });
         restored.max().map(|(_, cluster)| cluster)
     }

@@ -10,7 +10,8 @@ use api::{
     labels::{self, annotation},
     names,
     v1alpha1::{
-        Condition, Etcd, EtcdMember, EtcdMemberStatus, MemberRole, RestorationStatus, find_condition,
+        Condition, Etcd, EtcdMember, EtcdMemberStatus, MemberRole, RestorationStatus, RestorationType,
+        find_condition,
     },
 };
 use jiff::Timestamp;
@@ -217,7 +218,9 @@ fn has_passed(Time(since): &Time, duration: Duration, now: Timestamp) -> bool {
 
 fn is_restoring(status: &EtcdMemberStatus) -> bool {
     let last = status.last_restoration.as_ref();
-    last.is_some_and(|last| last.status == RestorationStatus::InProgress)
+    last.is_some_and(|last| {
+        last.status == RestorationStatus::InProgress && last.type_ != RestorationType::FromLeader
+    })
 }
 
 /// Whether the steward restarts etcd for a new configuration, or is about to.

@@ -9,7 +9,7 @@
 //! - One member restores the backups, and the others join it.
 //! - Data of another cluster is never started: two clusters behind one Service would both accept writes.
 //! - When all members report that they have no data left, nothing more can be lost, and the backups are
-//!   restored.
+//!   restored. A database that is newer than they are counts as data, even beside a damaged log.
 //! - Only a recovery that a person has consented to makes a new cluster while members have data.
 
 pub mod input;
@@ -105,6 +105,8 @@ pub enum RefusalReason {
     DataLost,
     /// No member has usable data, that of at least one is damaged, and there is no backup.
     DataCorrupt,
+    /// No member has usable data, and a restore would lose revisions that an intact database has.
+    NewerDatabase,
 }
 
 impl WaitReason {
@@ -151,6 +153,7 @@ fn without_recovery(input: &DecisionInput) -> Decision {
             | DataState::MemberRemoved
             | DataState::StaleReplaceable
             | DataState::Damaged
+            | DataState::Outdated
             | DataState::Missing,
             Leaving,
         ) => Decision::Wait(WaitReason::ScaledIn),
@@ -158,7 +161,9 @@ fn without_recovery(input: &DecisionInput) -> Decision {
         (DataState::OtherCluster, First | Later) => with_data_of_other_cluster(input.listed_as),
         (DataState::MemberRemoved, Only | First | Later) => with_data_of_removed_member(input.listed_as),
         (DataState::StaleReplaceable, Only | First | Later) => Decision::Rejoin,
-        (DataState::Damaged | DataState::Missing, Only | First | Later) => without_usable_data(input),
+        (DataState::Damaged | DataState::Outdated | DataState::Missing, Only | First | Later) => {
+            without_usable_data(input)
+        }
     }
 }
 
@@ -185,6 +190,7 @@ fn without_usable_data_anywhere(input: &DecisionInput) -> Decision {
         (MemberPosition::Only | MemberPosition::First, StoredBackups::Present) => Decision::Restore,
         (_, StoredBackups::Present) => Decision::Wait(WaitReason::FirstMemberRestoring),
         (_, StoredBackups::Absent | StoredBackups::NoStore) => Decision::Refuse(refusal),
+        (_, StoredBackups::Behind) => Decision::Refuse(RefusalReason::NewerDatabase),
         (_, StoredBackups::Unknown) => Decision::Wait(WaitReason::StoreUnreachable),
     }
 }
@@ -210,7 +216,7 @@ fn with_data_of_other_cluster(listed_as: ListedAs) -> Decision {
     }
 }
 
-/// One of several members has damaged data.
+/// One of several members has damaged or outdated data.
 fn with_damaged_data(input: &DecisionInput) -> Decision {
     match (input.listed_as, input.peer_data) {
         // A member that isn't listed as started may still have voted; only the damaged data could say so.
@@ -284,6 +290,7 @@ fn without_data_and_quorum(input: &DecisionInput) -> Decision {
 fn without_any_cluster(input: &DecisionInput) -> Decision {
     match (input.position, input.backups) {
         (_, StoredBackups::Absent | StoredBackups::NoStore) => Decision::FormCluster,
+        (_, StoredBackups::Behind) => Decision::Refuse(RefusalReason::NewerDatabase),
         (_, StoredBackups::Unknown) => Decision::Wait(WaitReason::StoreUnreachable),
         (MemberPosition::Only | MemberPosition::First, StoredBackups::Present) => Decision::Restore,
         (_, StoredBackups::Present) => Decision::Wait(WaitReason::FirstMemberRestoring),

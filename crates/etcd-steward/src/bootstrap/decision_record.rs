@@ -70,6 +70,8 @@ fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &Decisi
         let (why, message) = if input.data == DataState::StaleReplaceable {
             let message = "its data is older than what the member has acknowledged: rejoins";
             (reason::DATA_BEHIND, message)
+        } else if input.data == DataState::Outdated {
+            (reason::DATA_BEHIND, "its data is older than the backups: rejoins")
         } else {
             let message = "its data is damaged or gone: rejoins";
             (reason::DB_VALIDATION_FAILED, message)
@@ -83,5 +85,66 @@ fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &Decisi
             reason::WAITING_TO_JOIN_AS_LEARNER,
             "asks to join",
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::EtcdMemberStatus;
+
+    use super::*;
+    use crate::bootstrap::decision::input::{
+        ClusterFormation, ConfiguredMembers, ListedAs, PeerData, RecoveryRole, StoredBackups,
+    };
+
+    #[test]
+    fn dep_04_each_decision_has_its_transitions() {
+        use BootstrapDecision::{ExistingData, JoinAsLearner, NewCluster};
+        use DataState::{Damaged, Missing, Outdated, StaleReplaceable, Valid};
+        use MemberPosition::{Later, Only};
+        let waits = "Starting WaitingToJoinAsLearner";
+        for (decision, position, data, expected) in [
+            (NewCluster, Only, Missing, vec!["New NewSingleNodeClusterCreated"]),
+            (NewCluster, Later, Missing, vec!["New NewMultiNodeClusterCreated"]),
+            (JoinAsLearner, Later, Missing, vec!["New ClusterScaledUp", waits]),
+            (
+                JoinAsLearner,
+                Later,
+                Damaged,
+                vec!["New DBValidationFailed", waits],
+            ),
+            (
+                JoinAsLearner,
+                Later,
+                StaleReplaceable,
+                vec!["New DataBehind", waits],
+            ),
+            (JoinAsLearner, Later, Outdated, vec!["New DataBehind", waits]),
+            (ExistingData, Later, Valid, vec![]),
+        ] {
+            let status = Status::new(EtcdMemberStatus {
+                state: (data != Missing).then_some(MemberState::Initializing),
+                ..EtcdMemberStatus::default()
+            });
+            let input = DecisionInput {
+                data,
+                position,
+                formation: ClusterFormation::Unknown,
+                bootstrapped_before: false,
+                listed_as: ListedAs::NotListed,
+                peer_data: PeerData::Unknown,
+                backups: StoredBackups::NoStore,
+                configured_members: ConfiguredMembers::Complete,
+                created_as_learner: false,
+                recovery: RecoveryRole::None,
+            };
+            add_transitions(&status, &decision, &input);
+            let transitions = status.read(|status| status.transitions.clone());
+            let found: Vec<_> = transitions
+                .iter()
+                .map(|to| format!("{} {}", to.state, to.reason))
+                .collect();
+            assert_eq!(found, expected, "{decision} with {data:?}");
+        }
     }
 }

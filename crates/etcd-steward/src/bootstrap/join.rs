@@ -17,7 +17,7 @@ use crate::{
         is_unstarted_learner, list_members,
     },
     etcd_config::InitialCluster,
-    member::MemberContext,
+    member::{MemberContext, from_leader},
     metrics::MembershipChange,
     volume::{self, VolumeError},
 };
@@ -103,6 +103,7 @@ pub(super) async fn join(
     context.status.update(|status| {
         status.id = Some(hex_id(own.id()));
         (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0));
+        from_leader::start(status);
     });
     Ok(initial_cluster(context, listed.members()))
 }

@@ -4,19 +4,20 @@
 pub(super) mod data_dir_check;
 mod data_origin;
 pub(super) mod founders;
+mod inherited_data;
 mod log_position;
 mod member_records;
 mod peer_clusters;
 mod peer_volumes;
 pub(super) mod recovery;
 pub(super) mod running_cluster;
+mod stored_backups;
 pub(super) mod validation_cache;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use api::v1alpha1::Recovery;
 use etcd_storage::{cluster::Id, validate::DataDir};
-use service::error_chain;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -28,6 +29,7 @@ use self::{
     peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
     peer_volumes::{PeerVolume, query_volumes},
     running_cluster::RunningCluster,
+    stored_backups::{compare_with_databases, intact_revision, stored_backups},
     validation_cache::ValidationCache,
 };
 use super::{
@@ -43,7 +45,7 @@ use super::{
 use crate::{
     etcd::{CALL_TIMEOUT, hex_id},
     member::MemberContext,
-    volume::contents::VolumeContents,
+    volume::contents::{DataPosition, VolumeContents},
 };
 
 /// Limits the wait for another member where this one can start without its answer. A member that waits for this
@@ -63,6 +65,8 @@ pub(super) struct Observation {
     pub(super) cluster: Option<RunningCluster>,
     /// The data directory, if it is intact.
     pub(super) data_dir: Option<DataDir>,
+    /// Whether this Etcd has never run on the intact data.
+    is_inherited: bool,
     /// The recovery that this member takes part in.
     pub(super) recovery: Option<Recovery>,
     /// The revisions that a restore can't bring back, as far as they were reported.
@@ -80,6 +84,8 @@ pub(super) struct Setbacks {
     pub(super) panics: u32,
     /// Whether an earlier attempt hasn't led to a start.
     pub(super) was_blocked: bool,
+    /// How long the member has waited for the same reason.
+    pub(super) blocked_for: Duration,
 }
 
 impl Setbacks {
@@ -98,11 +104,24 @@ pub(super) async fn observe(
     setbacks: Setbacks,
 ) -> Observation {
     let mut notes = Vec::new();
-    let (data, data_dir) = check_data_dir(context, cache, &mut notes).await;
-    context.volume_contents.set_with_index(
-        volume_contents(data, data_dir.as_ref()),
-        data_dir.as_ref().map_or(0, |data_dir| data_dir.consistent_index),
-    );
+    let (mut data, data_dir) = check_data_dir(context, cache, &mut notes).await;
+    let (mut position, mut is_inherited) = (DataPosition::default(), false);
+    if let Some(data_dir) = &data_dir {
+        (position.applied_index, position.revision) = (data_dir.consistent_index, data_dir.revision);
+        is_inherited = inherited_data::is_inherited(context, data_dir).await;
+        if is_inherited
+            && Box::pin(inherited_data::is_outdated(
+                context, backups, data_dir, &mut notes,
+            ))
+            .await
+        {
+            data = DataState::Outdated;
+        }
+    } else if data == DataState::Damaged {
+        position.revision = intact_revision(context, cache).await;
+    }
+    let contents = volume_contents(data, data_dir.as_ref());
+    context.volume_contents.set_with_position(contents, position);
     let mut observation = Observation {
         input: DecisionInput {
             data,
@@ -126,6 +145,7 @@ pub(super) async fn observe(
         data_dir: None,
         recovery: None,
         uncovered: None,
+        is_inherited,
         notes,
     };
     match (data, &data_dir) {
@@ -137,7 +157,7 @@ pub(super) async fn observe(
                 observation.observe_without_data(context, backups).await;
             }
         }
-        (DataState::Missing | DataState::Damaged, _) => {
+        (DataState::Missing | DataState::Damaged | DataState::Outdated, _) => {
             observation.observe_without_data(context, backups).await;
         }
         _ => {}
@@ -149,7 +169,7 @@ pub(super) async fn observe(
 impl Observation {
     /// Asks the records, the store, and the other members with their stewards.
     async fn observe_without_data(&mut self, context: &MemberContext, backups: Option<&BackupSource>) {
-        let (records, backups, volumes) = tokio::join!(
+        let (records, stored, volumes) = tokio::join!(
             MemberRecords::read(context),
             stored_backups(backups, &mut self.notes),
             query_volumes(context, VOLUMES_TIMEOUT)
@@ -159,7 +179,12 @@ impl Observation {
         self.input.configured_members = records.configured_members;
         self.input.created_as_learner = records.created_as_learner;
         self.input.bootstrapped_before |= records.bootstrapped_before;
-        self.input.backups = backups;
+        self.input.backups = match (stored, backups) {
+            (StoredBackups::Present, Some(source)) => {
+                compare_with_databases(context, source, &volumes, &mut self.notes).await
+            }
+            _ => stored,
+        };
         self.input.peer_data = peer_volumes::summarize(&volumes);
         self.uncovered = records.uncovered;
         if records.is_leaving {
@@ -262,6 +287,16 @@ impl Observation {
             DataOrigin::ThisEtcd => {}
             DataOrigin::OtherCluster => self.found_other_cluster(context),
             DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
+        }
+        let may_yield =
+            self.is_inherited && !data_cluster_runs && setbacks.blocked_for < inherited_data::YIELD_TIMEOUT;
+        if may_yield
+            && self.input.data == DataState::Valid
+            && inherited_data::yields_election(data_dir, &volumes)
+        {
+            self.notes
+                .push("the members with newer data elect the first leader".to_owned());
+            self.input.data = DataState::Unconfirmed;
         }
     }
 
@@ -386,26 +421,6 @@ async fn query_for_valid_data(
     (records, clusters, volumes)
 }
 
-async fn stored_backups(source: Option<&BackupSource>, notes: &mut Vec<String>) -> StoredBackups {
-    let Some(BackupSource { store, endpoint, .. }) = source else {
-        return StoredBackups::NoStore;
-    };
-    match store.list().await {
-        Ok(listing) if listing.is_empty() => StoredBackups::Absent,
-        // Objects that this version doesn't know may be backups of a newer one, and a manifest is left of a
-        // backup that was there: the cluster must not start empty.
-        Ok(_) => StoredBackups::Present,
-        Err(error) => {
-            let (location, error) = (store.location(), error_chain(&error));
-            notes.push(match endpoint {
-                Some(endpoint) => format!("backup store {location} at {endpoint}: {error}"),
-                None => format!("backup store {location}: {error}"),
-            });
-            StoredBackups::Unknown
-        }
-    }
-}
-
 /// The URLs at which the cluster of a data directory reaches its member. Empty if the database doesn't list
 /// it yet.
 pub(super) fn own_peer_urls(data_dir: &DataDir) -> impl Iterator<Item = &String> {
@@ -420,6 +435,7 @@ fn volume_contents(data: DataState, data_dir: Option<&DataDir>) -> VolumeContent
     match data {
         DataState::Missing => VolumeContents::Empty,
         DataState::Damaged => VolumeContents::Damaged,
+        DataState::Outdated => VolumeContents::Outdated,
         DataState::Valid if data_dir.is_some_and(|data_dir| data_dir.has_only_founders) => {
             VolumeContents::Starting
         }

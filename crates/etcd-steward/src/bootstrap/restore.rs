@@ -6,7 +6,7 @@ mod progress;
 mod report;
 mod survivor;
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use api::{
     conditions::member as condition,
@@ -24,7 +24,10 @@ use self::{
     engine::{FirstRevision, NewDataDir, Source, write_data_dir},
     report::{RestoreReport, RestoredFrom},
 };
-use super::backup_source::BackupSource;
+use super::{
+    backup_source::BackupSource,
+    observation::recovery::{is_wanted, member_with_newer_data},
+};
 use crate::{
     etcd::hex_id,
     member::MemberContext,
@@ -61,6 +64,12 @@ pub(super) enum RestoreError {
     Aborted(String),
     #[error("the source of the recovery can't be used: {0}")]
     SourceUnusable(String),
+    #[error(
+        "the damaged data directory has an intact database up to revision {revision}, and the backups end at \
+         {backups_end}, but nothing shows that both are of the same cluster. Nothing was changed. Choose between them \
+         with a task of type quorumLossRecovery, or move the data directory away"
+    )]
+    NewerDatabase { revision: i64, backups_end: i64 },
     /// Two clusters might serve.
     #[error(
         "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
@@ -83,6 +92,7 @@ impl RestoreError {
             Self::Record(_) => condition::RECORD_UNWRITABLE,
             Self::Aborted(_) | Self::Superseded => condition::BROKEN_OFF,
             Self::SourceUnusable(_) => condition::RECOVERY_SOURCE_UNUSABLE,
+            Self::NewerDatabase { .. } => condition::NEWER_DATABASE,
         }
     }
 
@@ -92,6 +102,7 @@ impl RestoreError {
             self,
             Self::Engine(_)
                 | Self::SourceUnusable(_)
+                | Self::NewerDatabase { .. }
                 | Self::Volume(_)
                 | Self::Record(_)
                 | Self::Aborted(_)
@@ -205,7 +216,8 @@ async fn recover(
         RecoverySource::Survivor => survivor::restore(context, recovery, raised).await?,
         RecoverySource::Backup => {
             let source = backups.ok_or(RestoreError::NoStore)?;
-            restore_backups(context, source, read_catalog(context, source).await?, raised).await?
+            let catalog = read_catalog(context, source).await?;
+            restore_backups(context, source, catalog, raised, Some(recovery.min_revision)).await?
         }
         RecoverySource::Unrecognized(source) => {
             return Err(RestoreError::SourceUnusable(format!(
@@ -218,6 +230,12 @@ async fn recover(
         volume::remove(&new.path)?;
         return Err(RestoreError::SourceUnusable(format!(
             "it ends at revision {reached}, before {wanted}"
+        )));
+    }
+    if let Some(member) = member_with_newer_data(context, recovery).await {
+        volume::remove(&new.path)?;
+        return Err(RestoreError::SourceUnusable(format!(
+            "{member} has come back with newer data"
         )));
     }
     Ok((new, from))
@@ -248,14 +266,14 @@ async fn restore_newest(
     source: &BackupSource,
     data_loss: Option<&str>,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
-    let catalog = read_catalog(context, source).await?;
+    let mut catalog = read_catalog(context, source).await?;
     let first_revision = if source.bump_revision {
         FirstRevision::Raised(None)
     } else {
         FirstRevision::Kept
     };
     let mut unused = None;
-    if let Some(database) = NewerDatabase::find(context, &catalog).await? {
+    if let Some(database) = NewerDatabase::find(context, source, &mut catalog).await? {
         info!(
             ?database,
             "the damaged data directory has a newer database than the backups"
@@ -271,28 +289,37 @@ async fn restore_newest(
             .warning_event("Restore", condition::ALL_DATA_LOST, data_loss)
             .await;
     }
-    let (new, mut from) = restore_backups(context, source, catalog, first_revision).await?;
+    let (new, mut from) = restore_backups(context, source, catalog, first_revision, None).await?;
     from.data_loss = data_loss.map(str::to_owned);
     from.unused_database = unused;
     Ok((new, from))
 }
 
 /// Tries again without each snapshot that turns out to be damaged, as long as no revision is lost by that.
+/// `accepted_end`: the revision after which a person has consented to lose what the backups have.
 async fn restore_backups(
     context: &MemberContext,
     source: &BackupSource,
     mut catalog: Catalog,
     first_revision: FirstRevision,
+    accepted_end: Option<i64>,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let store = &source.store;
     loop {
-        let plan = match catalog.find_plan(store, &RestorePoint::Latest, false).await {
+        let mut found = catalog.find_plan(store, &RestorePoint::Latest, false).await;
+        if let Err(FindError::Plan(PlanError::Damaged(damage))) = &found
+            && let (Some(fallback), Some(end)) = (damage.fallback, accepted_end)
+            && fallback.revision >= end
+        {
+            found = catalog.find_plan(store, &RestorePoint::Latest, true).await;
+        }
+        let plan = match found {
             Ok(plan) => plan,
             Err(FindError::Plan(error)) => return Err(error.into()),
             Err(FindError::Store(error)) => return Err(store_error(source, error)),
         };
         for snapshot in &plan.left_out {
-            warn!(%snapshot, "restores without it, and loses no revision");
+            warn!(%snapshot, lost = ?plan.lost, "restores without it");
         }
         match restore_plan(context, source, &catalog, &plan, first_revision).await {
             Err(RestoreError::Engine(error)) if catalog.mark_damaged_by(&error) => {
@@ -329,6 +356,11 @@ async fn record_cluster(
     cluster_id: &str,
     previous: Option<&str>,
 ) -> Result<(), RestoreError> {
+    let mut replaced = BTreeSet::new();
+    if let Some(kubernetes) = &context.kubernetes {
+        let statuses = kubernetes.member_statuses().await.into_iter();
+        replaced.extend(statuses.filter_map(|(_, status)| status.ok()??.cluster_id));
+    }
     let identity = context.identity();
     identity.record_restored_cluster(&context.volume, cluster_id, previous)?;
     context.status.update(|status| {
@@ -336,6 +368,7 @@ async fn record_cluster(
         status.raft_applied_index = Some(0);
         if let Some(restoration) = &mut status.last_restoration {
             restoration.cluster_id = Some(cluster_id.to_owned());
+            restoration.replaced_cluster_ids = replaced.into_iter().collect();
         }
     });
     if let Some(kubernetes) = &context.kubernetes {
@@ -360,7 +393,7 @@ async fn record_unless_aborted(
     let identity = context.identity().recorded(&context.volume)?;
     let before = context.status.read(Clone::clone);
     let error = match record.await {
-        Ok(()) if super::observation::recovery::is_wanted(context, recovery).await => return Ok(()),
+        Ok(()) if is_wanted(context, recovery).await => return Ok(()),
         Ok(()) => RestoreError::Superseded,
         Err(error) => error,
     };

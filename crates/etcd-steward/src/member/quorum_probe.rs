@@ -20,6 +20,8 @@ use crate::{
     etcd_config::{ConfigHash, running::RunningConfig},
 };
 
+/// The check `data_corruption` fails on all members as soon as one of them has the alarm `CORRUPT`.
+const PROBE_PATH: &str = "/readyz?exclude=data_corruption";
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads that fail for a shorter time may only be waiting for an election.
@@ -110,7 +112,7 @@ impl QuorumProbe {
 }
 
 async fn probe_once(address: SocketAddr) -> ProbeResult {
-    match timeout(PROBE_TIMEOUT, get_status(address, "/readyz")).await {
+    match timeout(PROBE_TIMEOUT, get_status(address, PROBE_PATH)).await {
         Ok(Ok(status)) if status.is_success() => ProbeResult::Ready,
         Ok(Ok(StatusCode::NOT_FOUND)) => ProbeResult::Unsupported,
         _ => ProbeResult::NotReady,

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::error::ApiError;
 use crate::{
     backup_handle::BackupHandle,
+    bootstrap::source_check::SourceChecks,
     etcd::{Consistency, list_members},
     etcd_config::running::RunningConfig,
     maintenance::Maintenance,
@@ -24,6 +25,7 @@ pub struct Api {
     pub store_location: Option<String>,
     pub maintenance: Maintenance,
     pub operations: Operations,
+    pub source_checks: SourceChecks,
     pub running_config: RunningConfig,
     pub registry: Registry,
 }

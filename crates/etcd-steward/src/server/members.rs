@@ -75,7 +75,8 @@ impl Api {
 
     /// What the steward has found on its volume since it was started.
     pub(super) fn own_volume(&self) -> Volume {
-        let (contents, mut raft_applied_index) = self.context.volume_contents.get_with_index();
+        let (contents, position) = self.context.volume_contents.get_with_position();
+        let mut raft_applied_index = position.applied_index;
         if let VolumeContents::Running(_) = contents {
             let reported = self.context.status.read(|status| status.raft_applied_index);
             raft_applied_index = reported.map_or(0, i64::cast_unsigned);
@@ -85,6 +86,7 @@ impl Api {
             VolumeContents::Empty => (VolumeData::Empty, String::new()),
             VolumeContents::Starting => (VolumeData::Starting, String::new()),
             VolumeContents::Damaged => (VolumeData::Damaged, String::new()),
+            VolumeContents::Outdated => (VolumeData::Outdated, String::new()),
             VolumeContents::Intact(cluster) => (VolumeData::Intact, cluster),
             VolumeContents::Running(cluster) => (VolumeData::Running, cluster),
         };
@@ -94,6 +96,7 @@ impl Api {
             data: data.into(),
             cluster_id,
             raft_applied_index,
+            revision: position.revision,
         }
     }
 

@@ -1,13 +1,16 @@
 //! What is left of this member, for a recovery from the loss of the quorum.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{EtcdMemberStatus, MemberRole, find_condition},
+    v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
 use etcd_storage::validate::DatabaseSummary;
-use steward_proto::v1::{Availability, Database, GetRecoveryStateResponse, RecoveredCluster};
+use service::error_chain;
+use steward_proto::v1::{
+    Availability, Database, GetRecoveryStateRequest, GetRecoveryStateResponse, RecoveredCluster, SourceCheck,
+};
 use tokio::time::timeout;
 
 use super::{Api, members};
@@ -18,10 +21,55 @@ use crate::{
 
 /// Without a quorum, a linearizable read only ends by a time limit. This one is longer than an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Leaves time for the rest of the call.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Api {
-    pub(super) async fn recovery_state(&self, recovery_uid: &str) -> GetRecoveryStateResponse {
-        let context = &self.context;
+    pub(super) async fn recovery_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
+        let (mut state, backups_check, restored_cluster) = tokio::join!(
+            self.own_state(request),
+            self.check_backups(request),
+            self.restored_cluster(request)
+        );
+        state.backups_check = backups_check;
+        match restored_cluster {
+            Ok(cluster) => state.restored_cluster_id = cluster.unwrap_or_default(),
+            Err(_) if state.availability() == Availability::Serving => {}
+            // Its cluster may have been replaced, and the order to stop wouldn't reach it.
+            Err(error) => {
+                state.set_availability(Availability::Unspecified);
+                let (type_, reason) = (condition::INITIALIZED, condition::RECORD_UNREADABLE);
+                let waiting = Condition::new(type_, ConditionStatus::False, reason, error_chain(&*error));
+                state.waiting = Some(members::condition(&waiting));
+            }
+        }
+        state
+    }
+
+    /// The cluster that the latest restore has made, by the records of all members, silent ones included.
+    async fn restored_cluster(&self, request: &GetRecoveryStateRequest) -> anyhow::Result<Option<String>> {
+        let Some(kubernetes) = self.context.kubernetes.as_ref().filter(|_| request.inspect) else {
+            return Ok(None);
+        };
+        let mut statuses = Vec::new();
+        for (_, status) in timeout(RECORDS_TIMEOUT, kubernetes.member_statuses()).await? {
+            statuses.extend(status?);
+        }
+        Ok(EtcdMemberStatus::restored_cluster(&statuses).map(str::to_owned))
+    }
+
+    async fn check_backups(&self, request: &GetRecoveryStateRequest) -> Option<SourceCheck> {
+        let backups = self.backups.as_ref().filter(|_| request.check_backups)?;
+        let (store, etcd_uid) = (Arc::clone(&backups.store), self.context.cluster.uid.clone());
+        Some(
+            self.source_checks
+                .backups(&request.recovery_uid, store, etcd_uid)
+                .await,
+        )
+    }
+
+    async fn own_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
+        let (context, recovery_uid) = (&self.context, request.recovery_uid.as_str());
         let runs = context.etcd.running().borrow().is_some();
         let serves = runs && self.completes_read().await;
         let status = context.status.read(Clone::clone);
@@ -31,6 +79,8 @@ impl Api {
             member: context.member.name.clone(),
             waiting: waiting.map(members::condition),
             progress: status.initialization.clone().unwrap_or_default().message,
+            cluster_id: status.cluster_id.clone().unwrap_or_default(),
+            configured_members: context.cluster.members.len().try_into().unwrap_or(0),
             ..GetRecoveryStateResponse::default()
         };
         if serves {
@@ -47,8 +97,13 @@ impl Api {
             contents: context.volume_contents.get(),
         };
         state.set_availability(member.availability());
-        if state.availability() != Availability::Unspecified {
-            state.database = self.database().await;
+        let is_known = state.availability() != Availability::Unspecified;
+        let is_starting = matches!(
+            member.waits_for,
+            Some(condition::VALIDATING | condition::RECOVERING)
+        );
+        if is_known || (request.inspect && is_starting) {
+            self.add_database(&mut state, request).await;
         }
         state
     }
@@ -76,19 +131,29 @@ impl Api {
         })
     }
 
-    async fn database(&self) -> Option<Database> {
+    async fn add_database(&self, state: &mut GetRecoveryStateResponse, request: &GetRecoveryStateRequest) {
         let data_dir = self.context.data_dir.clone();
         let read = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir));
-        let summary = read.await.ok()??;
-        Some(Database {
-            cluster_id: hex_id(summary.cluster_id.0),
+        let Ok(Some(summary)) = read.await else { return };
+        if request.inspect {
+            let data_dir = self.context.data_dir.clone();
+            state.database_check = Some(
+                self.source_checks
+                    .database(&request.recovery_uid, data_dir, summary)
+                    .await,
+            );
+        }
+        state.database = Some(Database {
+            cluster_id: summary
+                .cluster_id
+                .map_or_else(|| state.cluster_id.clone(), |id| hex_id(id.0)),
             revision: summary.revision,
             write_time: Some(summary.modified.into()),
             voters: summary
                 .voters
                 .and_then(|voters| voters.try_into().ok())
                 .unwrap_or(0),
-        })
+        });
     }
 }
 
@@ -106,7 +171,7 @@ struct MemberWithoutQuorum<'a> {
 
 impl MemberWithoutQuorum<'_> {
     fn availability(&self) -> Availability {
-        use VolumeContents::{Damaged, Empty, Starting};
+        use VolumeContents::{Damaged, Empty, Outdated, Starting};
         match (self.waits_for, &self.contents) {
             (Some(condition::RECOVERING), _) if self.is_marked => Availability::Stopped,
             // It couldn't record that it has to stay stopped.
@@ -114,7 +179,7 @@ impl MemberWithoutQuorum<'_> {
                 Availability::Unspecified
             }
             (Some(condition::DATA_STALE | condition::DATA_OF_OTHER_CLUSTER), _)
-            | (_, Empty | Damaged | Starting) => Availability::Lost,
+            | (_, Empty | Damaged | Outdated | Starting) => Availability::Lost,
             (None, _) if self.runs && self.is_learner => Availability::Lost,
             (None, _) if self.runs => Availability::Intact,
             (Some(condition::DATA_UNCONFIRMED), _) => Availability::Intact,

@@ -15,6 +15,8 @@ pub enum VolumeContents {
     /// etcd was started without data, and doesn't answer yet. It may have stored the first members of its cluster.
     Starting,
     Damaged,
+    /// Intact data from before this Etcd was created, whose cluster has newer backups.
+    Outdated,
     /// Intact data of the cluster with this ID, in hexadecimal.
     Intact(String),
     /// etcd runs on it, in the cluster with this ID.
@@ -26,7 +28,7 @@ impl VolumeContents {
     pub fn cluster_id(&self) -> Option<&str> {
         match self {
             Self::Intact(id) | Self::Running(id) => Some(id),
-            Self::Unknown | Self::Empty | Self::Starting | Self::Damaged => None,
+            Self::Unknown | Self::Empty | Self::Starting | Self::Damaged | Self::Outdated => None,
         }
     }
 
@@ -44,32 +46,40 @@ impl fmt::Display for VolumeContents {
             Self::Empty => f.write_str("has no data"),
             Self::Starting => f.write_str("was started without data, and doesn't answer yet"),
             Self::Damaged => f.write_str("has damaged data"),
+            Self::Outdated => f.write_str("has older data than the backups"),
             Self::Intact(cluster) => write!(f, "has data of cluster {cluster}"),
             Self::Running(cluster) => write!(f, "runs in cluster {cluster}"),
         }
     }
 }
 
+/// How far the data on a volume reaches. What isn't known is 0.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DataPosition {
+    pub applied_index: u64,
+    /// The last revision of the database, if that is intact.
+    pub revision: i64,
+}
+
 /// The contents of this member's volume: written by the bootstrap, read by the API that other members'
 /// stewards ask.
 #[derive(Debug, Clone, Default)]
-pub struct OwnVolumeContents(watch::Sender<(VolumeContents, u64)>);
+pub struct OwnVolumeContents(watch::Sender<(VolumeContents, DataPosition)>);
 
 impl OwnVolumeContents {
     pub fn get(&self) -> VolumeContents {
-        self.get_with_index().0
+        self.get_with_position().0
     }
 
-    /// With the applied Raft index of intact data, and 0 for all other contents.
-    pub fn get_with_index(&self) -> (VolumeContents, u64) {
+    pub fn get_with_position(&self) -> (VolumeContents, DataPosition) {
         self.0.borrow().clone()
     }
 
     pub fn set(&self, contents: VolumeContents) {
-        self.set_with_index(contents, 0);
+        self.set_with_position(contents, DataPosition::default());
     }
 
-    pub fn set_with_index(&self, contents: VolumeContents, applied_index: u64) {
-        self.0.send_replace((contents, applied_index));
+    pub fn set_with_position(&self, contents: VolumeContents, position: DataPosition) {
+        self.0.send_replace((contents, position));
     }
 }

@@ -17,18 +17,19 @@ use crate::{
     bolt::Db,
     cluster::Id,
     compression::Compression,
+    full::{self, IntegrityOverrides, Scanner},
     object::{Chain, Object},
     safe_path::SafePath,
     schema::DbInfo,
-    wal,
+    verify, wal,
 };
 
 /// What a data directory has, as read without its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DatabaseSummary {
     pub revision: i64,
-    /// From the log.
-    pub cluster_id: Id,
+    /// From what is left of the log.
+    pub cluster_id: Option<Id>,
     /// When etcd last wrote to it.
     pub modified: SystemTime,
     /// `None` when the database lists no members.
@@ -36,7 +37,7 @@ pub struct DatabaseSummary {
 }
 
 impl DatabaseSummary {
-    /// `None` if there is no database, if it can't be read, or if no log names its cluster. An etcd may have it open, and
+    /// `None` if there is no database, or if it can't be read. An etcd may have it open, and
     /// isn't disturbed. If that writes meanwhile, the summary may be outdated or missing.
     pub fn read(data_dir: &Path) -> Option<Self> {
         let member = SafePath::in_trusted_parent(data_dir).join("member");
@@ -45,10 +46,32 @@ impl DatabaseSummary {
         let info = DbInfo::read(&Db::from_file(file).ok()?).ok()?;
         Some(Self {
             revision: info.revision,
-            cluster_id: wal::find_cluster(&member.join("wal"))?,
+            cluster_id: wal::find_cluster(&member.join("wal")),
             modified,
             voters: info.voters,
         })
+    }
+
+    /// Reads every page of the summarized database, as a restore of it would. Returns what is wrong with it, if
+    /// anything. An error says nothing about the database.
+    pub fn find_damage(&self, data_dir: &Path) -> io::Result<Option<verify::Error>> {
+        let file = SafePath::in_trusted_parent(data_dir)
+            .join("member/snap/db")
+            .open()?;
+        // Only snapshots end with a checksum.
+        let overrides = IntegrityOverrides {
+            skip_hash_check: true,
+            ..IntegrityOverrides::default()
+        };
+        match verify::full(&file, Scanner::with(None, overrides), self.revision) {
+            Ok(_) => Ok(None),
+            Err(verify::Error::Read(error)) => Err(error),
+            Err(verify::Error::Full(error @ full::Error::TemporaryFile(_))) => Err(io::Error::other(error)),
+            Err(_) if file.metadata()?.modified()? != self.modified => Err(io::Error::other(
+                "etcd has written to the database while it was checked",
+            )),
+            Err(damage) => Ok(Some(damage)),
+        }
     }
 }
 

@@ -79,7 +79,7 @@ fn an_intact_directory_is_valid_and_unchanged() {
     let Verdict::Valid(all) = full(dir.path(), NO_TIMEOUT) else {
         panic!()
     };
-    assert_eq!((all.last_log_index, all.commit_index), (Some(1), Some(1)));
+    assert_eq!((all.last_log_index, all.commit_index), (1, 1));
     let names = found
         .members
         .iter()
@@ -93,8 +93,6 @@ fn an_intact_directory_is_valid_and_unchanged() {
     );
     assert_eq!(
         DataDir {
-            last_log_index: None,
-            commit_index: None,
             db_size_in_use: None,
             ..all
         },
@@ -273,10 +271,7 @@ fn finds_damage_to_log_and_snap_file() {
         .join("member/wal/0000000000000000-0000000000000000.wal");
     let file = File::options().write(true).open(&log).unwrap();
     file.write_all_at(b"x", 140).unwrap();
-    assert!(
-        matches!(sanity(dir.path(), NO_TIMEOUT), Verdict::Valid(_)),
-        "not checked"
-    );
+    assert_eq!(sanity(dir.path(), NO_TIMEOUT), full(dir.path(), NO_TIMEOUT));
     assert!(reason(full(dir.path(), NO_TIMEOUT)).contains("0000000000000000-0000000000000000.wal"));
 
     let dir = data_dir(1);
@@ -295,6 +290,7 @@ fn finds_damage_to_log_and_snap_file() {
 /// etcd would assign the same indexes again.
 #[test]
 fn rejects_a_log_that_ends_before_the_database() {
+    assert!(reason(sanity(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at 1"));
     assert!(reason(full(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at 1"));
     assert!(
         matches!(full(data_dir(0).path(), NO_TIMEOUT), Verdict::Valid(_)),

@@ -71,19 +71,6 @@ pub(crate) fn read(dir: &SafePath) -> Result<WalInfo, Error> {
     Ok(info)
 }
 
-/// Reads only the ids of the member and its cluster, from the start of the newest file in `dir`. Checks the
-/// names of all files, too.
-pub(crate) fn read_identity(dir: &SafePath) -> Result<WalInfo, Error> {
-    let mut reader = Reader {
-        until_metadata: true,
-        ..Reader::default()
-    };
-    if let Some(newest) = files(dir)?.last() {
-        reader.read_file(newest, false)?;
-    }
-    Ok(reader.info)
-}
-
 /// The cluster that a damaged log belongs to, from the newest file whose start is intact.
 pub(crate) fn find_cluster(dir: &SafePath) -> Option<Id> {
     let mut files = dir.names().ok()?;

@@ -3,6 +3,7 @@
 //! The task changes nothing but `status.recovery` of the Etcd. The etcd-controller passes that on to the members, and their
 //! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
 
+mod offer;
 mod plan;
 mod survey;
 
@@ -11,22 +12,25 @@ use std::{ops::ControlFlow, time::Duration};
 use api::{
     conditions::{member as member_condition, ready},
     v1alpha1::{
-        Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryPhase,
-        RecoverySource,
+        Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption,
+        RecoveryPhase, RecoverySource,
     },
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt as _};
 use steward_client::{StewardClient, backup_owner, locator};
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
 use self::{
-    plan::{ERROR_CODE, QUORUM_NOT_LOST, Remains},
+    offer::ERROR_CODE,
+    plan::{QUORUM_NOT_LOST, Remains},
     survey::{Member, describe},
 };
 use super::snapshot;
 use crate::{
+    dereference::live_queue,
     preconditions,
     status::{etcd::set_recovery, lifecycle},
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
@@ -39,6 +43,7 @@ const RESTORE: &str = "Restore";
 const JOIN: &str = "Join";
 const SNAPSHOT: &str = "Snapshot";
 
+const TIMEOUT: Duration = Duration::from_hours(3);
 /// How long a recovery waits for all members to answer. A pod that only restarts may have the newest data.
 const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
 /// How long members have to join. A slower member may need what the lock holds back: a new spec, or a new
@@ -56,7 +61,7 @@ pub(crate) struct QuorumLossRecovery {
 #[async_trait]
 impl Handler for QuorumLossRecovery {
     fn timeout(&self, _: &EtcdOpsTask) -> Duration {
-        Duration::from_hours(3)
+        TIMEOUT
     }
 
     /// Checks only the Etcd object. The step `Inspect` asks the members themselves.
@@ -75,12 +80,30 @@ impl Handler for QuorumLossRecovery {
         })
     }
 
+    async fn confirm_unmet(&self, context: &TaskContext, mut unmet: Vec<TaskError>) -> Vec<TaskError> {
+        if let Some(etcd) = &context.etcd
+            && let Some(index) = unmet.iter().position(|error| error.reason == QUORUM_NOT_LOST)
+        {
+            let members = survey::members(&self.stewards, etcd, "").await;
+            if !members.iter().any(|member| member.is(Availability::Serving)) {
+                unmet.remove(index);
+            }
+        }
+        unmet
+    }
+
     async fn execute(
         &self,
         context: &TaskContext,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let (task, etcd) = (&context.task, preconditions::etcd_exists(context)?);
+        let has_ordered =
+            own_recovery(task, etcd).is_some_and(|recovery| recovery.phase != RecoveryPhase::Stopping);
+        if Timestamp::now() >= deadline(task) && !has_ordered && !progress.has_completed(RESTORE) {
+            // The consent has run out, maybe while no controller ran. The driver ends the task.
+            return Ok(WAIT_FOR_MEMBERS);
+        }
         if progress.enter(INSPECT) {
             return self.inspect(context, etcd, progress).await;
         }
@@ -94,7 +117,7 @@ impl Handler for QuorumLossRecovery {
         }
         if progress.enter(RESTORE) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
-            return wait_for_restore(&recovery, &members, progress);
+            return wait_for_restore(&recovery, remains(context, &members), progress);
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
@@ -133,56 +156,69 @@ impl Handler for QuorumLossRecovery {
 }
 
 impl QuorumLossRecovery {
-    /// The step `Inspect`: lists the possible sources in the status, before any member is changed.
+    /// The step `Inspect`: lists the possible sources in the status and, once they are written there, locks the Etcd.
     async fn inspect(
         &self,
         context: &TaskContext,
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        // Recoveries run one at a time, so any lock is left over from a task whose finalizer was removed.
-        set_recovery(&self.client, etcd, None).await?;
-        let members = self.survey(context, etcd, progress).await;
-        if config(&context.task)?.source.is_some() {
-            plan(context, &members)?;
+        let (task, config) = (&context.task, config(&context.task)?);
+        if own_recovery(task, etcd).is_some() {
+            return Ok(progress.complete(progress.message.clone()));
+        }
+        if let Some(other) = etcd.recovery() {
+            progress.message = format!("waits for the lock of task {} to be removed", other.task);
+            return Ok(WAIT_FOR_MEMBERS);
+        }
+        let members = survey::sources(&self.stewards, etcd, &task.uid().unwrap_or_default()).await;
+        let remains = remains(context, &members);
+        let result = progress.result.quorum_loss_recovery.get_or_insert_default();
+        let known = match (&config.source, result.known_revision) {
+            (None, _) => None,
+            (Some(_), None) => revision_shown_before(etcd, &live_queue(&self.client, task).await?),
+            (Some(_), known) => known,
+        };
+        let known = *result
+            .known_revision
+            .insert(known.unwrap_or_else(|| remains.highest_revision()));
+        let written = summarize(&result.options);
+        result.options = remains.options();
+        progress.message = summarize(&result.options);
+
+        let now = Timestamp::now();
+        let is_early = now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS;
+        if remains.is_checking(config.source.as_ref())
+            || (is_early && members.iter().any(Member::is_starting))
+        {
+            "the members check what is left".clone_into(&mut progress.message);
+            return Ok(WAIT_FOR_MEMBERS);
+        }
+        if config.source.is_some() {
+            remains.check_loss(is_early)?;
+            let recovery = Recovery {
+                etcd_uid: etcd.uid(),
+                deadline: Some(Time(deadline(task))),
+                ..remains.plan(task, config)?
+            };
+            // What the chosen source has itself isn't lost.
+            remains.check_none_beyond(known.max(recovery.min_revision))?;
+            if written != progress.message {
+                return Ok(Execution::Waiting(Duration::ZERO));
+            }
+            set_recovery(&self.client, etcd, Some(&recovery)).await?;
         }
         Ok(progress.complete(format!("{}; {}", describe(&members), progress.message)))
     }
 
-    /// Asks the members, and lists the sources in the result.
-    async fn survey(&self, context: &TaskContext, etcd: &Etcd, progress: &mut TaskProgress) -> Vec<Member> {
-        let mut members =
-            survey::members(&self.stewards, etcd, &context.task.uid().unwrap_or_default()).await;
-        survey::add_backups(&self.stewards, etcd, &mut members).await;
-        let options = remains(context, &members).options();
-        let sources = options.iter().map(|option| {
-            let name = option.member.as_deref().unwrap_or("backup");
-            option.revision.map_or_else(
-                || format!("no {name}"),
-                |revision| format!("{name} at revision {revision}"),
-            )
-        });
-        progress.message = sources.collect::<Vec<_>>().join(", ");
-        progress
-            .result
-            .quorum_loss_recovery
-            .get_or_insert_default()
-            .options = options;
-        members
-    }
-
-    /// Locks the Etcd, and waits until so many members have stopped that the old cluster can't have a quorum again.
+    /// Waits until so many members have stopped that the old cluster can't have a quorum again.
     async fn stop(
         &self,
         context: &TaskContext,
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let Some(recovery) = own_recovery(&context.task, etcd) else {
-            let members = self.survey(context, etcd, progress).await;
-            set_recovery(&self.client, etcd, Some(&plan(context, &members)?)).await?;
-            return Ok(WAIT_FOR_MEMBERS);
-        };
+        let recovery = held_lock(&context.task, etcd)?;
         let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
         remains(context, &members).check_unchanged(recovery)?;
         let stopping: Vec<_> = recovery.members.iter().map(|name| find(&members, name)).collect();
@@ -201,14 +237,9 @@ impl QuorumLossRecovery {
         etcd: &Etcd,
         phase: RecoveryPhase,
     ) -> Result<(Recovery, Vec<Member>), TaskError> {
-        let Some(recovery) = own_recovery(task, etcd) else {
-            let message =
-                "status.recovery of the Etcd was removed, so the members may have started again".to_owned();
-            return Err(TaskError::permanent(ERROR_CODE, "LockLost", message));
-        };
         let recovery = Recovery {
             phase,
-            ..recovery.clone()
+            ..held_lock(task, etcd)?.clone()
         };
         set_recovery(&self.client, etcd, Some(&recovery)).await?;
         let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
@@ -261,9 +292,9 @@ fn config(task: &EtcdOpsTask) -> Result<&QuorumLossRecoveryConfig, TaskError> {
     own_config(task.spec.config.quorum_loss_recovery.as_ref())
 }
 
-/// Fails if the Etcd is ready, unless it has a leftover lock of a recovery, which the first step removes.
+/// Fails if the Etcd is ready.
 fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
-    if etcd.recovery().is_none() && etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
+    if etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
         let message = format!(
             "Etcd {} has a quorum: members that are lost rejoin it by themselves",
             etcd.name_any()
@@ -286,13 +317,46 @@ fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
         recorded_cluster: status.and_then(|status| status.cluster_id.as_deref()),
         restored_cluster: EtcdMemberStatus::restored_cluster(records),
     }
+    .by_stewards()
 }
 
-fn plan(context: &TaskContext, members: &[Member]) -> Result<Recovery, TaskError> {
-    let task = &context.task;
-    let (remains, now) = (remains(context, members), Timestamp::now());
-    remains.check_loss(now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS)?;
-    remains.plan(task, config(task)?)
+/// The task's lock. Whoever removes it aborts the recovery.
+fn held_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
+    own_recovery(task, etcd).ok_or_else(|| {
+        let message = "status.recovery of the Etcd was removed, so the members may have started again";
+        TaskError::permanent(ERROR_CODE, "LockLost", message.to_owned())
+    })
+}
+
+fn deadline(task: &EtcdOpsTask) -> Timestamp {
+    lifecycle::deadline(task, TIMEOUT, Timestamp::now())
+}
+
+/// The highest revision that the user was shown, if the last recovery task of this Etcd had no source.
+fn revision_shown_before(etcd: &Etcd, tasks: &[EtcdOpsTask]) -> Option<i64> {
+    let of_etcd = tasks
+        .iter()
+        .filter(|task| task.creation_timestamp() >= etcd.creation_timestamp());
+    let ended = of_etcd.filter_map(|task| {
+        let result = task.status.as_ref()?.result.quorum_loss_recovery.as_ref()?;
+        let is_look = config(task).ok()?.source.is_none();
+        Some((
+            lifecycle::ended_at(task)?,
+            result.known_revision.filter(|_| is_look),
+        ))
+    });
+    ended.max()?.1
+}
+
+fn summarize(options: &[RecoveryOption]) -> String {
+    let sources = options
+        .iter()
+        .map(|option| match (option.member.as_deref(), option.revision) {
+            (name, Some(revision)) => format!("{} at revision {revision}", name.unwrap_or("backup")),
+            (Some(name), None) => format!("{name} not on offer"),
+            (None, None) => "no backup".to_owned(),
+        });
+    sources.collect::<Vec<_>>().join(", ")
 }
 
 /// The member with this name. Its state is unknown if the Etcd doesn't list it any more.
@@ -327,6 +391,10 @@ fn wait_for_joins(
     members: &[Member],
     progress: &mut TaskProgress,
 ) -> Result<Execution, TaskError> {
+    let result = progress.result.quorum_loss_recovery.as_ref();
+    if let Some(recovered) = result.and_then(|result| result.cluster_id.as_deref()) {
+        plan::check_one_cluster(members, recovered)?;
+    }
     let joining = members
         .iter()
         .filter(|member| member.is_wanted && recovery.members.contains(&member.name));
@@ -346,12 +414,12 @@ fn wait_for_joins(
 /// Completes the step when keys were read from the new cluster.
 fn wait_for_restore(
     recovery: &Recovery,
-    members: &[Member],
+    remains: Remains<'_>,
     progress: &mut TaskProgress,
 ) -> Result<Execution, TaskError> {
     let Member {
         name, state, error, ..
-    } = find(members, &recovery.restoring_member);
+    } = find(remains.members, &recovery.restoring_member);
     if let Some(cluster) = state.recovered {
         let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
         let message =
@@ -360,6 +428,7 @@ fn wait_for_restore(
         (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
         return Ok(progress.complete(message));
     }
+    remains.check_none_overlooked(recovery)?;
     if let Some(error) = error {
         return Err(TaskError::transient(ERROR_CODE, "StewardUnreachable", error));
     }

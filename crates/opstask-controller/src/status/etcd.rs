@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::task::TaskError;
 
-/// Locks the Etcd for a recovery, or unlocks it.
+/// Locks the Etcd for a recovery, or unlocks it. Fails if its lock has changed since `etcd` was read: a write that
+/// arrives late must neither bring back a lock that was removed, nor remove that of another task.
 pub(crate) async fn set_recovery(
     client: &Client,
     etcd: &Etcd,
@@ -23,7 +24,28 @@ pub(crate) async fn set_recovery(
     if etcd.recovery() == recovery {
         return Ok(());
     }
-    patch(client, etcd, json!({"recovery": recovery})).await
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let (name, mut version) = (etcd.name_any(), etcd.resource_version());
+    let failed = |error| request_error("write the lock of the Etcd")(error);
+    loop {
+        let patch = json!({"metadata": {"resourceVersion": version}, "status": {"recovery": recovery}});
+        let conflict = match api
+            .patch_status(&name, &PatchParams::default(), &Patch::Merge(patch))
+            .await
+        {
+            Err(kube::Error::Api(status)) if status.code == 409 => kube::Error::Api(status),
+            result => return result.map(drop).map_err(failed),
+        };
+        // Other controllers write other fields of the status.
+        let current = api.get(&name).await.map_err(failed)?;
+        if current.uid() != etcd.uid()
+            || current.recovery() != etcd.recovery()
+            || current.resource_version() == version
+        {
+            return Err(failed(conflict));
+        }
+        version = current.resource_version();
+    }
 }
 
 /// Fails if an earlier task of the same name had this intent generation, or a higher one.

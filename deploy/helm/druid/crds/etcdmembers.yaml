@@ -248,7 +248,7 @@ spec:
                   leader.
                 properties:
                   clusterID:
-                    description: "ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it."
+                    description: "ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it. With `FromLeader`, it is only set if this member had made the cluster that it rejoins."
                     maxLength: 16
                     type: string
                   coveredUntil:
@@ -272,7 +272,7 @@ spec:
                     maxLength: 4096
                     type: string
                   raisedTo:
-                    description: "The revision that the restored etcd began with, if it was raised: all before it is compacted, so that clients notice. Until this restore succeeds, it is that of the restore before."
+                    description: "The revision that the restored etcd began with, if it was raised: all before it is compacted, so that clients notice. Until this restore succeeds, and with `FromLeader`, it is that of the restore before."
                     format: int64
                     type: integer
                   reason:
@@ -283,6 +283,15 @@ spec:
                     description: UID of the task that has had it made to recover from the loss of the quorum.
                     maxLength: 64
                     type: string
+                  replacedClusterIDs:
+                    description: >-
+                      IDs of the clusters that members had recorded when that cluster was made. It
+                      takes precedence over them.
+                    items:
+                      maxLength: 16
+                      type: string
+                    maxItems: 32
+                    type: array
                   revision:
                     description: The revision of the state that was restored.
                     format: int64

@@ -502,7 +502,9 @@ spec:
                     description: Recovers a cluster that has permanently lost the majority of its members.
                     properties:
                       minRevision:
-                        description: Ends without a change if the source doesn't reach this revision.
+                        description: >-
+                          Ends without a change if the source doesn't reach this revision. Backups with a
+                          gap are only used if this is the last revision before the gap.
                         format: int64
                         minimum: 1.0
                         type: integer
@@ -831,8 +833,14 @@ spec:
                         description: The number of keys that were read from the recovered cluster.
                         format: int64
                         type: integer
+                      knownRevision:
+                        description: >-
+                          The highest revision that was known when the source was chosen. The task fails
+                          rather than give up a later one.
+                        format: int64
+                        type: integer
                       options:
-                        description: Every source of data that was found.
+                        description: Every source of data, and every member that may be one but doesn't say so.
                         items:
                           description: A source of data that a cluster could be recovered from.
                           properties:
@@ -845,7 +853,7 @@ spec:
                               maxLength: 4096
                               type: string
                             revision:
-                              description: The last revision that it holds.
+                              description: "The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why."
                               format: int64
                               type: integer
                             source:

@@ -2697,6 +2697,16 @@ spec:
               recovery:
                 description: Set while a task recovers the cluster from the loss of its quorum.
                 properties:
+                  deadline:
+                    description: >-
+                      When the task times out. No new cluster is made after that, even if no
+                      controller runs.
+                    format: date-time
+                    type: string
+                  etcdUID:
+                    description: UID of the Etcd. The members of another Etcd of this name make no new cluster.
+                    maxLength: 64
+                    type: string
                   highestRevision:
                     description: >-
                       The highest revision that any member or the store has. The new cluster begins

@@ -1,5 +1,6 @@
 //! What tasks record in the status of their Etcd.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,9 +35,27 @@ pub struct Recovery {
     pub min_revision: i64,
     /// The highest revision that any member or the store has. The new cluster begins far above it.
     pub highest_revision: i64,
+    /// UID of the Etcd. The members of another Etcd of this name make no new cluster.
+    #[serde(rename = "etcdUID", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub etcd_uid: Option<String>,
+    /// When the task times out. No new cluster is made after that, even if no controller runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Time>,
 }
 
 impl Recovery {
+    /// Whether a member that doesn't take part has a later revision than any that the choice was made for.
+    pub fn overlooks(&self, member: &str, revision: i64) -> bool {
+        revision > self.highest_revision && !self.members.iter().any(|name| name == member)
+    }
+
+    /// Whether the consent to a new cluster holds for the Etcd with this UID.
+    pub fn has_consent(&self, etcd_uid: &str, now: jiff::Timestamp) -> bool {
+        self.etcd_uid.as_deref().is_none_or(|uid| uid == etcd_uid)
+            && self.deadline.as_ref().is_none_or(|deadline| now < deadline.0)
+    }
+
     /// The value of a member's annotation [`RECOVERY`](crate::labels::annotation::RECOVERY): JSON.
     pub fn to_annotation(&self) -> String {
         serde_json::json!(self).to_string()

@@ -73,9 +73,19 @@ pub struct Restoration {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Time>,
     /// ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it.
+    /// With `FromLeader`, it is only set if this member had made the cluster that it rejoins.
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
+    /// IDs of the clusters that members had recorded when that cluster was made. It takes precedence over them.
+    #[serde(
+        rename = "replacedClusterIDs",
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    #[schemars(length(max = 32), inner(length(max = 16)))]
+    pub replaced_cluster_ids: Vec<String>,
     /// UID of the task that has had it made to recover from the loss of the quorum.
     #[serde(rename = "recoveryUID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -98,12 +108,36 @@ pub struct Restoration {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// The revision that the restored etcd began with, if it was raised: all before it is compacted, so that
-    /// clients notice. Until this restore succeeds, it is that of the restore before.
+    /// clients notice. Until this restore succeeds, and with `FromLeader`, it is that of the restore before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised_to: Option<i64>,
     /// Keys at that revision, as the restored etcd counts them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
+}
+
+impl Restoration {
+    /// A restoration that has just begun.
+    pub fn started(type_: RestorationType, start_time: Time) -> Self {
+        Self {
+            type_,
+            status: RestorationStatus::InProgress,
+            reason: None,
+            message: None,
+            start_time: Some(start_time),
+            end_time: None,
+            cluster_id: None,
+            replaced_cluster_ids: Vec::new(),
+            recovery_uid: None,
+            snapshot: None,
+            snapshot_sha256: None,
+            deltas: None,
+            covered_until: None,
+            revision: None,
+            raised_to: None,
+            keys: None,
+        }
+    }
 }
 
 open_enum! {

@@ -205,7 +205,8 @@ pub struct QuorumLossRecoveryConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub survivor: Option<String>,
-    /// Ends without a change if the source doesn't reach this revision.
+    /// Ends without a change if the source doesn't reach this revision. Backups with a gap are only used if
+    /// this is the last revision before the gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub min_revision: Option<i64>,

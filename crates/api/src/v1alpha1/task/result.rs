@@ -83,10 +83,13 @@ pub struct MemberMaintenanceResult {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorumLossRecoveryResult {
-    /// Every source of data that was found.
+    /// Every source of data, and every member that may be one but doesn't say so.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub options: Vec<RecoveryOption>,
+    /// The highest revision that was known when the source was chosen. The task fails rather than give up a later one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_revision: Option<i64>,
     /// The last revision of the data that was recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
@@ -109,7 +112,7 @@ pub struct RecoveryOption {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub member: Option<String>,
-    /// The last revision that it holds.
+    /// The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// When that revision was saved, or when the survivor's database was last written.

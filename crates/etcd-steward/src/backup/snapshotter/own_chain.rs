@@ -230,6 +230,7 @@ mod tests {
         let status = |status: RestorationStatus, snapshot: &str, revision, raised_to| EtcdMemberStatus {
             cluster_id: Some("restored".to_owned()),
             last_restoration: Some(Restoration {
+                replaced_cluster_ids: Vec::new(),
                 recovery_uid: None,
                 type_: RestorationType::FromSnapshot,
                 status,

@@ -45,6 +45,9 @@ pub enum DataState {
     Unconfirmed,
     /// The check has found damage.
     Damaged,
+    /// Intact, but from before this Etcd was created. The backups of its cluster are newer, and no other member has
+    /// data from which it could catch up.
+    Outdated,
     /// Intact, but the cluster has removed the member. etcd would exit as soon as it learned of that.
     MemberRemoved,
     /// Intact, but it lacks entries that the member has acknowledged. A quorum of the other members can
@@ -109,7 +112,7 @@ pub enum ListedAs {
 pub enum PeerData {
     /// All report that they have no data.
     AllEmpty,
-    /// All report that they have no usable data, and that of at least one is damaged.
+    /// All report that they have no usable data, and that of at least one is damaged or outdated.
     NoneUsable,
     /// At least one has usable data, or runs on it.
     Usable,
@@ -124,6 +127,8 @@ pub enum StoredBackups {
     NoStore,
     Absent,
     Present,
+    /// There are snapshots, but a member that doesn't restore has a newer database than a restore would give.
+    Behind,
     /// The store can't be read.
     Unknown,
 }

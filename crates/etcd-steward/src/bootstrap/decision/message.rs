@@ -38,6 +38,7 @@ impl RefusalReason {
             Self::DataStale => condition::DATA_STALE,
             Self::DataLost => condition::DATA_LOST,
             Self::DataCorrupt => condition::DATA_CORRUPT,
+            Self::NewerDatabase => condition::NEWER_DATABASE,
         }
     }
 }
@@ -62,7 +63,7 @@ impl fmt::Display for WaitReason {
                  report the same that the rest can't be a quorum"
             }
             Self::DataUnconfirmed => {
-                "the data directory is intact, but this Etcd may have the data of another cluster; waiting until \
+                "the data directory is intact, but this Etcd may have newer data, or that of another cluster; waiting until \
                  the other members, or the store, rule that out"
             }
             Self::DataOfOtherCluster => {
@@ -112,6 +113,10 @@ impl fmt::Display for RefusalReason {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
                  backup. Mount an older volume; or, to start empty, delete the EtcdMembers of this Etcd, or, \
                  without Kubernetes, identity.json on the volumes"
+            }
+            Self::NewerDatabase => {
+                "no member can start on its data, but one has an intact database that is newer than the backups. \
+                 Nothing was changed. Choose between them with a task of type quorumLossRecovery"
             }
             Self::DataCorrupt => {
                 "no member has usable data, at least one data directory is damaged, and there is no backup. \

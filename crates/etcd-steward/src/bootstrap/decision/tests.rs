@@ -23,7 +23,8 @@ fn all_data() -> Vec<DataState> {
         Valid => Some(DataState::OtherCluster),
         DataState::OtherCluster => Some(DataState::Unconfirmed),
         DataState::Unconfirmed => Some(Damaged),
-        Damaged => Some(MemberRemoved),
+        Damaged => Some(Outdated),
+        Outdated => Some(MemberRemoved),
         MemberRemoved => Some(StaleReplaceable),
         StaleReplaceable => Some(Stale),
         Stale => Some(Ahead),
@@ -53,7 +54,8 @@ fn all_inputs() -> Vec<DecisionInput> {
         NoStore => Some(Absent),
         Absent => Some(Present),
         Present => Some(StoredBackups::Unknown),
-        StoredBackups::Unknown => None,
+        // `Behind` has a test of its own.
+        StoredBackups::Unknown | Behind => None,
     });
     let positions = values(Only, |position| match position {
         Only => Some(First),
@@ -99,7 +101,7 @@ fn pairs<'a, A, B>(first: &'a [A], second: &'a [B]) -> impl Iterator<Item = (&'a
 #[test]
 fn every_combination_is_in_the_table_once() {
     let inputs = all_inputs();
-    assert_eq!(inputs.len(), 12 * 4 * 6 * 4 * 4 * 4 * 4);
+    assert_eq!(inputs.len(), 13 * 4 * 6 * 4 * 4 * 4 * 4);
     for input in &inputs {
         let rows: Vec<_> = TABLE.iter().filter(|row| row.lists(input)).collect();
         assert_eq!(rows.len(), 1, "{input:?} is listed by {} rows", rows.len());
@@ -138,7 +140,7 @@ fn members_that_were_not_asked_may_run_the_cluster() {
             ..complete
         };
         let expected = match (input.data, input.listed_as, input.position) {
-            (Missing | Damaged, NoQuorum, Only | First | Later) => Wait(reason),
+            (Missing | Damaged | Outdated, NoQuorum, Only | First | Later) => Wait(reason),
             _ => decide(&complete),
         };
         assert_eq!(decide(&input), expected, "{input:?}");
@@ -233,7 +235,7 @@ fn reasons_without_data_occur_only_without_data() {
         {
             assert_eq!(
                 WaitReason::WITHOUT_DATA.contains(&reason),
-                matches!(input.data, Missing | Damaged),
+                matches!(input.data, Missing | Damaged | Outdated),
                 "{input:?}"
             );
         }
@@ -255,7 +257,7 @@ fn respects_existing_data() {
             DataState::OtherCluster | DataState::Unconfirmed => {
                 !matches!(decision, StartOnData | FormCluster | Restore)
             }
-            Missing | Damaged | StaleReplaceable | Locked | DataState::Unknown => true,
+            Missing | Damaged | Outdated | StaleReplaceable | Locked | DataState::Unknown => true,
         };
         assert!(respects, "{decision:?}: {input:?}");
     }
@@ -301,5 +303,20 @@ fn no_cluster_was_formed_if_silent_members_are_no_quorum() {
             expected,
             "{others_without_data} of {members}"
         );
+    }
+}
+
+#[test]
+fn nobody_restores_beside_a_newer_database() {
+    for present in all_inputs().into_iter().filter(|input| input.backups == Present) {
+        let expected = match decide(&present) {
+            Restore | Wait(WaitReason::FirstMemberRestoring) => Refuse(RefusalReason::NewerDatabase),
+            other => other,
+        };
+        let input = DecisionInput {
+            backups: Behind,
+            ..present
+        };
+        assert_eq!(decide(&input), expected, "{input:?}");
     }
 }

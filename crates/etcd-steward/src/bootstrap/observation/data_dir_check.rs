@@ -167,3 +167,51 @@ fn set_validating(context: &MemberContext, message: &str) {
         message,
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use etcd_launcher::exit_record::{ExitRecord, ExitState, FILE};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn dep_04_the_last_exit_chooses_the_check() {
+        for (exit, step, why) in [
+            (
+                ExitState::Clean,
+                MemberSubState::DbValidationSanity,
+                "DetectedPreviousCleanExit",
+            ),
+            (
+                ExitState::Unclean,
+                MemberSubState::DbValidationFull,
+                "DetectedPreviousUncleanExit",
+            ),
+            (
+                ExitState::Running,
+                MemberSubState::DbValidationFull,
+                "DetectedPreviousUncleanExit",
+            ),
+        ] {
+            let volume = tempfile::tempdir().unwrap();
+            let context = MemberContext {
+                volume: volume.path().to_owned(),
+                data_dir: volume.path().join("new.etcd"),
+                ..MemberContext::unreachable()
+            };
+            fs::create_dir_all(context.data_dir.join("member/wal")).unwrap();
+            fs::write(
+                volume.path().join(FILE),
+                serde_json::to_vec(&ExitRecord::now(exit)).unwrap(),
+            )
+            .unwrap();
+            check_data_dir(&context, &mut ValidationCache::default(), &mut Vec::new()).await;
+            let status = context.status.read(Clone::clone);
+            let reasons: Vec<_> = status.transitions.iter().map(|to| &to.reason).collect();
+            assert_eq!(reasons, [why, "DBValidationFailed"]);
+            assert_eq!(status.sub_state, Some(step));
+        }
+    }
+}

@@ -32,7 +32,9 @@ pub(super) fn objection(
         _ if are_outdated(context, data_dir) => {
             "the cluster never formed, and its members or peer URLs have changed since"
         }
-        StoredBackups::Present => "the cluster never formed, and the store has backups",
+        StoredBackups::Present | StoredBackups::Behind => {
+            "the cluster never formed, and the store has backups"
+        }
         StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
         StoredBackups::Absent | StoredBackups::NoStore => return None,
     };
@@ -102,6 +104,7 @@ mod tests {
         ] {
             let peers = peers.map(|contents| PeerVolume {
                 applied_index: 0,
+                revision: 0,
                 member: String::new(),
                 contents,
             });

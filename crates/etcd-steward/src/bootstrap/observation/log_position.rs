@@ -6,18 +6,13 @@
 //! Lease and, after panics, with the other members. Data that lists its member as the only voter is compared with
 //! them at once: it would serve beside them, without a panic.
 
-use std::path::Path;
-
 use etcd_client::StatusResponse;
-use etcd_storage::{
-    cluster::Id,
-    validate::{self, DataDir, Verdict},
-};
+use etcd_storage::{cluster::Id, validate::DataDir};
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use tracing::warn;
 
-use super::{data_dir_check::LOCK_TIMEOUT, peer_volumes::PeerVolume, running_cluster::RunningCluster};
+use super::{peer_volumes::PeerVolume, running_cluster::RunningCluster};
 use crate::{bootstrap::decision::input::DataState, etcd::hex_id, member::MemberContext};
 
 /// After so many panics in a row, each soon after a start, the log is compared with the other members.
@@ -75,11 +70,17 @@ pub(super) async fn compare_log(
         entry_for_only_voter(context, data_dir, cluster.as_deref(), volumes),
         entry_in_lease(context, data_dir),
     );
-    let required: Vec<_> = of_others.into_iter().chain(in_lease).collect();
-    let Some(is_stale) = lacks_entries(&context.data_dir, data_dir, &required, notes).await else {
-        return DataState::Unknown;
-    };
-    match (is_stale, cluster) {
+    let last = data_dir.last_log_index;
+    let missing = of_others
+        .into_iter()
+        .chain(in_lease)
+        .find(|entry| entry.index > last);
+    if let Some(RequiredEntry { evidence, .. }) = &missing {
+        notes.push(format!(
+            "the log on the volume ends at raft index {last}, and {evidence}"
+        ));
+    }
+    match (missing.is_some(), cluster) {
         (true, Some(cluster)) => check_replaceable(context, cluster, notes).await,
         (true, None) => DataState::Stale,
         (false, Some(cluster)) => compare_after_panics(context, data_dir, panics, cluster, notes)
@@ -148,53 +149,6 @@ async fn entry_for_only_voter(
     })
 }
 
-/// Whether the log ends before one of these entries. `None` if it can't be read.
-async fn lacks_entries(
-    path: &Path,
-    data_dir: &DataDir,
-    required: &[RequiredEntry],
-    notes: &mut Vec<String>,
-) -> Option<bool> {
-    if required
-        .iter()
-        .all(|entry| entry.index <= data_dir.consistent_index)
-    {
-        return Some(false);
-    }
-    let last = last_log_index(path, data_dir, notes).await?;
-    let Some(RequiredEntry { evidence, .. }) = required.iter().find(|entry| entry.index > last) else {
-        return Some(false);
-    };
-    notes.push(format!(
-        "the log on the volume ends at raft index {last}, and {evidence}"
-    ));
-    Some(true)
-}
-
-/// The last index in the Raft log. Reads the whole log if the quick check after a clean exit has skipped it.
-async fn last_log_index(path: &Path, data_dir: &DataDir, notes: &mut Vec<String>) -> Option<u64> {
-    if data_dir.last_log_index.is_some() {
-        return data_dir.last_log_index;
-    }
-    let path = path.to_owned();
-    match tokio::task::spawn_blocking(move || validate::full(&path, LOCK_TIMEOUT)).await {
-        Ok(Verdict::Valid(data_dir)) => data_dir.last_log_index,
-        // Nothing shows that the log has more than the database.
-        Ok(Verdict::Invalid { reason }) => {
-            notes.push(format!("the data directory is damaged: {reason}"));
-            Some(data_dir.consistent_index)
-        }
-        Ok(Verdict::Unknown { reason }) => {
-            notes.push(format!("read the data directory: {reason}"));
-            None
-        }
-        result => {
-            warn!(?result, "failed to find the end of the log");
-            None
-        }
-    }
-}
-
 /// Whether stale data can be given up, because a quorum of the other members serves and the volume has room
 /// for new data.
 async fn check_replaceable(
@@ -222,9 +176,7 @@ async fn compare_after_panics(
     cluster: &mut RunningCluster,
     notes: &mut Vec<String>,
 ) -> Result<DataState, String> {
-    let (Some(last), Some(committed)) = (data_dir.last_log_index, data_dir.commit_index) else {
-        return Ok(DataState::Valid);
-    };
+    let (last, committed) = (data_dir.last_log_index, data_dir.commit_index);
     // Without panics, a member with intact data starts without waiting for the others.
     if panics < MIN_PANICS {
         return Ok(DataState::Valid);
@@ -280,24 +232,6 @@ fn has_room(context: &MemberContext, others: &[StatusResponse], notes: &mut Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The check after a clean exit has passed, and the complete one doesn't.
-    #[tokio::test]
-    async fn a_log_that_cannot_be_checked_does_not_count_as_complete() {
-        let data_dir = DataDir {
-            consistent_index: 10,
-            ..DataDir::default()
-        };
-        let folder = tempfile::tempdir().unwrap();
-        let lacks = async |index| {
-            let evidence = String::new();
-            let required = [RequiredEntry { index, evidence }];
-            lacks_entries(folder.path(), &data_dir, &required, &mut Vec::new()).await
-        };
-        assert_eq!((lacks(10).await, lacks(11).await), (Some(false), None));
-        std::fs::create_dir_all(folder.path().join("member/wal")).unwrap();
-        assert_eq!((lacks(10).await, lacks(11).await), (Some(false), Some(true)));
-    }
 
     #[test]
     fn compares_committed_entries() {

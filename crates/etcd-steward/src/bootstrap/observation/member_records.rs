@@ -206,6 +206,7 @@ fn recorded_volume(member: &str, status: &EtcdMemberStatus) -> Option<PeerVolume
         member: member.to_owned(),
         contents: VolumeContents::Intact(status.cluster_id.clone()?),
         applied_index: status.raft_applied_index?.try_into().ok()?,
+        revision: 0,
     })
 }
 
@@ -288,21 +289,12 @@ mod tests {
         EtcdMemberStatus {
             cluster_id: Some(cluster.to_owned()).filter(|id| !id.is_empty()),
             last_restoration: restored.map(|(second, cluster)| Restoration {
-                recovery_uid: None,
-                type_: RestorationType::FromSnapshot,
                 status: RestorationStatus::Success,
-                reason: None,
-                message: None,
-                start_time: Some(Time(Timestamp::from_second(second).unwrap())),
-                end_time: None,
-                snapshot: None,
-                snapshot_sha256: None,
-                deltas: None,
-                covered_until: None,
-                revision: None,
-                raised_to: None,
-                keys: None,
                 cluster_id: Some(cluster.to_owned()),
+                ..Restoration::started(
+                    RestorationType::FromSnapshot,
+                    Time(Timestamp::from_second(second).unwrap()),
+                )
             }),
             ..EtcdMemberStatus::default()
         }
@@ -334,6 +326,7 @@ mod tests {
         let volume = |(n, letter)| PeerVolume {
             member: format!("t1-{n}"),
             applied_index: 0,
+            revision: 0,
             contents: match letter {
                 'e' => VolumeContents::Empty,
                 's' => VolumeContents::Starting,
@@ -364,5 +357,13 @@ mod tests {
             let found = records.formation(volumes.len() + 1, &volumes);
             assert_eq!(found, expected, "{is_complete} {others}");
         }
+    }
+
+    #[test]
+    fn the_later_restore_counts_whatever_the_clocks_say() {
+        let mut later = status("c", Some((1, "c")));
+        later.last_restoration.as_mut().unwrap().replaced_cluster_ids = vec!["b".to_owned()];
+        let found = current_clusters(&[status("b", Some((2, "b"))), later]);
+        assert_eq!(found, BTreeSet::from(["c".to_owned()]));
     }
 }

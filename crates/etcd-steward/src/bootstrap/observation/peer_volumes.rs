@@ -20,6 +20,8 @@ pub(super) struct PeerVolume {
     pub(super) contents: VolumeContents,
     /// A Raft index that the member has applied in the cluster of `contents`.
     pub(super) applied_index: u64,
+    /// The last revision of its database; 0 unless that is intact and not in use.
+    pub(super) revision: i64,
 }
 
 /// Asks the stewards of all other members at once. The contents are unknown for those that don't answer in
@@ -42,6 +44,7 @@ pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> V
             member: member.name.clone(),
             contents: contents_of(&volume, &context.cluster.uid, &member.name),
             applied_index: volume.raft_applied_index,
+            revision: volume.revision,
         }
     });
     join_all(queries).await
@@ -81,6 +84,7 @@ fn contents_of(volume: &Volume, etcd_uid: &str, member: &str) -> VolumeContents 
         VolumeData::Empty => VolumeContents::Empty,
         VolumeData::Starting => VolumeContents::Starting,
         VolumeData::Damaged => VolumeContents::Damaged,
+        VolumeData::Outdated => VolumeContents::Outdated,
         VolumeData::Intact => cluster_id().map_or(VolumeContents::Unknown, VolumeContents::Intact),
         VolumeData::Running => cluster_id().map_or(VolumeContents::Unknown, VolumeContents::Running),
     }
@@ -93,7 +97,7 @@ pub(super) fn summarize(volumes: &[PeerVolume]) -> PeerData {
         PeerData::Usable
     } else if any(|contents| matches!(contents, VolumeContents::Unknown | VolumeContents::Starting)) {
         PeerData::Unknown
-    } else if any(|contents| *contents == VolumeContents::Damaged) {
+    } else if any(|contents| matches!(contents, VolumeContents::Damaged | VolumeContents::Outdated)) {
         PeerData::NoneUsable
     } else {
         PeerData::AllEmpty
@@ -147,7 +151,7 @@ mod tests {
             member: member.into(),
             data: data.into(),
             cluster_id: cluster.into(),
-            raft_applied_index: 0,
+            ..Volume::default()
         };
         for (volume, expected) in [
             (volume("u", "m", VolumeData::Empty, ""), Empty),

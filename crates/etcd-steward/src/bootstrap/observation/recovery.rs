@@ -8,20 +8,23 @@ use api::{
     v1alpha1::{EtcdMember, Recovery, RecoveryPhase},
 };
 use etcd_storage::validate::DatabaseSummary;
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 use service::{Backoff, error_chain};
 use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 
 use super::{
+    VOLUMES_TIMEOUT,
     member_records::MemberRecords,
     peer_clusters::{PeerClusters, query_peers, select_cluster},
+    peer_volumes::query_volumes,
 };
 use crate::{
     bootstrap::decision::input::RecoveryRole,
     etcd::CALL_TIMEOUT,
     member::{MemberContext, is_ready, kubernetes::Kubernetes},
-    volume::recovery_mark,
+    volume::{contents::VolumeContents, recovery_mark},
 };
 
 /// The first delay between checks whether an etcd that runs without serving is still wanted.
@@ -54,7 +57,9 @@ pub(super) fn observe(
     let made = own.and_then(|own| own.cluster_of_recovery(&recovery.uid));
     let role = if made.is_some() && made == data_cluster {
         RecoveryRole::None
-    } else if is_restoring_member(context, &recovery) {
+    } else if is_restoring_member(context, &recovery)
+        && recovery.has_consent(&context.cluster.uid, Timestamp::now())
+    {
         RecoveryRole::Restore
     } else {
         RecoveryRole::Stop
@@ -71,6 +76,18 @@ pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &
     let own = own.inspect_err(|error| warn!(error = error_chain(error), "failed to confirm the recovery"));
     let annotated = |own: EtcdMember| Recovery::from_annotation(own.annotations().get(annotation::RECOVERY)?);
     own.ok().flatten().and_then(annotated).as_ref() == Some(recovery)
+}
+
+/// A member that was silent when the recovery was chosen, and has come back with a revision that nobody knew of.
+pub(in crate::bootstrap) async fn member_with_newer_data(
+    context: &MemberContext,
+    recovery: &Recovery,
+) -> Option<String> {
+    let mut volumes = query_volumes(context, VOLUMES_TIMEOUT).await.into_iter();
+    let newer = volumes.find(|volume| {
+        volume.contents != VolumeContents::Unknown && recovery.overlooks(&volume.member, volume.revision)
+    });
+    newer.map(|volume| volume.member)
 }
 
 /// Whether this member can't decide without the records, however long they take.
@@ -149,5 +166,33 @@ async fn is_replaced(context: &MemberContext) -> bool {
     };
     let data_dir = context.data_dir.clone();
     let own = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir)).await;
-    matches!(own, Ok(Some(own)) if own.cluster_id.0 != running.id)
+    matches!(own, Ok(Some(own)) if own.cluster_id.is_some_and(|id| id.0 != running.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_order_to_restore_ends_with_its_deadline_and_its_etcd() {
+        let context = MemberContext::unreachable();
+        let (own, hour) = (Some(context.cluster.uid.as_str()), Duration::from_hours(1));
+        for (etcd_uid, deadline, expected) in [
+            (None, None, RecoveryRole::Restore),
+            (own, Some(Timestamp::now() + hour), RecoveryRole::Restore),
+            (own, Some(Timestamp::now() - hour), RecoveryRole::Stop),
+            (Some("earlier"), None, RecoveryRole::Stop),
+        ] {
+            let order = json!({
+                "task": "t", "uid": "u", "phase": "Restoring", "members": [], "restoringMember": context.member.name,
+                "source": "Backup", "sourceClusterID": "", "minRevision": 1, "highestRevision": 1,
+                "etcdUID": etcd_uid, "deadline": deadline,
+            });
+            let mut records = MemberRecords::default();
+            records.recovery = Some(order.to_string());
+            assert_eq!(observe(&context, &records, None).0, expected, "{order}");
+        }
+    }
 }

@@ -16,6 +16,8 @@ const MAX_FILES: usize = 10_000;
 #[derive(Debug, Default)]
 pub(in crate::bootstrap) struct ValidationCache {
     last: Option<(DataDirState, Verdict)>,
+    /// For damaged data: the revision of its database, once that was checked too.
+    pub(super) intact_revision: Option<i64>,
 }
 
 /// Everything that the check of a data directory depends on.
@@ -80,6 +82,7 @@ impl ValidationCache {
             Verdict::Valid(_) | Verdict::Invalid { .. } | Verdict::Uninitialized => true,
             Verdict::Missing | Verdict::Locked | Verdict::Unknown { .. } => false,
         };
+        self.intact_revision = None;
         self.last = state
             .filter(|_| depends_on_files)
             .map(|state| (state, verdict.clone()));

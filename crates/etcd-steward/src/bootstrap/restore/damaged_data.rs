@@ -12,10 +12,16 @@ use tracing::warn;
 use super::{
     RestoreError,
     engine::{FirstRevision, NewDataDir, Source, write_data_dir},
+    store_error,
 };
 use crate::{
-    bootstrap::observation::data_dir_check::LOCK_TIMEOUT, etcd::hex_id, member::MemberContext,
-    volume::VolumeError,
+    bootstrap::{
+        backup_source::{BackupSource, newest_state},
+        observation::data_dir_check::LOCK_TIMEOUT,
+    },
+    etcd::hex_id,
+    member::MemberContext,
+    volume::{self, VolumeError},
 };
 
 /// A database that reaches beyond the backups.
@@ -24,41 +30,41 @@ pub(super) struct NewerDatabase {
     database: StoredDatabase,
     /// Last revision of the backups.
     pub(super) backups_end: i64,
-    /// Whether its log says that it belongs to the cluster that this member has recorded.
-    is_recorded_cluster: bool,
+    /// Whether its log says that it belongs to the cluster that this member has recorded, or to that of the backups.
+    is_own_cluster: bool,
 }
 
 impl NewerDatabase {
     /// `None` if the data directory has no such database.
     pub(super) async fn find(
         context: &MemberContext,
-        catalog: &Catalog,
-    ) -> Result<Option<Self>, VolumeError> {
+        source: &BackupSource,
+        catalog: &mut Catalog,
+    ) -> Result<Option<Self>, RestoreError> {
         let database = find_database(&context.data_dir).await?;
         let backups_end = catalog.last_revision();
         let Some(database) = database.filter(|database| database.revision > backups_end) else {
             return Ok(None);
         };
+        let is_own_cluster = is_recorded(context, database.cluster_id)? || {
+            let newest = newest_state(&source.store, catalog).await;
+            let newest = newest.map_err(|error| store_error(source, error))?;
+            newest.is_some_and(|(cluster, _)| Some(cluster) == database.cluster_id)
+        };
         Ok(Some(Self {
-            is_recorded_cluster: is_recorded(context, database.cluster_id)?,
+            is_own_cluster,
             database,
             backups_end,
         }))
     }
 
-    /// The inner error says why it can't be used, so that the backups have to be restored.
+    /// The inner error says how it is damaged, so that the backups have to be restored.
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
         first_revision: FirstRevision,
     ) -> Result<Result<NewDataDir, String>, RestoreError> {
         let revision = self.revision();
-        if !self.is_recorded_cluster {
-            return Ok(Err(format!(
-                "the data directory that was moved aside has a database up to revision {revision}, but doesn't say that \
-                 it belongs to this cluster"
-            )));
-        }
         match write_data_dir(context, Source::of_database(&self.database), first_revision).await {
             Err(RestoreError::Engine(error)) if is_damaged_database(&error) => {
                 let error = error_chain(&error);
@@ -66,6 +72,13 @@ impl NewerDatabase {
                 Ok(Err(format!(
                     "the database that was moved aside reaches revision {revision}, but is damaged: {error}"
                 )))
+            }
+            Ok(new) if !self.is_own_cluster => {
+                volume::remove(&new.path)?;
+                Err(RestoreError::NewerDatabase {
+                    revision,
+                    backups_end: self.backups_end,
+                })
             }
             new => new.map(Ok),
         }

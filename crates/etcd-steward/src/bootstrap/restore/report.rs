@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{EtcdMemberStatus, Restoration, RestorationStatus, RestorationType},
+    v1alpha1::{BootstrapDecision, EtcdMemberStatus, Restoration, RestorationStatus, RestorationType},
 };
 use etcd_backup::catalog::{Catalog, RestorePlan, UnusableSnapshot};
 use etcd_storage::restore::Restored;
@@ -54,7 +54,7 @@ impl RestoredFrom {
     pub(super) fn survivor(cluster: &str, covered_until: Timestamp) -> Self {
         Self {
             database: Some(format!("this member's data of cluster {cluster}")),
-            cluster: Some(cluster.to_owned()),
+            cluster: Some(cluster.to_owned()).filter(|id| !id.is_empty()),
             covered_until,
             ..Self::default()
         }
@@ -123,6 +123,11 @@ pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberSta
     let Some(restoration) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
         return;
     };
+    let decision = status.bootstrap.as_ref().map(|bootstrap| &bootstrap.decision);
+    if restoration.type_ == RestorationType::FromLeader && decision != Some(&BootstrapDecision::NewCluster) {
+        // The leader sends the data once etcd runs.
+        return;
+    }
     let (result, message) = if has_made_cluster {
         (
             RestorationStatus::Success,
@@ -196,23 +201,15 @@ impl<'a> RestoreReport<'a> {
             // one.
             let raised_to = last.as_ref().and_then(|last| last.raised_to);
             let this = last.filter(|last| last.start_time.as_ref() == Some(&self.start_time));
+            let (cluster_id, replaced_cluster_ids) = this
+                .map(|this| (this.cluster_id, this.replaced_cluster_ids))
+                .unwrap_or_default();
             let mut restoration = Restoration {
-                type_: RestorationType::FromSnapshot,
-                status: RestorationStatus::InProgress,
-                reason: None,
-                message: None,
-                start_time: Some(self.start_time.clone()),
-                end_time: None,
-                cluster_id: this.and_then(|this| this.cluster_id),
+                cluster_id,
+                replaced_cluster_ids,
                 recovery_uid: self.recovery_uid.clone(),
-                snapshot: None,
-                snapshot_sha256: None,
-                deltas: None,
-                covered_until: None,
-                revision: None,
                 raised_to,
-                // The monitor counts them when etcd runs.
-                keys: None,
+                ..Restoration::started(RestorationType::FromSnapshot, self.start_time.clone())
             };
             change(&mut restoration);
             status.last_restoration = Some(restoration);

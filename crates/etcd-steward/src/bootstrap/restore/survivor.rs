@@ -22,8 +22,9 @@ pub(super) async fn restore(
     let moved_aside = volume::protected_copy(&context.data_dir)?;
     for data_dir in [&context.data_dir].into_iter().chain(&moved_aside) {
         let database = find_database(data_dir).await?;
+        // Without a log, a database is only known by its revision, which the caller checks.
         let Some(database) =
-            database.filter(|found| found.cluster_id.is_some_and(|id| hex_id(id.0) == *cluster))
+            database.filter(|found| found.cluster_id.is_none_or(|id| hex_id(id.0) == *cluster))
         else {
             continue;
         };

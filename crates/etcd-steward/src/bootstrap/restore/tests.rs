@@ -1,10 +1,14 @@
 use std::{fs, path::Path, sync::Arc};
 
 use api::steward::{ClusterConfig, ClusterMember};
+use etcd_storage::validate::DatabaseSummary;
 use snapstore::{Provider, StoreConfig, manifest::Signing};
 
 use super::*;
-use crate::volume::testing::SmallVolume;
+use crate::{
+    bootstrap::source_check::{check_backups, check_database},
+    volume::testing::SmallVolume,
+};
 
 /// The only member of an Etcd, whose volume is empty.
 pub(super) fn member(volume: &Path) -> MemberContext {
@@ -133,6 +137,73 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
     restore(&source).await;
     assert_eq!(restored().revision, Some(55), "{:?}", restored().message);
     record_cluster(&context, "123", None).await.unwrap();
-    restore(&source).await;
-    assert_eq!(restored().revision, Some(30), "of another cluster");
+    let unproven = run(&context, Some(&source), Occasion::NoData(None), async { true }).await;
+    assert_eq!(unproven.unwrap_err().reason(), "NewerDatabase");
+}
+
+#[tokio::test]
+async fn dep_04_a_failed_restore_is_a_transition() {
+    let volume = tempfile::tempdir().unwrap();
+    let context = member(volume.path());
+    let failed = run(&context, Some(&backups("gap")), Occasion::NoData(None), async {
+        true
+    })
+    .await;
+    assert_eq!(failed.unwrap_err().reason(), "ChainDamaged");
+    let status = context.status.read(Clone::clone);
+    let reasons: Vec<_> = status.transitions.iter().map(|to| &to.reason).collect();
+    assert_eq!(reasons, ["DBValidationFailed", "RestorationFailed"]);
+    assert_eq!(status.sub_state, Some(MemberSubState::Restoration));
+}
+
+#[tokio::test]
+async fn a_recovery_reaches_the_revision_that_the_check_has_found() {
+    for (fixture, is_damaged) in [("etcd36", false), ("gap", true), ("truncated-delta", true)] {
+        let volume = tempfile::tempdir().unwrap();
+        let (context, source) = (member(volume.path()), backups(fixture));
+        let check = check_backups(Arc::clone(&source.store), String::new())
+            .await
+            .unwrap();
+        assert_eq!(!check.damage.is_empty(), is_damaged, "{check:?}");
+        let reached = async |end| {
+            let catalog = read_catalog(&context, &source).await.unwrap();
+            let restored = restore_backups(&context, &source, catalog, FirstRevision::Kept, Some(end)).await;
+            restored.ok().map(|(new, _)| new.restored.data_revision)
+        };
+        assert_eq!(reached(check.revision).await, Some(check.revision), "{fixture}");
+        assert_eq!(
+            reached(check.revision + 1).await.is_none(),
+            is_damaged,
+            "{fixture}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
+    let volume = tempfile::tempdir().unwrap();
+    let context = member(volume.path());
+    run(
+        &context,
+        Some(&backups("etcd36")),
+        Occasion::NoData(None),
+        async { true },
+    )
+    .await
+    .unwrap();
+    fs::remove_dir_all(context.data_dir.join("member/wal")).unwrap();
+    let summary = DatabaseSummary::read(&context.data_dir).unwrap();
+    let check = async || check_database(context.data_dir.clone(), summary).await;
+    assert_eq!(check().await.unwrap().revision, summary.revision);
+
+    let file = fs::File::options()
+        .write(true)
+        .open(context.data_dir.join("member/snap/db"))
+        .unwrap();
+    file.set_len(3 * 4096).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(check().await.is_err(), "a write during the check isn't damage");
+    file.set_modified(summary.modified).unwrap();
+    let damaged = check().await.unwrap();
+    assert!(damaged.revision == 0 && !damaged.damage.is_empty(), "{damaged:?}");
 }

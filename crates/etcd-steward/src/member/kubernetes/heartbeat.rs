@@ -52,6 +52,7 @@ impl Kubernetes {
             }
             if let Some(stored) = stored_index.observe(&status) {
                 annotations[labels::annotation::RAFT_INDEX] = json!(stored.to_string());
+                annotations[labels::annotation::RAFT_INDEX_ETCD_UID] = json!(self.etcd.uid());
             }
             let patch = json!({
                 "metadata": {"annotations": annotations},
@@ -86,6 +87,11 @@ impl Kubernetes {
                 return None;
             }
         };
+        // A Lease that comes back from a backup of the namespace is seldom of the same moment as the volume.
+        let etcd_uid = lease.annotations().get(labels::annotation::RAFT_INDEX_ETCD_UID);
+        if etcd_uid.is_some() && etcd_uid != self.etcd.metadata.uid.as_ref() {
+            return None;
+        }
         let text = lease.annotations().get(labels::annotation::RAFT_INDEX)?;
         text.parse().ok()
     }
@@ -136,6 +142,10 @@ mod tests {
                 Some("1f:c0:7"),
             ),
             (json!({labels::annotation::RAFT_INDEX: "seven"}), None),
+            (
+                json!({labels::annotation::RAFT_INDEX: "1f:c0:7", labels::annotation::RAFT_INDEX_ETCD_UID: "earlier"}),
+                None,
+            ),
             (json!({}), None),
         ] {
             let kubernetes = answering(move |request| {

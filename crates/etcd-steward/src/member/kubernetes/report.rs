@@ -241,7 +241,7 @@ where
 /// The others must go on to know of any other data.
 fn forget_cluster(status: &mut EtcdMemberStatus, contents: &VolumeContents) {
     let forgets = match contents {
-        VolumeContents::Empty | VolumeContents::Damaged => true,
+        VolumeContents::Empty | VolumeContents::Damaged | VolumeContents::Outdated => true,
         VolumeContents::Intact(cluster) => status.cluster_id.as_ref() != Some(cluster),
         // The volume has no more than the founders of a cluster, unless etcd was started on it.
         VolumeContents::Starting => {

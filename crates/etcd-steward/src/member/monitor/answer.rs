@@ -69,7 +69,7 @@ impl Monitor {
             self.report_learner_progress(&LearnerProgress::from_raft_index(applied_index, entries_behind));
         } else {
             self.context.metrics.set_caught_up(100);
-            self.report_ready(role.as_ref(), quorum_lost);
+            self.report_ready(answer, role.as_ref(), quorum_lost);
         }
         // Last: whoever waits for it relies on the IDs in the status.
         self.alive.send_if_modified(|alive| !mem::replace(alive, true));
@@ -85,12 +85,17 @@ impl Monitor {
         self.served_tls.as_ref().map(|(_, tls)| *tls)
     }
 
-    fn report_ready(&self, role: Option<&MemberRole>, quorum_lost: bool) {
+    fn report_ready(&self, answer: &StatusResponse, role: Option<&MemberRole>, quorum_lost: bool) {
         let (ready, reason, message) = match role {
             _ if quorum_lost => (
                 ConditionStatus::False,
                 condition::NO_QUORUM,
                 "etcd answers, and completes no linearizable read: a quorum is missing, or doesn't keep up",
+            ),
+            Some(_) if alarms(answer).any(|(_, alarm)| alarm == Alarm::Corrupt) => (
+                ConditionStatus::False,
+                condition::CORRUPT_ALARM,
+                "the cluster has a quorum, but refuses writes until the member with the alarm CORRUPT is replaced",
             ),
             Some(_) => (
                 ConditionStatus::True,

@@ -2,7 +2,7 @@
 
 use api::v1alpha1::{EtcdMemberStatus, MemberRole, MemberState, MemberSubState, transition_reason as reason};
 
-use crate::member::status::Status;
+use crate::member::{from_leader, status::Status};
 
 pub(super) fn transition_to_role(status: &Status, role: Option<&MemberRole>) {
     let (state, sub_state, message) = match role {
@@ -18,6 +18,9 @@ pub(super) fn transition_to_role(status: &Status, role: Option<&MemberRole>) {
     };
     let reason =
         status.read(|status| transition_reason(status.state.as_ref(), status.sub_state.as_ref(), role));
+    if state == MemberState::Started {
+        status.update(from_leader::complete);
+    }
     status.transition(state, Some(sub_state), reason, message);
 }
 
@@ -45,7 +48,7 @@ fn transition_reason(
         (Some(MemberState::Started), Some(Sub::Leader)) if !is_leader => reason::LOST_CLUSTER_LEADERSHIP,
         (Some(MemberState::Initializing), Some(Sub::Restoration)) => reason::RESTORATION_SUCCEEDED,
         (Some(MemberState::Initializing), _) => reason::DB_VALIDATION_SUCCEEDED,
-        (_, Some(Sub::Learner)) => reason::PROMOTED_AS_VOTING_MEMBER,
+        (_, Some(Sub::PendingLearner | Sub::Learner)) => reason::PROMOTED_AS_VOTING_MEMBER,
         _ => reason::CLUSTER_FORMED,
     }
 }
@@ -101,6 +104,12 @@ mod tests {
                 "RestorationSucceeded",
             ),
             (Starting, Some(Sub::PendingLearner), Learner, "JoinedAsLearner"),
+            (
+                Starting,
+                Some(Sub::PendingLearner),
+                Follower,
+                "PromotedAsVotingMember",
+            ),
             (Starting, Some(Sub::Learner), Follower, "PromotedAsVotingMember"),
             (Starting, Some(Sub::Learner), Leader, "PromotedAsVotingMember"),
             (Started, Some(Sub::Follower), Leader, "GainedClusterLeadership"),

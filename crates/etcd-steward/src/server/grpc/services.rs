@@ -172,9 +172,7 @@ impl MembersService for Api {
         &self,
         request: Request<GetRecoveryStateRequest>,
     ) -> Result<Response<GetRecoveryStateResponse>, Status> {
-        Ok(Response::new(
-            self.recovery_state(&request.get_ref().recovery_uid).await,
-        ))
+        Ok(Response::new(self.recovery_state(request.get_ref()).await))
     }
 
     async fn move_leader(

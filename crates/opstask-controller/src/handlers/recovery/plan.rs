@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use api::{
+    conditions::member::CHAIN_DAMAGED,
     quorum::majority,
     v1alpha1::{
         EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption, RecoveryPhase, RecoverySource,
@@ -11,24 +12,46 @@ use api::{
 use kube::ResourceExt as _;
 use steward_proto::v1::{Availability, Database};
 
-use super::survey::{Member, describe};
-use crate::{task::TaskError, work::operation::time};
+use super::{
+    offer::{ERROR_CODE, Offer, SOURCE_MISSING},
+    survey::{Member, describe},
+};
+use crate::task::TaskError;
 
-pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
 pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";
-const SOURCE_MISSING: &str = "RecoverySourceMissing";
+const NEWER_DATA_FOUND: &str = "NewerDataFound";
 
 /// What is left of a cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Remains<'a> {
     pub(crate) members: &'a [Member],
-    /// `status.clusterID` of the Etcd.
+    /// The cluster that the members were last in.
     pub(crate) recorded_cluster: Option<&'a str>,
     /// The cluster that has replaced all earlier ones. A member that was cut off may still run one of those.
     pub(crate) restored_cluster: Option<&'a str>,
 }
 
 impl<'a> Remains<'a> {
+    /// Takes the clusters from the stewards where they name them: other controllers may be down, and members may
+    /// have no EtcdMembers.
+    pub(crate) fn by_stewards(self) -> Self {
+        let states = || self.members.iter().map(|member| &member.state);
+        let restored = states()
+            .map(|state| state.restored_cluster_id.as_str())
+            .find(|id| !id.is_empty());
+        let mut recorded = states()
+            .map(|state| state.cluster_id.as_str())
+            .filter(|id| !id.is_empty());
+        let agreed = recorded
+            .next()
+            .filter(|first| recorded.all(|other| other == *first));
+        Self {
+            recorded_cluster: restored.or(agreed).or(self.recorded_cluster),
+            restored_cluster: restored.or(self.restored_cluster),
+            ..self
+        }
+    }
+
     /// Fails unless the cluster can't get a quorum with the data that it has, and can be kept from getting one later.
     /// `awaits_all`: whether members that don't answer are still waited for, however few they are.
     pub(crate) fn check_loss(self, awaits_all: bool) -> Result<(), TaskError> {
@@ -81,12 +104,7 @@ impl<'a> Remains<'a> {
     /// Fails if the cluster has had a quorum since the recovery was planned, or a member has come back with data.
     pub(crate) fn check_unchanged(self, recovery: &Recovery) -> Result<(), TaskError> {
         self.check_none_serves()?;
-        let (before, now) = (recovery.highest_revision, self.highest_revision());
-        if now > before {
-            let message =
-                format!("a member has revision {now} now, beyond the {before} that the choice was made for");
-            return Err(TaskError::permanent(ERROR_CODE, "NewerDataFound", message));
-        }
+        self.check_none_beyond(recovery.highest_revision)?;
         if let Some((member, _)) = self
             .survivors()
             .find(|(member, _)| !recovery.members.contains(&member.name))
@@ -95,55 +113,117 @@ impl<'a> Remains<'a> {
                 "{} has come back with data that wasn't among the choices",
                 member.name
             );
-            return Err(TaskError::permanent(ERROR_CODE, "NewerDataFound", message));
+            return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
         }
         Ok(())
     }
 
-    /// All sources, each with what it would lose.
-    pub(crate) fn options(self) -> Vec<RecoveryOption> {
-        let survivors = self.survivors().map(|(member, data)| RecoveryOption {
-            source: RecoverySource::Survivor,
-            member: Some(member.name.clone()),
-            revision: Some(data.revision),
-            timestamp: data.write_time.and_then(time),
-            message: Some(if self.is_current(data) {
-                self.describe_loss(data.revision)
-            } else {
-                format!(
-                    "data of another cluster, {}: only used if the task names this member",
-                    data.cluster_id
-                )
-            }),
-        });
-        survivors.chain([self.backup_option()]).collect()
+    /// Fails if a source has a later revision than the `known` one.
+    pub(crate) fn check_none_beyond(self, known: i64) -> Result<(), TaskError> {
+        let now = self.highest_revision();
+        if now > known {
+            let message = format!(
+                "revision {now} has turned up, beyond the {known} that the choice was made for: {}",
+                describe(self.members)
+            );
+            return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
+        }
+        Ok(())
     }
 
-    fn backup_option(self) -> RecoveryOption {
-        let chain = self.reader_of_backups().and_then(Member::chain);
+    /// Fails if a member that was silent has come back with newer data, while the new cluster is being made.
+    pub(crate) fn check_none_overlooked(self, recovery: &Recovery) -> Result<(), TaskError> {
+        let mut survivors = self.survivors();
+        let Some((member, data)) =
+            survivors.find(|(member, data)| recovery.overlooks(&member.name, data.revision))
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "{} has come back with revision {}, which no option had",
+            member.name, data.revision
+        );
+        Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message))
+    }
+
+    /// Whether a steward still reads the chosen source or, without a choice, any.
+    pub(crate) fn is_checking(self, source: Option<&RecoverySource>) -> bool {
+        self.members.iter().any(|Member { state, .. }| {
+            let database = state
+                .database_check
+                .as_ref()
+                .filter(|_| source != Some(&RecoverySource::Backup));
+            let backups = state
+                .backups_check
+                .as_ref()
+                .filter(|_| source != Some(&RecoverySource::Survivor));
+            database.into_iter().chain(backups).any(|check| !check.done)
+        })
+    }
+
+    /// All sources, each with what it would lose or why it isn't on offer, and then the silent members.
+    pub(crate) fn options(self) -> Vec<RecoveryOption> {
+        let survivors = self.survivors().map(|(member, data)| {
+            let mut option = self.option(
+                Some(member),
+                Offer::of_database(member, data).map_err(|error| error.message),
+            );
+            if option.revision.is_some() && !self.is_current(data) {
+                let cluster = &data.cluster_id;
+                option.message = Some(format!(
+                    "data of another cluster, {cluster}: only used if the task names this member"
+                ));
+            }
+            option
+        });
+        let backups = self.option(
+            None,
+            Offer::of_backups(self.members).map_err(|error| error.message),
+        );
+        let silent = self
+            .members
+            .iter()
+            .filter(|member| member.is_unknown())
+            .map(|member| {
+                let why = format!(
+                    "{:.1000}, and may have newer data than any other source",
+                    member.describe()
+                );
+                self.option(Some(member), Err(why))
+            });
+        survivors.chain([backups]).chain(silent).collect()
+    }
+
+    fn option(self, survivor: Option<&Member>, offer: Result<Offer<'_>, String>) -> RecoveryOption {
+        let (revision, timestamp, message) = match offer {
+            Ok(offer) => {
+                let gap = offer.gap.map(|gap| format!("; {gap}")).unwrap_or_default();
+                let message = format!("{} {}{gap}", offer.name, self.describe_loss(offer.revision));
+                (Some(offer.revision), offer.time, message)
+            }
+            Err(why) => (None, None, why),
+        };
         RecoveryOption {
-            source: RecoverySource::Backup,
-            member: None,
-            revision: chain.map(|(_, last)| last.end_revision),
-            timestamp: chain.and_then(|(_, last)| time(last.create_time?)),
-            message: Some(match chain {
-                Some((full, last)) => format!(
-                    "the chain of {} {}",
-                    full.name,
-                    self.describe_loss(last.end_revision)
-                ),
-                None => self.no_backups().message,
-            }),
+            source: survivor.map_or(RecoverySource::Backup, |_| RecoverySource::Survivor),
+            member: survivor.map(|member| member.name.clone()),
+            revision,
+            timestamp,
+            message: Some(message),
         }
     }
 
     fn describe_loss(self, revision: i64) -> String {
         let current = self.survivors().filter(|(_, data)| self.is_current(data));
         let newest = current
-            .map(|(_, data)| data.revision)
-            .chain(self.backup_revision())
+            .flat_map(|(member, data)| Offer::of_database(member, data))
+            .chain(Offer::of_backups(self.members))
+            .map(|offer| offer.revision)
             .fold(revision, i64::max);
         match newest - revision {
+            0 if self.members.iter().any(Member::is_unknown) => {
+                "has the newest revision that is known; loses what only the silent and the lost members have"
+                    .to_owned()
+            }
             0 => "has the newest revision that is left; loses what only the lost members had".to_owned(),
             behind => format!(
                 "loses {behind} revisions that another source has, and what only the lost members had"
@@ -157,18 +237,18 @@ impl<'a> Remains<'a> {
         task: &EtcdOpsTask,
         config: &QuorumLossRecoveryConfig,
     ) -> Result<Recovery, TaskError> {
-        let (source, member, data, revision) = match &config.source {
+        let (source, data, offer) = match &config.source {
             Some(source @ RecoverySource::Survivor) => {
                 let (member, data) = self.survivor(config.survivor.as_deref())?;
-                (source, member, Some(data), data.revision)
+                (source, Some(data), Offer::of_database(member, data)?)
             }
-            Some(source @ RecoverySource::Backup) => {
-                let member = self.reader_of_backups().ok_or_else(|| self.no_backups())?;
-                (source, member, None, self.backup_revision().unwrap_or(0))
-            }
+            Some(source @ RecoverySource::Backup) => (source, None, Offer::of_backups(self.members)?),
             other => return Err(TaskError::unsupported(format!("unknown source {other:?}"))),
         };
-        let wanted = config.min_revision.unwrap_or(0);
+        let (revision, wanted) = (offer.revision, config.min_revision.unwrap_or(0));
+        if let Some(gap) = offer.gap.filter(|_| wanted != revision) {
+            return Err(TaskError::permanent(ERROR_CODE, CHAIN_DAMAGED, gap));
+        }
         if revision < wanted {
             let message = format!("the source ends at revision {revision}, before minRevision {wanted}");
             return Err(TaskError::permanent(ERROR_CODE, "RevisionNotReached", message));
@@ -179,11 +259,13 @@ impl<'a> Remains<'a> {
             uid: task.uid().unwrap_or_default(),
             phase: RecoveryPhase::Stopping,
             members: answering.map(|member| member.name.clone()).collect(),
-            restoring_member: member.name.clone(),
+            restoring_member: offer.member.name.clone(),
             source: source.clone(),
             source_cluster_id: data.map(|data| data.cluster_id.clone()).unwrap_or_default(),
             min_revision: revision,
             highest_revision: self.highest_revision(),
+            etcd_uid: None,
+            deadline: None,
         })
     }
 
@@ -194,8 +276,13 @@ impl<'a> Remains<'a> {
             name.map_or_else(|| self.is_current(data), |name| member.name == name)
         };
         let candidates = self.survivors().filter(is_candidate);
-        let best =
-            candidates.min_by_key(|(member, data)| Reverse((data.revision, member.is(Availability::Intact))));
+        let best = candidates.min_by_key(|(member, data)| {
+            let is_damaged = Offer::of_database(member, data).is_err_and(|error| !error.retryable);
+            (
+                is_damaged,
+                Reverse((data.revision, member.is(Availability::Intact))),
+            )
+        });
         best.ok_or_else(|| {
             let who = name.map_or_else(|| "no member has a".to_owned(), |name| format!("{name} has no"));
             let message = format!("{who} database to recover from: {}", describe(self.members));
@@ -203,49 +290,25 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// The member that finds the newest backups. One without data has more room for them, and leaves the survivors as they
-    /// are until the new cluster serves.
-    fn reader_of_backups(self) -> Option<&'a Member> {
-        let readers = self
+    /// The highest revision that any database or snapshot has, whether it can be restored or not.
+    pub(crate) fn highest_revision(self) -> i64 {
+        let databases = self
             .members
             .iter()
-            .filter_map(|member| Some((member, member.chain()?.1.end_revision)));
-        let best = readers.min_by_key(|(member, revision)| {
-            Reverse((*revision, member.is_wanted, member.database().is_none()))
-        });
-        best.map(|(member, _)| member)
-    }
-
-    fn backup_revision(self) -> Option<i64> {
-        Some(self.reader_of_backups()?.chain()?.1.end_revision)
-    }
-
-    fn no_backups(self) -> TaskError {
-        let mut answers = self.members.iter().filter_map(|member| member.backups.as_ref());
-        match answers.find_map(|answer| answer.as_ref().err()) {
-            Some(error) => TaskError::transient(
-                ERROR_CODE,
-                "StoreUnreachable",
-                format!("the store can't be read: {error:.1000}"),
-            ),
-            None => TaskError::permanent(
-                ERROR_CODE,
-                SOURCE_MISSING,
-                "no member has found backups".to_owned(),
-            ),
-        }
-    }
-
-    fn highest_revision(self) -> i64 {
-        self.survivors()
-            .map(|(_, data)| data.revision)
-            .chain(self.backup_revision())
-            .fold(0, i64::max)
+            .filter_map(Member::database)
+            .map(|data| data.revision);
+        let backups = self
+            .members
+            .iter()
+            .filter_map(Member::chain)
+            .map(|(_, last)| last.end_revision);
+        databases.chain(backups).fold(0, i64::max)
     }
 
     fn survivors(self) -> impl Iterator<Item = (&'a Member, &'a Database)> {
         self.members
             .iter()
+            .filter(|member| !member.is_unknown())
             .filter_map(|member| Some((member, member.database()?)))
     }
 
@@ -264,8 +327,23 @@ impl<'a> Remains<'a> {
         newest
             .map(|newest| newest.cluster_id.as_str())
             .or(self.recorded_cluster)
-            == Some(&data.cluster_id)
+            .is_none_or(|current| current == data.cluster_id)
     }
+}
+
+/// Fails if a member serves another cluster than the recovered one. Older stewards don't name theirs.
+pub(crate) fn check_one_cluster(members: &[Member], recovered: &str) -> Result<(), TaskError> {
+    let mut serving = members.iter().filter(|member| member.is(Availability::Serving));
+    let Some(Member { name, state, .. }) =
+        serving.find(|member| !["", recovered].contains(&&*member.state.cluster_id))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "{name} serves cluster {}, and not the recovered cluster {recovered}",
+        state.cluster_id
+    );
+    Err(TaskError::permanent(ERROR_CODE, "ClusterIDMismatch", message))
 }
 
 #[cfg(test)]

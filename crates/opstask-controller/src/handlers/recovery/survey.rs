@@ -1,13 +1,23 @@
 //! Asks the stewards of all members which data and backups are left.
 
-use api::{conditions::member::VALIDATING, names, v1alpha1::Etcd};
+use std::cmp::Reverse;
+
+use api::{
+    conditions::member::{RECOVERING, VALIDATING},
+    names,
+    v1alpha1::Etcd,
+};
 use futures::future::join_all;
 use kube::ResourceExt as _;
 use service::error_chain;
 use steward_client::{Location, StewardClient, locator};
 use steward_proto::v1::{
-    Availability, Database, GetLatestSnapshotsResponse, GetRecoveryStateResponse, Snapshot,
+    Availability, Database, GetLatestSnapshotsResponse, GetRecoveryStateRequest, GetRecoveryStateResponse,
+    Snapshot, SourceCheck,
 };
+
+/// With the backups, so many options fit into the result of a task.
+const MAX_MEMBERS: u32 = 31;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
@@ -38,6 +48,12 @@ impl Member {
             .waiting
             .as_ref()
             .is_some_and(|waiting| waiting.reason == VALIDATING)
+    }
+
+    /// Whether the member is about to know what it has: it checks its data, or an earlier recovery has just ended.
+    pub(crate) fn is_starting(&self) -> bool {
+        let reason = self.state.waiting.as_ref().map(|waiting| waiting.reason.as_str());
+        self.is_unknown() && self.error.is_none() && matches!(reason, None | Some(VALIDATING | RECOVERING))
     }
 
     pub(crate) fn database(&self) -> Option<&Database> {
@@ -82,34 +98,90 @@ pub(crate) fn describe<'a>(members: impl IntoIterator<Item = &'a Member>) -> Str
         .join(", ")
 }
 
-/// All members that the Etcd wants or still has, by ordinal.
+/// The member that finds the newest backups, with its ordinal. One without data has more room for them, and leaves the
+/// survivors as they are until the new cluster serves.
+pub(crate) fn reader_of_backups(members: &[Member]) -> Option<(u32, &Member)> {
+    let readers = (0..).zip(members).filter(|(_, member)| member.chain().is_some());
+    readers.min_by_key(|(_, member)| {
+        let revision = member.chain().map(|(_, last)| last.end_revision);
+        Reverse((revision, member.is_wanted, member.database().is_none()))
+    })
+}
+
+/// How far the members are with the recovery of this UID.
 pub(crate) async fn members(stewards: &StewardClient, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
+    ask_all(stewards, etcd, &request(recovery_uid)).await
+}
+
+/// The members with their databases and backups. The stewards check these sources in the background.
+pub(crate) async fn sources(stewards: &StewardClient, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
+    let inspect = GetRecoveryStateRequest {
+        inspect: true,
+        ..request(recovery_uid)
+    };
+    let mut members = ask_all(stewards, etcd, &inspect).await;
+    add_backups(stewards, etcd, &mut members).await;
+    if let Some((ordinal, _)) = reader_of_backups(&members) {
+        let check = GetRecoveryStateRequest {
+            check_backups: true,
+            ..request(recovery_uid)
+        };
+        let answer = stewards
+            .recovery_state(&locator::location(etcd, ordinal).target, check)
+            .await;
+        members[ordinal as usize].state.backups_check = match answer {
+            Ok(state) => state.backups_check,
+            Err(error) => Some(SourceCheck {
+                done: true,
+                error: error_chain(&error),
+                ..SourceCheck::default()
+            }),
+        };
+    }
+    members
+}
+
+fn request(recovery_uid: &str) -> GetRecoveryStateRequest {
+    GetRecoveryStateRequest {
+        recovery_uid: recovery_uid.to_owned(),
+        ..GetRecoveryStateRequest::default()
+    }
+}
+
+/// All members that the Etcd wants or still has, by ordinal.
+async fn ask_all(stewards: &StewardClient, etcd: &Etcd, request: &GetRecoveryStateRequest) -> Vec<Member> {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let wanted = etcd.spec.replicas.unsigned_abs();
     let reported = etcd.status.iter().flat_map(|status| &status.members);
-    let reported = reported.filter_map(|member| Some(names::ordinal(&name, prefix, &member.name)? + 1));
-    let queries = (0..reported.fold(wanted, u32::max)).map(|ordinal| {
+    let known = reported
+        .filter_map(|member| Some(names::ordinal(&name, prefix, &member.name)? + 1))
+        .fold(wanted.max(1), u32::max);
+    let ask = |ordinal| {
         let member = Member {
             name: names::member(&name, prefix, ordinal),
             // To hibernate, the cluster needs a quorum for its final snapshot.
             is_wanted: ordinal < wanted || wanted == 0,
             ..Member::default()
         };
-        with_state(stewards, locator::location(etcd, ordinal), member, recovery_uid)
-    });
-    join_all(queries).await
+        with_state(stewards, locator::location(etcd, ordinal), member, request)
+    };
+    let mut members = join_all((0..known).map(&ask)).await;
+    // Without the custodian, only the stewards know of members that scaling in has yet to remove.
+    let configured = members
+        .iter()
+        .map(|member| member.state.configured_members)
+        .fold(0, u32::max);
+    members.extend(join_all((known..configured.min(MAX_MEMBERS)).map(&ask)).await);
+    members
 }
 
 async fn with_state(
     stewards: &StewardClient,
     steward: Location,
     mut member: Member,
-    recovery_uid: &str,
+    request: &GetRecoveryStateRequest,
 ) -> Member {
-    match stewards
-        .recovery_state(&steward.target, recovery_uid.to_owned())
-        .await
-    {
+    match stewards.recovery_state(&steward.target, request.clone()).await {
         Ok(state) if state.member == member.name => member.state = state,
         // The address of a deleted pod may have gone to another one.
         Ok(_) => member.error = Some("another member has its address".to_owned()),
@@ -119,7 +191,7 @@ async fn with_state(
 }
 
 /// Asks the [`members`] that have answered for the backups, if the Etcd has any.
-pub(crate) async fn add_backups(stewards: &StewardClient, etcd: &Etcd, members: &mut [Member]) {
+async fn add_backups(stewards: &StewardClient, etcd: &Etcd, members: &mut [Member]) {
     let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
     let mut queries = Vec::new();
     for (ordinal, member) in (0..).zip(members) {

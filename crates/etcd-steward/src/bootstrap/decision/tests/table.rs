@@ -11,7 +11,8 @@ use super::super::{
     input::{
         ClusterFormation::{self, Formed, Never},
         DataState::{
-            self, Ahead, Damaged, Locked, MemberRemoved, Missing, OtherMember, Stale, StaleReplaceable, Valid,
+            self, Ahead, Damaged, Locked, MemberRemoved, Missing, OtherMember, Outdated, Stale,
+            StaleReplaceable, Valid,
         },
         DecisionInput,
         ListedAs::{self, NoQuorum, NotListed, Started, UnstartedLearner, UnstartedVoter},
@@ -85,7 +86,8 @@ macro_rules! table {
 const ANY_RECOVERY: &[RecoveryRole] = &[RecoveryRole::Unknown, RecoveryRole::Stop, RecoveryRole::Restore];
 #[rustfmt::skip]
 const OWN_VOLUME: &[DataState] = &[
-    Missing, Valid, DataState::OtherCluster, DataState::Unconfirmed, Damaged, MemberRemoved, StaleReplaceable, Stale, Ahead,
+    Missing, Valid, DataState::OtherCluster, DataState::Unconfirmed, Damaged, Outdated, MemberRemoved,
+    StaleReplaceable, Stale, Ahead,
 ];
 
 /// During a recovery, no other input matters.
@@ -136,7 +138,7 @@ pub(super) const TABLE: &[Row] = table! {
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Refuse(RefusalReason::DataAhead);
     // Scaling in removes the member: it doesn't look for other data than it has.
-    [StaleReplaceable, DataState::OtherCluster, MemberRemoved, Damaged, Missing]
+    [StaleReplaceable, DataState::OtherCluster, MemberRemoved, Damaged, Outdated, Missing]
         [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Leaving]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
@@ -179,53 +181,53 @@ pub(super) const TABLE: &[Row] = table! {
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => StartAsLearner;
     // The only member has damaged data: it depends on the backups.
-    [Damaged] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
+    [Damaged, Outdated] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [Present]
         [false, true] [false, true] => Restore;
-    [Damaged] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
+    [Damaged, Outdated] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent]
         [false, true] [false, true] => Refuse(RefusalReason::DataCorrupt);
-    [Damaged] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
+    [Damaged, Outdated] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [Backups::Unknown]
         [false, true] [false, true] => Wait(WaitReason::StoreUnreachable);
     // One of several members has damaged data: it depends on the running cluster or, if none has usable data,
     // on the backups.
-    [Damaged] [NoQuorum]
+    [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Wait(WaitReason::PeersUnreachable);
-    [Damaged] [NoQuorum]
+    [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First]
         [AllEmpty, NoneUsable] [Present]
         [false, true] [false, true] => Restore;
-    [Damaged] [NoQuorum]
+    [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Later]
         [AllEmpty, NoneUsable] [Present]
         [false, true] [false, true] => Wait(WaitReason::FirstMemberRestoring);
-    [Damaged] [NoQuorum]
+    [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable] [NoStore, Absent]
         [false, true] [false, true] => Refuse(RefusalReason::DataCorrupt);
-    [Damaged] [NoQuorum]
+    [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable] [Backups::Unknown]
         [false, true] [false, true] => Wait(WaitReason::StoreUnreachable);
-    [Damaged] [ListedAs::OtherCluster]
+    [Damaged, Outdated] [ListedAs::OtherCluster]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Refuse(RefusalReason::WrongCluster);
-    [Damaged] [NotListed]
+    [Damaged, Outdated] [NotListed]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Join;
-    [Damaged] [UnstartedVoter, Started]
+    [Damaged, Outdated] [UnstartedVoter, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Rejoin;
-    [Damaged] [UnstartedLearner]
+    [Damaged, Outdated] [UnstartedLearner]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => StartAsLearner;

@@ -1,5 +1,5 @@
 use serde_json::{Value, json};
-use steward_proto::v1::{GetLatestSnapshotsResponse, Snapshot};
+use steward_proto::v1::{GetLatestSnapshotsResponse, Snapshot, SourceCheck};
 
 use super::*;
 
@@ -178,6 +178,113 @@ fn members_whose_pods_may_be_terminating_are_asked_again() {
         assert_eq!(
             remains(&members).check_loss(is_early).unwrap_err().retryable,
             is_early
+        );
+    }
+}
+
+fn checked(revision: i64, damage: &str) -> SourceCheck {
+    SourceCheck {
+        done: true,
+        revision,
+        damage: damage.to_owned(),
+        ..SourceCheck::default()
+    }
+}
+
+fn offered(members: &[Member]) -> Value {
+    let options = remains(members).options().into_iter();
+    options
+        .map(|option| json!([option.member, option.revision]))
+        .collect()
+}
+
+#[test]
+fn silent_members_are_listed_and_their_return_ends_the_consent() {
+    let before = members("? - -");
+    assert_eq!(offered(&before), json!([[null, 100], ["m0", null]]));
+    let known = remains(&before).highest_revision();
+    let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
+    for (states, holds) in [("100/3 - -", true), ("101/3 - -", false)] {
+        let members = members(states);
+        assert_eq!(remains(&members).check_none_beyond(known).is_ok(), holds);
+        assert_eq!(remains(&members).check_none_overlooked(&recovery).is_ok(), holds);
+    }
+    // The restoring member has the new cluster.
+    remains(&members("? x900/1 -"))
+        .check_none_overlooked(&recovery)
+        .unwrap();
+}
+
+#[test]
+fn a_gap_is_accepted_by_naming_the_revision_before_it() {
+    let mut members = members("-");
+    members[0].state.backups_check = Some(checked(80, "a gap"));
+    assert_eq!(offered(&members), json!([[null, 80]]));
+    let recover = |revision| plan(&members, &json!({"source": "Backup", "minRevision": revision}));
+    for revision in [None, Some(1), Some(100)] {
+        assert_eq!(recover(revision).unwrap_err().reason, "ChainDamaged");
+    }
+    let recovery = recover(Some(80)).unwrap();
+    assert_eq!((recovery.min_revision, recovery.highest_revision), (80, 100));
+}
+
+#[test]
+fn a_gap_is_not_offered_with_a_steward_that_cannot_check() {
+    for (start_revision, expected) in [(101, Some(110)), (102, None)] {
+        let mut members = members("-");
+        let delta = Snapshot {
+            start_revision,
+            end_revision: 110,
+            ..Snapshot::default()
+        };
+        members[0]
+            .backups
+            .as_mut()
+            .unwrap()
+            .as_mut()
+            .unwrap()
+            .deltas
+            .push(delta);
+        assert_eq!(offered(&members), json!([[null, expected]]));
+    }
+}
+
+#[test]
+fn only_checked_databases_are_offered() {
+    let (mut members, config) = (members("!120/3 110/3 -"), json!({"source": "Survivor"}));
+    members[0].state.database_check = Some(SourceCheck::default());
+    members[1].state.database_check = Some(checked(110, ""));
+    assert!(remains(&members).is_checking(None));
+    assert!(!remains(&members).is_checking(Some(&RecoverySource::Backup)));
+    assert!(plan(&members, &config).unwrap_err().retryable);
+    members[0].state.database_check = Some(checked(0, "page 7"));
+    assert_eq!(offered(&members), json!([["m0", null], ["m1", 110], [null, 100]]));
+    assert_eq!(plan(&members, &config).unwrap().restoring_member, "m1");
+}
+
+#[test]
+fn the_stewards_know_of_a_restored_cluster_without_etcd_members() {
+    let mut members = members("? - 120/3");
+    remains(&members).by_stewards().check_loss(false).unwrap();
+    members[1].state.restored_cluster_id = "b".to_owned();
+    let error = remains(&members).by_stewards().check_loss(false).unwrap_err();
+    assert_eq!(error.reason, "MembersUnknown");
+}
+
+#[test]
+fn a_member_that_serves_another_cluster_has_not_joined() {
+    for (state, cluster, is_fine) in [
+        ("S", "b", true),
+        ("S", "", true),
+        ("120/3", "a", true),
+        ("S", "a", false),
+    ] {
+        let mut members = members(state);
+        cluster.clone_into(&mut members[0].state.cluster_id);
+        assert_eq!(
+            check_one_cluster(&members, "b").is_ok(),
+            is_fine,
+            "{state} {cluster}"
         );
     }
 }

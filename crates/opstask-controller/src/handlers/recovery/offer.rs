@@ -1,0 +1,124 @@
+//! How far each source can be restored, by the checks of the stewards. Pure.
+
+use api::conditions::member::{CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use steward_proto::v1::{Database, SourceCheck};
+
+use super::survey::{Member, reader_of_backups};
+use crate::{task::TaskError, work::operation::time};
+
+pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
+pub(crate) const SOURCE_MISSING: &str = "RecoverySourceMissing";
+const UNCHECKED: &str = "which a steward of this version can't check";
+
+/// A source that can be restored.
+#[derive(Debug)]
+pub(crate) struct Offer<'a> {
+    /// The member that would restore it.
+    pub(crate) member: &'a Member,
+    /// The source, as the subject of a sentence.
+    pub(crate) name: String,
+    pub(crate) revision: i64,
+    pub(crate) time: Option<Time>,
+    /// Why the source's later revisions can't be restored.
+    pub(crate) gap: Option<String>,
+}
+
+impl<'a> Offer<'a> {
+    pub(crate) fn of_database(member: &'a Member, data: &Database) -> Result<Self, TaskError> {
+        let name = format!("the database of {}", member.name);
+        match &member.state.database_check {
+            Some(check) => Self::checked(member, name, check, RECOVERY_SOURCE_UNUSABLE),
+            None => Ok(Self {
+                member,
+                name: format!("{name}, {UNCHECKED},"),
+                revision: data.revision,
+                time: data.write_time.and_then(time),
+                gap: None,
+            }),
+        }
+    }
+
+    pub(crate) fn of_backups(members: &'a [Member]) -> Result<Self, TaskError> {
+        let reader = reader_of_backups(members).and_then(|(_, member)| Some((member, member.chain()?)));
+        let (member, (full, last)) = reader.ok_or_else(|| no_backups(members))?;
+        if let Some(check) = &member.state.backups_check {
+            let full = if check.revision > 0 {
+                &check.full_snapshot
+            } else {
+                &full.name
+            };
+            return Self::checked(member, format!("the chain of {full}"), check, CHAIN_DAMAGED);
+        }
+        // A steward that can't check the backups can't restore up to a gap either. The names show at least that.
+        let mut end = full.end_revision;
+        for delta in member.backups.iter().flatten().flat_map(|latest| &latest.deltas) {
+            if delta.start_revision > end.saturating_add(1) {
+                let message = format!("the chain of {} has a gap after revision {end}", full.name);
+                return Err(TaskError::permanent(ERROR_CODE, CHAIN_DAMAGED, message));
+            }
+            end = end.max(delta.end_revision);
+        }
+        Ok(Self {
+            member,
+            name: format!("the chain of {}, {UNCHECKED},", full.name),
+            revision: end,
+            time: last.create_time.and_then(time),
+            gap: None,
+        })
+    }
+
+    fn checked(
+        member: &'a Member,
+        name: String,
+        check: &SourceCheck,
+        if_damaged: &str,
+    ) -> Result<Self, TaskError> {
+        let SourceCheck { damage, error, .. } = check;
+        if !check.done || !error.is_empty() {
+            let why = if check.done {
+                error
+            } else {
+                "it is still being read"
+            };
+            let message = format!("{name} isn't checked: {why:.1000}");
+            return Err(TaskError::transient(
+                ERROR_CODE,
+                "RecoverySourceUnchecked",
+                message,
+            ));
+        }
+        if check.revision == 0 {
+            let message = format!("{name} can't be restored: {damage:.1000}");
+            return Err(TaskError::permanent(ERROR_CODE, if_damaged, message));
+        }
+        Ok(Self {
+            member,
+            name,
+            revision: check.revision,
+            time: check.save_time.and_then(time),
+            gap: (!damage.is_empty()).then(|| {
+                format!(
+                    "{damage:.1000}. To give up what follows the gap, set minRevision to {}",
+                    check.revision
+                )
+            }),
+        })
+    }
+}
+
+fn no_backups(members: &[Member]) -> TaskError {
+    let mut answers = members.iter().filter_map(|member| member.backups.as_ref());
+    match answers.find_map(|answer| answer.as_ref().err()) {
+        Some(error) => TaskError::transient(
+            ERROR_CODE,
+            STORE_UNREACHABLE,
+            format!("the store can't be read: {error:.1000}"),
+        ),
+        None => TaskError::permanent(
+            ERROR_CODE,
+            SOURCE_MISSING,
+            "no member has found backups".to_owned(),
+        ),
+    }
+}
