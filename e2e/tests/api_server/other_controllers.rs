@@ -52,6 +52,7 @@ async fn controllers_follow_what_is_reported() -> anyhow::Result<()> {
         with_heartbeats(&client, "pods", the_status_follows_the_pods),
         with_heartbeats(&client, "compaction", a_failed_compaction_is_reported),
         with_heartbeats(&client, "tasks", tasks_wait_for_each_other),
+        with_heartbeats(&client, "lock", a_lock_dies_with_its_task),
         an_undecodable_etcd_is_not_ready(&undecodable),
     )?;
     Ok(())
@@ -229,4 +230,17 @@ async fn tasks_wait_for_each_other(ns: &TestNamespace) -> anyhow::Result<()> {
         .await?;
     ns.wait_until_deleted::<EtcdOpsTask>("first").await?;
     ns.wait_until_deleted::<EtcdOpsTask>("misspelled").await
+}
+
+async fn a_lock_dies_with_its_task(ns: &TestNamespace) -> anyhow::Result<()> {
+    let lock: serde_json::Value = testkit::recovery::recovery(1, "Stopping").parse()?;
+    let patch = Patch::Merge(json!({"status": {"recovery": lock}}));
+    let locked = ns
+        .api::<Etcd>()
+        .patch_status(ETCD, &PatchParams::default(), &patch)
+        .await?;
+    ensure!(locked.recovery().is_some(), "it wasn't locked");
+    ns.wait_until(ETCD, "be unlocked", |etcd: &Etcd| etcd.recovery().is_none())
+        .await
+        .map(drop)
 }

@@ -25,18 +25,20 @@ fn damage_log(member: &Member, text: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Writes keys that no backup has, and damages the log of the member while it doesn't run.
+/// Writes keys that no backup has, and damages the log of the last member while it doesn't run.
 async fn lose_log(rig: &mut Rig) -> anyhow::Result<i64> {
     let stored = rig.put("/stored/", 3).await?;
     rig.wait_until_stored(stored).await?;
     wait_until_recorded(rig).await?;
     rig.block_store()?;
     let revision = rig.put("/newer/", 10).await?;
+    let last = rig.members.len() - 1;
+    rig.members[last].count_keys("/newer/").await?;
     // For this, etcd writes its database first.
-    rig.members[0].client().await?.hash().await?;
+    rig.members[last].client().await?.hash().await?;
     rig.kill_all();
     rig.unblock_store()?;
-    damage_log(&rig.members[0], "/newer/")?;
+    damage_log(&rig.members[last], "/newer/")?;
     Ok(revision)
 }
 
@@ -62,23 +64,75 @@ async fn an_intact_database_is_restored_instead_of_older_backups() -> anyhow::Re
     rig.wait_until_stored(after).await
 }
 
-/// Without a record it may be another cluster's database. The backups are restored, and the message says what was left.
+/// The volume has no record of the cluster, but the backups name it.
 #[tokio::test]
-async fn a_database_of_an_unknown_cluster_is_reported_and_not_restored() -> anyhow::Result<()> {
+async fn a_newer_database_of_an_earlier_etcd_is_restored() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
-    let revision = lose_log(&mut rig).await?;
-    fs::remove_file(rig.members[0].volume().join("identity.json"))?;
+    lose_log(&mut rig).await?;
+    rig.recreate_etcd("u-2")?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    let restoration = last_restoration(&rig).await?;
-    ensure!(rig.members[0].count_keys("/newer/").await? == 0, "{restoration}");
-    let message = restoration["message"].as_str().context("a message")?;
     ensure!(
-        message.contains(&format!("has a database up to revision {revision}")),
-        "{message}"
+        rig.members[0].count_keys("/newer/").await? == 10,
+        "keys are missing"
     );
-    ensure!(rig.members[0].set_aside()?.len() == 1, "it wasn't kept");
     Ok(())
+}
+
+async fn wait_until_all_refuse(rig: &Rig, revision: i64) -> anyhow::Result<()> {
+    for member in &rig.members {
+        rig.wait_until("it names the database", async || {
+            let (reason, message) = member.condition("Initialized").await?;
+            ensure!(reason == "NewerDatabase", "{reason}: {message}");
+            ensure!(message.contains(&format!("revision {revision}")), "{message}");
+            Ok(())
+        })
+        .await?;
+        ensure!(member.etcd_pid().is_none() && member.set_aside()?.is_empty());
+    }
+    Ok(())
+}
+
+/// Without a log it may be another cluster's database, so a person has to choose.
+#[tokio::test]
+async fn a_newer_database_of_an_unknown_cluster_stops_the_restore() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let revision = lose_log(&mut rig).await?;
+    fs::remove_dir_all(rig.members[0].data_dir().join("member/wal"))?;
+    rig.start_all()?;
+    wait_until_all_refuse(&rig, revision).await
+}
+
+#[tokio::test]
+async fn a_newer_database_of_another_member_stops_the_restore() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    let revision = lose_log(&mut rig).await?;
+    rig.members[..2].iter().try_for_each(Member::wipe_volume)?;
+    rig.start_all()?;
+    wait_until_all_refuse(&rig, revision).await
+}
+
+#[tokio::test]
+async fn dep_04_a_member_with_a_damaged_log_is_restored_from_the_leader() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
+    rig.put("/kept/", 10).await?;
+    rig.members[0].count_keys("/kept/").await?;
+    rig.members[0].stop_launcher()?;
+    damage_log(&rig.members[0], "/kept/")?;
+    rig.start_all()?;
+    rig.wait_until("it has caught up", async || {
+        let last = last_restoration(&rig).await?;
+        ensure!(
+            last["type"] == "FromLeader" && last["status"] == "Success",
+            "{last}"
+        );
+        ensure!(
+            last["startTime"].is_string() && last["endTime"].is_string(),
+            "{last}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 /// QUO-07: the member that restores has no record of the cluster, and learns of it only from a damaged volume.

@@ -323,3 +323,28 @@ async fn quo_09_a_lost_quorum_is_reported_within_seconds() -> anyhow::Result<()>
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn the_alarm_corrupt_is_no_loss_of_the_quorum() -> anyhow::Result<()> {
+    use etcd_client::{AlarmAction, AlarmType};
+    let rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    let member = &rig.members[0];
+    let mut options = etcd_client::AlarmOptions::new();
+    options.with_member(member.id().await?);
+    member
+        .client()
+        .await?
+        .alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options))
+        .await?;
+    let reads = r#"etcd_server_healthchecks_total{name="linearizable_read",status="success",type="readyz"}"#;
+    let before = rig
+        .wait_until("etcd was probed", async || member.etcd_metric(reads).await)
+        .await?;
+    rig.wait_until("the steward has probed etcd several times", async || {
+        ensure!(member.etcd_metric(reads).await? > before + 5.0);
+        let (reason, message) = member.condition("Ready").await?;
+        ensure!(reason == "CorruptAlarm", "{reason}: {message}");
+        Ok(())
+    })
+    .await
+}

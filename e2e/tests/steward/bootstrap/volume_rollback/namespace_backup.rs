@@ -1,0 +1,64 @@
+//! A namespace comes back from a backup: the Etcd has a new UID, and its volumes are older than its Leases and snapshots.
+
+use anyhow::ensure;
+use api::v1alpha1::EtcdMember;
+use testkit::rig::{Rig, Setup};
+
+use super::support::{copy_volume, raft_index, roll_back_volume, wait_until_recorded, with_leases};
+
+/// Copies one volume after the other, with ten writes before each copy and after the last one.
+async fn copy_volumes(rig: &Rig) -> anyhow::Result<(Vec<tempfile::TempDir>, i64)> {
+    testkit::steps::wait_until_recorded(rig).await?;
+    let mut copies = Vec::new();
+    for member in &rig.members {
+        rig.put(&format!("/kept/{}/", member.name), 10).await?;
+        member.count_keys("/kept/").await?;
+        // For this, etcd writes its database first.
+        member.client().await?.hash().await?;
+        copies.push(copy_volume(member)?);
+    }
+    Ok((copies, rig.put("/kept/late/", 10).await?))
+}
+
+async fn come_back(rig: &mut Rig, copies: &[tempfile::TempDir], keys: i64) -> anyhow::Result<()> {
+    for (member, copy) in rig.members.iter().zip(copies) {
+        roll_back_volume(member, copy)?;
+    }
+    rig.recreate_etcd("u-2")?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    for member in &rig.members {
+        let found = member.count_keys("/kept/").await?;
+        ensure!(found == keys, "{} has {found} of {keys} keys", member.name);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn newer_backups_are_restored_and_go_on() -> anyhow::Result<()> {
+    for (setup, keys) in [(Setup::single(), 20), (Setup::default(), 40)] {
+        let mut rig = Rig::start(setup).await?;
+        let (copies, revision) = copy_volumes(&rig).await?;
+        rig.wait_until_stored(revision).await?;
+        rig.kill_all();
+        come_back(&mut rig, &copies, keys).await?;
+        let revision = rig.put("/after/", 1).await?;
+        rig.wait_until_stored(revision).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn without_backups_the_newest_volume_counts() -> anyhow::Result<()> {
+    let (mut rig, api) = with_leases(3).await?;
+    let (copies, _) = copy_volumes(&rig).await?;
+    let index = raft_index(&rig.members[0]).await?;
+    for member in 0..3 {
+        wait_until_recorded(&rig, &api, member, index).await?;
+    }
+    rig.kill_all();
+    for member in &rig.members {
+        api.create::<EtcdMember>(&member.name);
+    }
+    come_back(&mut rig, &copies, 30).await
+}
