@@ -40,7 +40,7 @@ test: check build
     e2e/lint-chart.sh
     {{ tools }} actionlint
     actionlint
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
@@ -53,7 +53,7 @@ test: check build
 [group("tests")]
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
-    just down shake 8 1 4 install
+    just down shake 8 1 4 shake-cluster 4 1 4
     {{ tools }} cert-manager
     {{ scenarios }} --test long --test disruptive
     DRUID_KUBERNETES=newest just down install one cluster
@@ -80,6 +80,16 @@ shake runs="20" seed=`date +%s` parallel="4": build
 [group("by hand")]
 shake-mutants *names: build
     e2e/mutants/run.sh {{ names }}
+
+# The shaker in the dev cluster: random edits, mistakes, tasks, kills and evictions. `shake-cluster 1 17` repeats seed 17
+[group("by hand")]
+shake-cluster runs="30" seed=`date +%s` parallel="4": install
+    SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test cluster_shaker
+
+# Test the shaker in the dev cluster: it has to fail with each Druid that lacks a safeguard
+[group("by hand")]
+shake-cluster-mutants *names: install
+    e2e/mutants/cluster/run.sh {{ names }}
 
 # Make random edits of an Etcd while its controllers are killed again and again. `shake-controllers 1 17` repeats seed 17
 [group("by hand")]

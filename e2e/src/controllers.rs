@@ -1,4 +1,4 @@
-//! The four controllers as processes.
+//! The four controllers as processes, and as Deployments.
 
 use std::{
     fs::{self, File},
@@ -7,15 +7,25 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::{
+    Api, Client,
+    api::{Patch, PatchParams},
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, SysconfVar, sysconf},
 };
+use serde_json::json;
 use tempfile::TempDir;
 use testkit::machine::{built_binary, free_port};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::{api_server::ApiServer, audit::NAMESPACE};
+use crate::{
+    api_server::ApiServer,
+    audit::NAMESPACE,
+    namespace::{WAIT_TIMEOUT, reach_condition},
+};
 
 /// They are also the users that they connect as.
 pub const CONTROLLERS: [&str; 4] = [
@@ -117,6 +127,30 @@ impl Drop for Controllers {
             let _ = process.wait();
         }
     }
+}
+
+/// Scales the Deployments of controllers in the cluster under test, and waits for their pods.
+pub async fn scale_installed(client: &Client, names: &[&str], replicas: i32) -> Result<()> {
+    let deployments = Api::<Deployment>::namespaced(client.clone(), NAMESPACE);
+    for name in names {
+        let scale = Patch::Merge(json!({"spec": {"replicas": replicas}}));
+        deployments
+            .patch_scale(name, &PatchParams::default(), &scale)
+            .await?;
+    }
+    for name in names {
+        let is_scaled = |deployment: Option<&Deployment>| {
+            let status = deployment.and_then(|deployment| deployment.status.as_ref());
+            status.is_some_and(|status| {
+                status.replicas.unwrap_or(0) == replicas && status.ready_replicas.unwrap_or(0) == replicas
+            })
+        };
+        let scaled = reach_condition(&deployments, name, is_scaled);
+        timeout(WAIT_TIMEOUT, scaled)
+            .await
+            .with_context(|| format!("{name} doesn't have {replicas} replicas"))?;
+    }
+    Ok(())
 }
 
 fn pid(process: &Child) -> Result<Pid> {

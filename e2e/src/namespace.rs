@@ -9,10 +9,10 @@ use api::{
 };
 use k8s_openapi::api::core::v1::{Event, Namespace, Pod};
 use kube::{
-    Api, Client, Resource, ResourceExt,
+    Api, Client, Config, Resource, ResourceExt,
     api::{
-        ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
-        PostParams,
+        ApiResource, DeleteParams, DynamicObject, EvictParams, GroupVersionKind, ListParams, Patch,
+        PatchParams, PostParams,
     },
     core::NamespaceResourceScope as Scoped,
     runtime::wait::await_condition,
@@ -246,7 +246,20 @@ impl TestNamespace {
         Ok(pods)
     }
 
-    /// The UIDs of these pods.
+    /// Asks for the eviction of a pod. The API server refuses it with 429 while the budget doesn't allow it.
+    pub async fn evict(&self, pod: &str) -> anyhow::Result<bool> {
+        let mut config = Config::infer().await?;
+        // The client would repeat a refused eviction for minutes.
+        config.default_retry = false;
+        let pods = Api::<Pod>::namespaced(Client::try_from(config)?, &self.name);
+        match pods.evict(pod, &EvictParams::default()).await {
+            Ok(_) => Ok(true),
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 429 | 503 | 504) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The UIDs of the pods of an Etcd's members.
     pub async fn pod_uids(&self, etcd: &str) -> anyhow::Result<Vec<Option<String>>> {
         Ok(self.pods(etcd).await?.iter().map(ResourceExt::uid).collect())
     }

@@ -22,13 +22,8 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::future::pending;
-use k8s_openapi::api::{apps::v1::Deployment, core::v1::ConfigMap};
-use kube::{
-    Api, Client,
-    api::{Patch, PatchParams},
-    client::Body,
-};
-use serde_json::json;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{Api, Client, client::Body};
 use tempfile::TempDir;
 use testkit::machine::{built_binary, free_port, write_kubeconfig};
 use tokio::{
@@ -36,13 +31,11 @@ use tokio::{
     process::{Child, Command},
     sync::{Mutex, Notify},
     task::JoinSet,
-    time::timeout,
 };
 
 use crate::{
     audit::NAMESPACE,
-    controllers::CONTROLLERS,
-    namespace::{WAIT_TIMEOUT, reach_condition},
+    controllers::{CONTROLLERS, scale_installed},
     store::state_dir,
 };
 
@@ -65,7 +58,7 @@ impl Controllers {
         let resolver = fs::read_to_string(state_dir().join("node1/resolv.conf"))?;
         let resolver = format!("{resolver}search cluster.local\noptions ndots:5\n");
         fs::write(controllers.folder.path().join("resolv.conf"), resolver)?;
-        scale_installed(client, 0).await?;
+        scale_installed(client, &CONTROLLERS, 0).await?;
         let config_maps = Api::<ConfigMap>::namespaced(client.clone(), NAMESPACE);
         for name in CONTROLLERS {
             let config = config_maps.get(name).await?.data.unwrap_or_default();
@@ -112,31 +105,8 @@ impl Controllers {
     /// Lets those that are installed take over.
     pub(crate) async fn stop(mut self) -> anyhow::Result<()> {
         self.tasks.shutdown().await;
-        scale_installed(&self.client, 1).await
+        scale_installed(&self.client, &CONTROLLERS, 1).await
     }
-}
-
-async fn scale_installed(client: &Client, replicas: i32) -> anyhow::Result<()> {
-    let deployments = Api::<Deployment>::namespaced(client.clone(), NAMESPACE);
-    for name in CONTROLLERS {
-        let scale = Patch::Merge(json!({"spec": {"replicas": replicas}}));
-        deployments
-            .patch_scale(name, &PatchParams::default(), &scale)
-            .await?;
-    }
-    for name in CONTROLLERS {
-        let is_scaled = |deployment: Option<&Deployment>| {
-            let status = deployment.and_then(|deployment| deployment.status.as_ref());
-            status.is_some_and(|status| {
-                status.replicas.unwrap_or(0) == replicas && status.ready_replicas.unwrap_or(0) == replicas
-            })
-        };
-        let scaled = reach_condition(&deployments, name, is_scaled);
-        timeout(WAIT_TIMEOUT, scaled)
-            .await
-            .with_context(|| format!("{name} doesn't have {replicas} replicas"))?;
-    }
-    Ok(())
 }
 
 /// When a process is killed.

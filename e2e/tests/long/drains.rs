@@ -15,29 +15,16 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaim, Pod},
 };
-use kube::{Api, Client, Config, ResourceExt, api::EvictParams};
+use kube::ResourceExt;
 use serde_json::json;
 use tokio::time::sleep;
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Asks for the eviction of a pod. The API server refuses it with 429 while the budget doesn't allow it.
-async fn evict(ns: &TestNamespace, pod: &str) -> anyhow::Result<bool> {
-    let mut config = Config::infer().await?;
-    // The client would repeat a refused eviction for minutes.
-    config.default_retry = false;
-    let pods = Api::<Pod>::namespaced(Client::try_from(config)?, &ns.name);
-    match pods.evict(pod, &EvictParams::default()).await {
-        Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 429 | 503 | 504) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Evicts a pod as soon as that is allowed: Kubernetes counts ready pods some time after they are ready.
 async fn evict_when_allowed(ns: &TestNamespace, pod: &str) -> anyhow::Result<()> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !evict(ns, pod).await? {
+    while !ns.evict(pod).await? {
         ensure!(Instant::now() < deadline, "the eviction was refused");
         sleep(PAUSE).await;
     }
@@ -60,7 +47,7 @@ async fn pdb_01_evictions_leave_a_quorum() -> anyhow::Result<()> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while !left.is_empty() {
             for pod in ns.pods("t1").await? {
-                if pod.uid().is_some_and(|uid| left.contains(&uid)) && evict(&ns, &pod.name_any()).await? {
+                if pod.uid().is_some_and(|uid| left.contains(&uid)) && ns.evict(&pod.name_any()).await? {
                     left.remove(&pod.uid().unwrap_or_default());
                 }
             }

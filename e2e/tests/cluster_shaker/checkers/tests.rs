@@ -1,0 +1,80 @@
+use api::v1alpha1::ConditionStatus::{self, False, True};
+
+use super::*;
+
+fn sample(type_: &str, status: ConditionStatus, reason: &str, is_served: bool) -> Sample {
+    Sample {
+        conditions: vec![Condition::new(type_, status, reason, "")],
+        is_served,
+        serving_members: 2,
+        wanted_members: 3,
+        may_be_down: true,
+        ..Sample::default()
+    }
+}
+
+fn names(names: &str) -> BTreeSet<String> {
+    names.split_whitespace().map(str::to_owned).collect()
+}
+
+#[test]
+fn a_status_may_lag_but_not_stay_wrong() {
+    for (wrong, violation) in [
+        (sample(ready::TYPE, True, "", false), "Ready is true"),
+        (sample(ready::TYPE, False, "", true), "Ready isn't true"),
+        (
+            sample(ready::TYPE, False, ready::QUORUM_LOST, false),
+            "called lost",
+        ),
+        (
+            sample(all_members_ready::TYPE, True, "", false),
+            "AllMembersReady is true",
+        ),
+    ] {
+        let mut samples = vec![wrong; LAG];
+        let error = check_samples(&samples).unwrap_err().to_string();
+        assert!(error.contains(violation), "{error}");
+        samples[0] = sample(ready::TYPE, True, "", true);
+        check_samples(&samples).unwrap();
+    }
+}
+
+#[test]
+fn an_outage_needs_a_fault() {
+    let mut down = sample(ready::TYPE, False, "", false);
+    check_samples(&vec![down.clone(); OUTAGE]).unwrap();
+    down.may_be_down = false;
+    check_samples(&vec![down; OUTAGE]).unwrap_err();
+}
+
+#[test]
+fn a_cause_is_named_in_time() {
+    let mut samples = vec![Sample::default(); LAG];
+    assert!(!names_cause(&samples[1..], "cpu").unwrap());
+    names_cause(&samples, "cpu").unwrap_err();
+    samples[3].messages.push("Insufficient cpu".to_owned());
+    assert!(names_cause(&samples, "cpu").unwrap());
+}
+
+#[test]
+fn a_deletion_leaves_a_majority_of_the_voters() {
+    for (others, voters, is_safe) in [
+        ("b c", "a b c", true),
+        ("b", "a b c", false),
+        ("b learner", "a b c", false),
+        ("b c", "a b c d e", false),
+        ("b", "b c d", true),
+        ("", "a", true),
+    ] {
+        let checked = check_deletion("a", &names(others), &names(voters));
+        assert_eq!(checked.is_ok(), is_safe, "{others} of {voters}");
+    }
+}
+
+#[test]
+fn each_acknowledged_write_is_found() {
+    let acknowledged = ["a", "b"].map(str::to_owned);
+    check_writes(&acknowledged, &names("a b unanswered"), "etcd").unwrap();
+    check_writes(&acknowledged, &names("b"), "etcd").unwrap_err();
+    check_writes(&[], &names("a"), "etcd").unwrap_err();
+}

@@ -1,0 +1,123 @@
+//! The steps that a seed chooses.
+
+use std::time::Duration;
+
+use e2e::{controllers::CONTROLLERS, edits::Edit};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+
+use crate::mistake::Mistake;
+
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    /// The number of members at the start.
+    pub(crate) replicas: u8,
+    /// Each step with the pause before it. Most steps don't wait for the one before.
+    pub(crate) steps: Vec<(Duration, Step)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Step {
+    Edit(Edit),
+    /// A bad edit, a fault while it is in the spec, and the edit that takes it back.
+    Mistake(Mistake, Fault),
+    Task(Task),
+    Fault(Fault),
+    Hibernate(Waking),
+    /// Deletes the running Etcd, and creates it again on its volumes.
+    CreateAgain,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Task {
+    FullSnapshot,
+    DeltaSnapshot,
+    Maintenance,
+    SnapshotCompaction,
+}
+
+/// The numbers choose one of the pods that are ready at that time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Fault {
+    KillEtcd(usize),
+    KillSteward(usize),
+    Evict(usize),
+    StopController(&'static str, Duration),
+}
+
+/// How a hibernation ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Waking {
+    /// It is taken back after this time, however far it has come.
+    After(Duration),
+    OnVolumes,
+    /// The Etcd and its claims are deleted, and a new Etcd restores the backups.
+    FromBackups,
+}
+
+impl Schedule {
+    pub(crate) fn from_seed(seed: u64) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let pause = |random: &mut StdRng| Duration::from_secs(one_of(random, &[0, 0, 2, 8]));
+        Self {
+            replicas: one_of(random, &[1, 3, 3]),
+            steps: (0..random.random_range(3..5))
+                .map(|_| (pause(random), step(random)))
+                .collect(),
+        }
+    }
+}
+
+fn step(random: &mut StdRng) -> Step {
+    let number = random.random_range(200..1000);
+    match random.random_range(0..16) {
+        0 | 1 => Step::Edit(Edit::Replicas(one_of(random, &[1, 1, 3, 3, 5]))),
+        2 | 3 => Step::Edit(one_of(
+            random,
+            &[Edit::Label(number), Edit::MaxTxnOps(number), Edit::Storage(2)],
+        )),
+        4..=7 => Step::Mistake(one_of(random, &Mistake::ALL), fault(random)),
+        8 | 9 => {
+            let tasks = [
+                Task::FullSnapshot,
+                Task::DeltaSnapshot,
+                Task::Maintenance,
+                Task::SnapshotCompaction,
+            ];
+            Step::Task(one_of(random, &tasks))
+        }
+        10..=12 => Step::Fault(fault(random)),
+        13 | 14 => {
+            let early = Waking::After(Duration::from_millis(random.random_range(0..4000)));
+            Step::Hibernate(one_of(random, &[early, Waking::OnVolumes, Waking::FromBackups]))
+        }
+        _ => Step::CreateAgain,
+    }
+}
+
+fn fault(random: &mut StdRng) -> Fault {
+    let pod = random.random_range(0..5);
+    match random.random_range(0..5) {
+        0 | 1 => Fault::KillEtcd(pod),
+        2 => Fault::KillSteward(pod),
+        3 => Fault::Evict(pod),
+        _ => Fault::StopController(
+            one_of(random, &CONTROLLERS),
+            Duration::from_secs(random.random_range(2..12)),
+        ),
+    }
+}
+
+fn one_of<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
+    choices[random.random_range(0..choices.len())]
+}
+
+#[test]
+fn the_first_thirty_seeds_have_each_kind_of_step() {
+    let schedules: Vec<_> = (1..=30).map(Schedule::from_seed).collect();
+    let schedules = format!("{schedules:?}");
+    let mistakes = Mistake::ALL.map(|mistake| format!("{mistake:?}"));
+    let others = "Replicas Label Task KillEtcd KillSteward Evict StopController After OnVolumes FromBackups CreateAgain";
+    for kind in others.split(' ').chain(mistakes.iter().map(String::as_str)) {
+        assert!(schedules.contains(kind), "no {kind} in {schedules}");
+    }
+}
