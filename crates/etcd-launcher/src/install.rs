@@ -18,15 +18,15 @@ pub struct Args {
 }
 
 /// Copies the program beside its final name first, so that a truncated one is never run.
-pub fn run(args: &Args) -> anyhow::Result<()> {
-    copy_to(&args.folder).with_context(|| format!("install the launcher in {}", args.folder.display()))
+pub fn run(args: &Args, name: &str) -> anyhow::Result<()> {
+    copy_to(&args.folder.join(name))
+        .with_context(|| format!("install the launcher in {}", args.folder.display()))
 }
 
-fn copy_to(folder: &Path) -> io::Result<()> {
-    let program = folder.join("etcd-launcher");
+fn copy_to(program: &Path) -> io::Result<()> {
     let new = program.with_extension("new");
     fs::copy("/proc/self/exe", &new)?;
     fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
     File::open(&new)?.sync_all()?;
-    fs::rename(&new, &program)
+    fs::rename(&new, program)
 }

@@ -43,22 +43,22 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Args {
     /// Socket of the steward. etcd's configuration file is written beside it.
     #[arg(long)]
-    socket: PathBuf,
+    pub socket: PathBuf,
     /// The etcd binary; looked up in PATH.
     #[arg(long, default_value = "etcd")]
-    etcd: PathBuf,
+    pub etcd: PathBuf,
     /// The data volume, for the exit record.
     #[arg(long)]
-    volume: PathBuf,
+    pub volume: PathBuf,
     /// Address of the probes.
     #[arg(long)]
-    listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Address at which etcd serves health and metrics in plain HTTP.
     #[arg(long)]
-    etcd_health: SocketAddr,
+    pub etcd_health: SocketAddr,
     /// Seconds that etcd may take to stop. Less than the pod's grace period.
     #[arg(long, default_value_t = 25)]
-    grace: u64,
+    pub grace: u64,
 }
 
 /// As in Go, `0.0.0.0` also means all IPv6 addresses: the kubelet may probe one of them.

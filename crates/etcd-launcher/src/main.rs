@@ -32,7 +32,7 @@ async fn main() -> ExitCode {
 
 async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Install(args) => install::run(&args),
+        Command::Install(args) => install::run(&args, "etcd-launcher"),
         Command::Run(args) => {
             // The form of all of Druid's logs.
             tracing_subscriber::fmt()

@@ -101,6 +101,15 @@ impl Args {
         }
     }
 
+    /// The folder with the certificate for calls of etcd. Pods of release 304eeaf have it among etcd's certificates.
+    pub fn client_tls_folder(&self) -> &Path {
+        if self.client_tls == Path::new(path::CLIENT_TLS) && !self.client_tls.exists() {
+            &self.etcd_tls
+        } else {
+            &self.client_tls
+        }
+    }
+
     /// Reads the file `steward.yaml`.
     pub fn read(&self) -> Result<String, ConfigError> {
         let path = self.config.join(FILE);

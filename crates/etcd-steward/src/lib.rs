@@ -7,6 +7,7 @@ pub mod chown;
 pub mod config;
 pub mod etcd;
 pub mod etcd_config;
+pub mod launch;
 pub mod maintenance;
 pub mod member;
 pub mod metrics;

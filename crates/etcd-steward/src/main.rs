@@ -10,8 +10,9 @@ use std::{
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use etcd_backup::cli;
+use etcd_launcher::install;
 use etcd_steward::{
-    chown, config,
+    chown, config, launch,
     startup::{self, Stopped},
 };
 use service::error_chain;
@@ -31,6 +32,10 @@ enum Command {
     Own(chown::Args),
     /// Look after the member. The sidecar.
     Serve(Box<config::Args>),
+    /// Copy this program to a folder, for `launch`. Today's pods use `etcd-launcher install`.
+    Install(install::Args),
+    /// Run etcd as the steward beside it asks. Today's pods use `etcd-launcher run`.
+    Launch(launch::Args),
     #[command(flatten)]
     Backups(Box<cli::Command>),
 }
@@ -59,6 +64,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
 /// Returns `None` if the program has to start again.
 async fn execute(command: Command) -> anyhow::Result<Option<ExitCode>> {
     match command {
+        Command::Install(args) => install::run(&args, "etcd-steward")?,
+        Command::Launch(args) => launch::run(args).await?,
         Command::Own(args) => chown::run(&args)?,
         Command::Serve(args) => {
             if startup::run(*args).await? == Stopped::ByChangedConfig {

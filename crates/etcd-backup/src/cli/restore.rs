@@ -1,5 +1,6 @@
 //! `restore`: makes a data directory from backups.
 
+mod fingerprint;
 mod flags;
 mod report;
 
@@ -25,8 +26,10 @@ use super::{
 use crate::catalog::{Catalog, Damage, Fallback, RestorePlan};
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
-    let (point, new) = (args.point.restore_point(), args.cluster.new_cluster()?);
+    args.cluster.check()?;
+    let point = args.point.restore_point();
     if let Some(path) = &args.db {
+        let new = args.cluster.new_cluster(|| fingerprint::of_file(path))?;
         let restored = restore_file(path, options(&args, &new.cluster, RestoreTarget::Latest)).await?;
         let report = RestoreReport::new(&args, new.token, vec![path.display().to_string()], restored);
         args.output.print(&report)?;
@@ -45,6 +48,9 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     loop {
         let plan = catalog.find_plan(&store, &point, args.fallback).await;
         let plan = plan.map_err(|error| CliError::plan(error, advice))?;
+        let new = args
+            .cluster
+            .new_cluster(|| Ok(fingerprint::of_plan(&catalog, &plan)))?;
         let options = options(&args, &new.cluster, plan.target);
         match restore(&store, &catalog, &plan, options, interrupt.clone()).await {
             // The next plan does without the damaged snapshot, or says what is missing.

@@ -67,7 +67,7 @@ fn json_documents_about_a_store_have_their_fields() {
     assert_fields(&verify["chains"][0]["snapshots"][0], &checked);
     assert_fields(
         &verify["newest"],
-        &["restorable", "revision", "leftOut", "damage"],
+        &["restorable", "unknown", "revision", "leftOut", "damage"],
     );
 
     let explain = on(&store, "explain", &["-o", "json"]).ok().json();

@@ -56,7 +56,7 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// RES-20: each restore makes a new cluster, even with the same names and URLs. Several members need a common
+/// RES-20: each restore makes a new cluster, even with the same names and URLs. Several members get a common
 /// token.
 #[test]
 fn res_20_each_restore_has_ids_of_its_own() {
@@ -79,15 +79,10 @@ fn res_20_each_restore_has_ids_of_its_own() {
         "the IDs must depend on the token and the URLs only"
     );
 
-    restored("d", &addresses[0], &addresses, None)
-        .exits(2)
-        .prints(&["same --initial-cluster-token"]);
-    assert!(!dir.path().join("d").exists());
-    let both = ["e", "f"].map(|name| {
-        let own = &addresses[usize::from(name == "f")];
-        ids(&restored(name, own, &addresses, Some(token)).ok().json())
-    });
-    assert!(both[0].0 == both[1].0 && both[0].1 != both[1].1, "{both:?}");
+    for (names, token) in [(["d", "e"], None), (["f", "g"], Some(token))] {
+        let both = [0, 1].map(|n| ids(&restored(names[n], &addresses[n], &addresses, token).ok().json()));
+        assert!(both[0].0 == both[1].0 && both[0].1 != both[1].1, "{both:?}");
+    }
 }
 
 /// A cluster of three, restored with a token.

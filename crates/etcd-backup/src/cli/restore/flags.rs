@@ -80,8 +80,8 @@ pub(super) struct ClusterArgs {
     initial_cluster: Option<String>,
     /// The IDs of the cluster and its members are derived from this token and the peer URLs. All members of
     /// one restore need the same token, and no other cluster may have had it: otherwise members and clients
-    /// of the old cluster take the restored one for theirs. By default a new token; required with several
-    /// members.
+    /// of the old cluster take the restored one for theirs. By default a new token; with several
+    /// members, one that is derived from what is restored.
     #[arg(long, value_name = "TOKEN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     initial_cluster_token: Option<String>,
     /// Peer URLs of this member.
@@ -122,13 +122,22 @@ pub(super) struct RestoredCluster {
 }
 
 impl ClusterArgs {
-    pub(super) fn new_cluster(&self) -> Result<RestoredCluster, CliError> {
+    /// `source` returns a fingerprint of what is restored. Each member is restored by a command of its own, and only a
+    /// common token makes them one cluster.
+    pub(super) fn new_cluster(
+        &self,
+        source: impl FnOnce() -> Result<u32, CliError>,
+    ) -> Result<RestoredCluster, CliError> {
         let own = (self.name.clone(), self.initial_advertise_peer_urls.clone());
         let members = match &self.initial_cluster {
             None => vec![own],
             Some(text) => parse_members(text)?,
         };
-        let token = self.token(members.len())?;
+        let token = match &self.initial_cluster_token {
+            Some(token) => token.clone(),
+            None if members.len() == 1 => unique_cluster_token(),
+            None => format!("restore-{:08x}", source()?),
+        };
         let cluster = NewCluster::new(&token, members)
             .map_err(|error| CliError::Usage(format!("--initial-cluster: {error}")))?;
         if cluster.member(&self.name).is_none() {
@@ -140,17 +149,9 @@ impl ClusterArgs {
         Ok(RestoredCluster { cluster, token })
     }
 
-    /// Each member is restored by a command of its own: only a common token makes them one cluster.
-    fn token(&self, members: usize) -> Result<String, CliError> {
-        match &self.initial_cluster_token {
-            Some(token) => Ok(token.clone()),
-            None if members == 1 => Ok(unique_cluster_token()),
-            None => Err(CliError::Usage(format!(
-                "--initial-cluster names {members} members: restore each of them with the same --initial-cluster-token, \
-                 which no other cluster has had, for example {}",
-                unique_cluster_token()
-            ))),
-        }
+    /// Fails if the flags describe no cluster.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        self.new_cluster(|| Ok(0)).map(drop)
     }
 }
 

@@ -49,8 +49,10 @@ pub(super) struct SnapshotVerdict {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NewestState {
-    /// True only if all snapshots of the restore were read and are intact; null if some couldn't be read.
-    restorable: Option<bool>,
+    /// True only if all snapshots of the restore were read and are intact.
+    restorable: bool,
+    /// Whether it isn't `restorable` only because snapshots couldn't be read.
+    unknown: bool,
     /// The revision that a restore reaches.
     revision: Option<i64>,
     /// Damaged snapshots that others replace.
@@ -107,10 +109,8 @@ impl NewestState {
         };
         let revision = plan.as_ref().ok().and_then(|plan| last_revision(&plan.chain));
         Self {
-            restorable: match plan {
-                Ok(_) => revision.map(|_| true),
-                Err(_) => Some(false),
-            },
+            restorable: revision.is_some(),
+            unknown: plan.is_ok() && revision.is_none(),
             revision,
             left_out: plan
                 .as_ref()
@@ -151,9 +151,9 @@ impl VerifyReport {
             snapshots.any(|snapshot| snapshot.verdict == verdict)
         };
         let has_gaps = self.chains.iter().any(|chain| !chain.missing.is_empty());
-        if any("damaged") || has_gaps || self.newest.restorable == Some(false) {
+        if any("damaged") || has_gaps || !(self.newest.restorable || self.newest.unknown) {
             Exit::Damaged
-        } else if any("unknown") || self.newest.restorable.is_none() {
+        } else if any("unknown") || self.newest.unknown {
             Exit::Failed
         } else {
             Exit::Done
