@@ -150,7 +150,11 @@ pub(crate) async fn list_latest_cluster(
     let latest = latest_cluster(&origins, etcd_uid);
     let own = origins
         .iter()
-        .filter(|origin| origin.is_of_etcd(etcd_uid) && origin.cluster() == latest);
+        .filter(|origin| origin.cluster() == latest)
+        // Manifests of release 304eeaf name only the cluster.
+        .filter(|origin| {
+            origin.is_of_etcd(etcd_uid) || (latest.is_some() && origin.metadata.etcd_uid.is_none())
+        });
     Ok(Listing {
         snapshots: own.map(|origin| listed[origin.link.index].clone()).collect(),
         ..Listing::default()

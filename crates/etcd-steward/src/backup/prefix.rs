@@ -156,9 +156,18 @@ pub(super) async fn collectable(
         &origin.ok_or_else(|| Error::new(ErrorKind::Other, action(), "the cluster's ID isn't known"))?;
     origins.read_listing(store, &listing, &origin.cluster).await?;
     let is_same_etcd = |other: &Origin| origin.etcd_uid.is_some() && origin.etcd_uid == other.etcd_uid;
-    let mut listing = origins.without_others(listing, &origin.cluster, is_same_etcd);
     let is_watched = Arc::ptr_eq(store, &context.store);
-    if !is_watched || Timestamp::now().duration_since(origin.since) < UNNAMED_RETENTION {
+    let collects_unknown = is_watched && Timestamp::now().duration_since(origin.since) >= UNNAMED_RETENTION;
+    // Manifests of release 304eeaf name no Etcd. A cluster that ended before this one began counts as its predecessor.
+    let mut ended = origins.clusters(&listing);
+    ended.retain(|other| {
+        collects_unknown && other.origin.etcd_uid.is_none() && other.newest_taken < origin.since
+    });
+    let has_ended = |other: &Origin| ended.iter().any(|ended| ended.origin.cluster == other.cluster);
+    let mut listing = origins.without_others(listing, &origin.cluster, |other| {
+        is_same_etcd(other) || has_ended(other)
+    });
+    if !collects_unknown {
         let is_named = |stored: &StoredSnapshot| !origins.is_unnamed(&stored.name);
         listing.snapshots.retain(is_named);
     }
@@ -176,27 +185,24 @@ mod tests {
         member::MemberContext,
     };
 
-    /// Stores a full snapshot of the only cluster of an Etcd, which has the same name.
-    async fn put(store: &SnapshotStore, etcd: &str, revision: i64) {
+    /// Stores a full snapshot that was taken long ago, the later the higher its revision.
+    async fn put(store: &SnapshotStore, cluster: &str, etcd_uid: Option<&str>, revision: i64) {
         let name = SnapshotName::full(
             revision,
-            testing::second(1_700_000_000),
+            testing::second(1_700_000_000 + revision),
             etcd_storage::compression::Compression::None,
         );
         let metadata = SnapshotMetadata {
-            cluster_id: Some(etcd.to_owned()),
-            etcd_uid: Some(etcd.to_owned()),
+            cluster_id: Some(cluster.to_owned()),
+            etcd_uid: etcd_uid.map(str::to_owned),
             ..SnapshotMetadata::default()
         };
         let body = Body::from_bytes(vec![0; 100]).with_metadata(move || metadata);
         store.put(&name, body).await.unwrap();
     }
 
-    /// Two Etcds may have different first stores, and the same second one.
-    #[tokio::test]
-    async fn leaves_the_snapshots_of_other_etcds_alone_in_both_stores() {
-        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let [first, second] = folders.each_ref().map(testing::local_store);
+    /// The context of the cluster `u2`, whose Etcd has the same UID.
+    fn context(store: &Arc<SnapshotStore>) -> BackupContext {
         let settings = BackupSettings::new(&BackupSpec::default(), "/tmp".into()).unwrap();
         let MemberContext {
             connector,
@@ -205,8 +211,8 @@ mod tests {
             ..
         } = MemberContext::unreachable();
         status.update(|status| status.cluster_id = Some("u2".to_owned()));
-        let context = BackupContext::new(BackupDependencies {
-            store: Arc::clone(&first),
+        BackupContext::new(BackupDependencies {
+            store: Arc::clone(store),
             secondary: None,
             settings: BackupSettings {
                 etcd_uid: Some("u2".to_owned()),
@@ -216,12 +222,43 @@ mod tests {
             status,
             kubernetes: None,
             metrics,
-        });
+        })
+    }
+
+    #[tokio::test]
+    async fn collects_clusters_without_an_etcd_that_ended_before_this_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = testing::local_store(&folder);
+        for (cluster, etcd_uid, revision) in [
+            ("ended", None, 1),
+            ("goes-on", None, 2),
+            ("updated", None, 3),
+            ("updated", Some("u1"), 4),
+            ("u2", Some("u2"), 5),
+            ("goes-on", None, 6),
+        ] {
+            put(&store, cluster, etcd_uid, revision).await;
+        }
+        let context = context(&store);
+        PrefixClusters::read(&context, &store.list().await.unwrap())
+            .await
+            .unwrap();
+        let listing = collectable(&context, &store, &context.origins).await.unwrap();
+        let revisions = listing.snapshots.iter().map(|stored| stored.name.last_revision);
+        assert_eq!(revisions.collect::<Vec<_>>(), [1, 5]);
+    }
+
+    /// Two Etcds may have different first stores, and the same second one.
+    #[tokio::test]
+    async fn leaves_the_snapshots_of_other_etcds_alone_in_both_stores() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [first, second] = folders.each_ref().map(testing::local_store);
+        let context = context(&first);
         for store in [&first, &second] {
-            put(store, "u2", 100).await;
+            put(store, "u2", Some("u2"), 100).await;
         }
         for revision in 1..=8 {
-            put(&second, "u1", revision).await;
+            put(&second, "u1", Some("u1"), revision).await;
         }
         for (store, origins) in [(&first, &context.origins), (&second, &Origins::default())] {
             let listing = collectable(&context, store, origins).await.unwrap();
