@@ -1,6 +1,7 @@
 //! Reports the outcome of a reconcile in the status of the Etcd, and in Events.
 
 pub(crate) mod status;
+mod warnings;
 
 use api::v1alpha1::{Condition, Etcd};
 use kube::ResourceExt as _;
@@ -52,10 +53,20 @@ pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, des
     }
 }
 
-/// Publishes an Event if objects were missing although the spec had been reconciled before.
+/// Publishes an Event if objects were missing although the spec had been reconciled before, and for the unwise settings of
+/// a new spec.
 pub(crate) async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
     if !changes.is_empty() {
         info!(created = ?changes.created, updated = ?changes.updated, "applied");
+    }
+    if !is_observed(etcd) && !changes.is_empty() {
+        let note = warnings::unwise_settings(&etcd.spec).join(". ");
+        if !note.is_empty() {
+            context
+                .events
+                .warning(etcd, "Reconcile", "UnwiseSetting", &note)
+                .await;
+        }
     }
     if is_observed(etcd) && !changes.created.is_empty() {
         let note = format!("created missing objects: {}", changes.created.join(", "));

@@ -207,7 +207,6 @@ pub struct EtcdSpec {
     /// defragmentation and restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
-    #[x_kube(validation = rules::at_least("256Mi", "etcd's write-ahead log alone takes 128 MB"))]
     pub storage_capacity: Option<Quantity>,
     /// Name of the volume claim template. Default: the Etcd's name. Can't be set, changed or removed later.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -123,10 +123,6 @@ spec:
                     x-kubernetes-validations:
                     - message: must be a size like 512Mi, 8Gi or 1073741824
                       rule: isQuantity(string(self)) && !string(self).startsWith('-')
-                    - message: "must be at least 64Ki, since each delta snapshot is an object in the store: is the unit missing?"
-                      rule: >-
-                        string(self) == '0' || !isQuantity(string(self)) ||
-                        string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('64Ki'))
                   deltaSnapshotPeriod:
                     description: "How often changes are saved as a delta snapshot. Less than 1s turns periodic deltas off. Default: 20s."
                     maxLength: 32
@@ -157,8 +153,6 @@ spec:
                         must be a duration like 30s, 5m or 1h30m (units ns, us, ms, s, m, h; write a
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
-                    - message: "must be at least 1s: no snapshot would ever be complete"
-                      rule: "!self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$') || duration(self) >= duration('1s')"
                   fullSnapshotSchedule:
                     description: "When full snapshots are taken. Default: `0 */1 * * *`, every hour."
                     maxLength: 128
@@ -189,7 +183,7 @@ spec:
                     - LimitBased
                     type: string
                   image:
-                    description: "Image of the steward. Default: the operator's."
+                    description: "Image of the steward, also in Jobs. It may be of an earlier release. The launcher always comes from the default image. Default: the operator's."
                     maxLength: 1024
                     type: string
                     x-kubernetes-validations:
@@ -1515,8 +1509,6 @@ spec:
                     x-kubernetes-validations:
                     - message: must be a size like 512Mi, 8Gi or 1073741824
                       rule: isQuantity(string(self)) && !string(self).startsWith('-')
-                    - message: "must be at least 16Mi, since at its quota, etcd refuses all writes: is the unit missing?"
-                      rule: "!isQuantity(string(self)) || string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('16Mi'))"
                   resources:
                     description: "Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, and only the limits that a ResourceQuota requires."
                     properties:
@@ -2335,8 +2327,6 @@ spec:
                 x-kubernetes-validations:
                 - message: must be a size like 512Mi, 8Gi or 1073741824
                   rule: isQuantity(string(self)) && !string(self).startsWith('-')
-                - message: "must be at least 256Mi, since etcd's write-ahead log alone takes 128 MB: is the unit missing?"
-                  rule: "!isQuantity(string(self)) || string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('256Mi'))"
               storageClass:
                 description: "Storage class of the volumes. Default: the cluster's. Can't be set, changed or removed later."
                 maxLength: 253
@@ -2375,12 +2365,22 @@ spec:
             - message: "ports must differ from each other and from 8081 and 2381: etcd.clientPort (2379 if unset), etcd.serverPort (2380), etcd.wrapperPort (9095), backup.port (8080)"
               rule: "([[has(self.etcd.clientPort) ? self.etcd.clientPort : 2379, has(self.etcd.serverPort) ? self.etcd.serverPort : 2380, has(self.etcd.wrapperPort) ? self.etcd.wrapperPort : 9095, has(self.backup.port) ? self.backup.port : 8080, 8081, 2381]].all(ports, ports.all(p, ports.exists_one(q, p == q)))) || !([[has(oldSelf.etcd.clientPort) ? oldSelf.etcd.clientPort : 2379, has(oldSelf.etcd.serverPort) ? oldSelf.etcd.serverPort : 2380, has(oldSelf.etcd.wrapperPort) ? oldSelf.etcd.wrapperPort : 9095, has(oldSelf.backup.port) ? oldSelf.backup.port : 8080, 8081, 2381]].all(ports, ports.all(p, ports.exists_one(q, p == q))))"
             - fieldPath: .storageCapacity
-              message: "must not be smaller than etcd.quota, and is 16Gi if unset: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
+              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
               optionalOldSelf: true
-              rule: "oldSelf.hasValue() || (!has(self.etcd.quota) || !isQuantity(string(self.etcd.quota)) || (has(self.storageCapacity) ? !isQuantity(string(self.storageCapacity)) || !quantity(string(self.storageCapacity)).isLessThan(quantity(string(self.etcd.quota))) : !quantity('16Gi').isLessThan(quantity(string(self.etcd.quota)))))"
+              rule: >-
+                oldSelf.hasValue() || (!has(self.etcd.quota) || !has(self.storageCapacity) ||
+                !isQuantity(string(self.etcd.quota)) || !isQuantity(string(self.storageCapacity))
+                ||
+                !quantity(string(self.storageCapacity)).isLessThan(quantity(string(self.etcd.quota))))
             - fieldPath: .storageCapacity
-              message: "must not be smaller than etcd.quota, and is 16Gi if unset: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
-              rule: "(!has(self.etcd.quota) || !isQuantity(string(self.etcd.quota)) || (has(self.storageCapacity) ? !isQuantity(string(self.storageCapacity)) || !quantity(string(self.storageCapacity)).isLessThan(quantity(string(self.etcd.quota))) : !quantity('16Gi').isLessThan(quantity(string(self.etcd.quota))))) || !(!has(oldSelf.etcd.quota) || !isQuantity(string(oldSelf.etcd.quota)) || (has(oldSelf.storageCapacity) ? !isQuantity(string(oldSelf.storageCapacity)) || !quantity(string(oldSelf.storageCapacity)).isLessThan(quantity(string(oldSelf.etcd.quota))) : !quantity('16Gi').isLessThan(quantity(string(oldSelf.etcd.quota)))))"
+              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
+              rule: >-
+                (!has(self.etcd.quota) || !has(self.storageCapacity) ||
+                !isQuantity(string(self.etcd.quota)) || !isQuantity(string(self.storageCapacity)) ||
+                !quantity(string(self.storageCapacity)).isLessThan(quantity(string(self.etcd.quota)))) ||
+                !(!has(oldSelf.etcd.quota) || !has(oldSelf.storageCapacity) ||
+                !isQuantity(string(oldSelf.etcd.quota)) || !isQuantity(string(oldSelf.storageCapacity)) ||
+                !quantity(string(oldSelf.storageCapacity)).isLessThan(quantity(string(oldSelf.etcd.quota))))
             - fieldPath: .etcd.additionalAdvertisePeerURLs
               message: "the ordinal at the end of memberName must be less than replicas: remove the entry or raise replicas"
               optionalOldSelf: true

@@ -128,19 +128,6 @@ edits:
   field: spec.storageCapacity
   advice: twice the quota leaves room for defragmentation and restore
   instead: [{spec: {storageCapacity: 64Gi, etcd: {quota: 32Gi}}}, {spec: {etcd: {quota: 4Gi}}}]
-- with: {spec: {storageCapacity: null}}
-  edit: {spec: {etcd: {quota: 32Gi}}}
-  field: spec.storageCapacity
-  advice: must not be smaller than etcd.quota, and is 16Gi if unset
-- edit: {spec: {etcd: {quota: 8}}}
-  field: spec.etcd.quota
-  advice: "is the unit missing?"
-  instead: [{spec: {etcd: {quota: 16Mi}}}, {spec: {etcd: {quota: null}}}]
-- with: {spec: {etcd: {quota: null}}}
-  edit: {spec: {storageCapacity: 30}}
-  field: spec.storageCapacity
-  advice: "is the unit missing?"
-  instead: [{spec: {storageCapacity: 30Gi}}]
 - edit: {spec: {storageCapacity: 30GB}}
   field: spec.storageCapacity
   advice: must be a size like 512Mi
@@ -281,13 +268,6 @@ edits:
   field: spec.backup.garbageCollectionPeriod
   advice: raise the one or lower the other
   instead: [{spec: {backup: {deltaSnapshotPeriod: 11h}}}]
-- edit: {spec: {backup: {deltaSnapshotMemoryLimit: 100}}}
-  field: spec.backup.deltaSnapshotMemoryLimit
-  advice: "is the unit missing?"
-  instead: [{spec: {backup: {deltaSnapshotMemoryLimit: 0}}}, {spec: {backup: {deltaSnapshotMemoryLimit: 100Mi}}}]
-- edit: {spec: {backup: {etcdSnapshotTimeout: 0s}}}
-  field: spec.backup.etcdSnapshotTimeout
-  advice: must be at least 1s
 - edit: {spec: {backup: {garbageCollectionPeriod: 1d}}}
   field: spec.backup.garbageCollectionPeriod
   advice: write a day as 24h

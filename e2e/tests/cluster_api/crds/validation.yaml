@@ -119,6 +119,9 @@ cases:
 - {about: a negative storage capacity, kind: Etcd, with: {spec: {storageCapacity: -1Gi}}, refused: must be a size like 512Mi}
 - {about: a quota that fits the volume, kind: Etcd, with: {spec: {storageCapacity: 8Gi, etcd: {quota: 8Gi}}}}
 - {about: a small volume with the default quota, kind: Etcd, with: {spec: {storageCapacity: 2Gi}}}
+- {about: a quota larger than the default volume, kind: Etcd, with: {spec: {etcd: {quota: 20Gi}}}}
+- {about: a tiny volume and quota, kind: Etcd, with: {spec: {storageCapacity: 200Mi, etcd: {quota: 8Mi}}}}
+- {about: tiny limits of snapshots, kind: Etcd, with: {spec: {backup: {deltaSnapshotMemoryLimit: 1Ki, etcdSnapshotTimeout: 500ms}}}}
 - about: a quota larger than the volume
   kind: Etcd
   with: {spec: {storageCapacity: 5Gi, etcd: {quota: 8Gi}}}

@@ -32,7 +32,8 @@ pub struct BackupSpec {
     /// Certificates of the steward's ports. Unset lets Druid make them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<StewardTlsConfig>,
-    /// Image of the steward. Default: the operator's.
+    /// Image of the steward, also in Jobs. It may be of an earlier release. The launcher always comes from the default
+    /// image. Default: the operator's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "image")]
     pub image: Option<String>,
@@ -73,7 +74,6 @@ pub struct BackupSpec {
     /// Default: 100Mi, also with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
-    #[x_kube(validation = rules::zero_or_at_least("64Ki", "each delta snapshot is an object in the store"))]
     pub delta_snapshot_memory_limit: Option<Quantity>,
     /// How long delta snapshots are kept that no restore needs any more. Default: until the next garbage
     /// collection.
@@ -93,7 +93,6 @@ pub struct BackupSpec {
     pub enable_profiling: Option<bool>,
     /// Longest time that a snapshot may take. Default: 15m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = rules::at_least_a_second("no snapshot would ever be complete"))]
     pub etcd_snapshot_timeout: Option<GoDuration>,
     /// How the steward determines the member that takes the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,6 @@ pub struct EtcdConfig {
     /// Size of the database at which etcd stops taking writes. Default: 8Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
-    #[x_kube(validation = rules::at_least("16Mi", "at its quota, etcd refuses all writes"))]
     pub quota: Option<Quantity>,
     /// Raft entries that etcd keeps in memory before it writes a Raft snapshot; 0 means etcd's own default.
     /// Default: 10000.

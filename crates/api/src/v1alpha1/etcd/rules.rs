@@ -75,38 +75,18 @@ pub(super) fn ports_differ() -> Rule {
     )))
 }
 
-/// Doesn't apply to the default quota: a volume may be smaller.
+/// Applies only if both are set.
 pub(super) fn quota_fits_volume() -> Rule {
     let (quota, capacity) = ("string(self.etcd.quota)", "string(self.storageCapacity)");
     Rule::new(format!(
-        "!has(self.etcd.quota) || !isQuantity({quota}) || (has(self.storageCapacity) \
-         ? !isQuantity({capacity}) || !quantity({capacity}).isLessThan(quantity({quota})) \
-         : !quantity('16Gi').isLessThan(quantity({quota})))"
+        "!has(self.etcd.quota) || !has(self.storageCapacity) || !isQuantity({quota}) || !isQuantity({capacity}) \
+         || !quantity({capacity}).isLessThan(quantity({quota}))"
     ))
     .field_path(".storageCapacity")
     .message(
-        "must not be smaller than etcd.quota, and is 16Gi if unset: the database grows up to the quota; twice the quota \
-         leaves room for defragmentation and restore",
+        "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for \
+         defragmentation and restore",
     )
-}
-
-/// For quantities. A text that isn't one is left to another rule, with its own message.
-pub(super) fn at_least(least: &str, why: &str) -> Rule {
-    Rule::new(format!(
-        "!isQuantity(string(self)) || string(self).startsWith('-') \
-         || !quantity(string(self)).isLessThan(quantity('{least}'))"
-    ))
-    .message(Message::Message(format!(
-        "must be at least {least}, since {why}: is the unit missing?"
-    )))
-}
-
-pub(super) fn zero_or_at_least(least: &str, why: &str) -> Rule {
-    let rule = at_least(least, why);
-    Rule {
-        rule: format!("string(self) == '0' || {}", rule.rule),
-        ..rule
-    }
 }
 
 /// Doesn't apply with 0 replicas, so that the entries can stay until the Etcd is scaled up again.
