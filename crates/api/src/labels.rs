@@ -110,6 +110,8 @@ pub mod annotation {
     pub const TEMPLATE_HASH: &str = "druid.gardener.cloud/template-hash";
     /// On a StatefulSet: the generation of the Etcd that it was last applied for.
     pub const APPLIED_GENERATION: &str = "druid.gardener.cloud/applied-generation";
+    /// On a StatefulSet: the hash of the spec that it was last applied for, without `spec.maintenance`.
+    pub const APPLIED_SPEC_HASH: &str = "druid.gardener.cloud/applied-spec-hash";
     /// On a StatefulSet: the requested image of etcd. The pod template gets it when the members are prepared for its
     /// version.
     pub const AWAITED_ETCD_IMAGE: &str = "druid.gardener.cloud/awaited-etcd-image";

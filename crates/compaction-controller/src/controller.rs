@@ -207,7 +207,8 @@ impl CompactionController {
                     spec,
                     host_path: host_path.as_deref(),
                 };
-                let job = retention::build(etcd, store, &self.config)?;
+                let members = dereference::members(&self.members, etcd);
+                let job = retention::build(etcd, &members, store, &self.config)?;
                 create(client, &self.context.platform.adapt_job(client, job).await?).await?;
             }
             (Some(_), Some(job)) => {
@@ -271,6 +272,7 @@ impl CompactionController {
         let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), store).await?;
         let job = job::build(&JobParameters {
             etcd,
+            members: &dereference::members(&self.members, etcd),
             store: JobStore {
                 spec: store,
                 host_path: host_path.as_deref(),

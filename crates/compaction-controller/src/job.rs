@@ -2,12 +2,12 @@
 
 pub mod last_run;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use api::{
     labels::component,
     names,
-    v1alpha1::{Etcd, UnknownStoreProvider},
+    v1alpha1::{Etcd, EtcdMember, UnknownStoreProvider},
 };
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
@@ -19,6 +19,7 @@ pub use self::last_run::{LastRun, last_revision, result_annotations};
 #[derive(Debug, Clone, Copy)]
 pub struct JobParameters<'a> {
     pub etcd: &'a Etcd,
+    pub members: &'a [Arc<EtcdMember>],
     pub store: JobStore<'a>,
     /// The steward's image, for Etcds that name none.
     pub image: &'a str,
@@ -62,6 +63,7 @@ pub fn build(parameters: &JobParameters<'_>) -> Result<Job, UnknownStoreProvider
         deadline: Some(parameters.active_deadline),
         ..StewardJob::compaction(etcd, parameters.store, parameters.image)?
     }
+    .fit_to_pinned_image(parameters.members, parameters.image)
     .build(
         &names::compaction_job(&etcd.name_any()),
         component::COMPACTION_JOB,

@@ -1,12 +1,12 @@
 //! Retention while an Etcd hibernates, and no backup owner does it. A Job deletes old backups. When Kubernetes has removed
 //! it after its time to live, the next one is due. Pure.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use api::{
     labels::component,
     names,
-    v1alpha1::{Etcd, LastOperationState, UnknownStoreProvider},
+    v1alpha1::{Etcd, EtcdMember, LastOperationState, UnknownStoreProvider},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -39,7 +39,12 @@ pub fn due_at(etcd: &Etcd, config: &Config) -> Option<Timestamp> {
     hibernates_since(etcd)?.checked_add(interval(etcd, config)?).ok()
 }
 
-pub fn build(etcd: &Etcd, store: JobStore<'_>, config: &Config) -> Result<Job, UnknownStoreProvider> {
+pub fn build(
+    etcd: &Etcd,
+    members: &[Arc<EtcdMember>],
+    store: JobStore<'_>,
+    config: &Config,
+) -> Result<Job, UnknownStoreProvider> {
     let backup = &etcd.spec.backup;
     let mut job = StewardJob::of_etcd("prune", etcd, store, &config.images.steward)?;
     let deltas = backup.delta_snapshot_retention().unwrap_or_default();
@@ -52,7 +57,7 @@ pub fn build(etcd: &Etcd, store: JobStore<'_>, config: &Config) -> Result<Job, U
         format!("--delta-snapshot-retention-period={}s", deltas.as_secs()),
     ]);
     job.deadline = Some(config.active_deadline.into());
-    let mut job = job.build(
+    let mut job = job.fit_to_pinned_image(members, &config.images.steward).build(
         &names::retention_job(&etcd.name_any()),
         component::RETENTION_JOB,
         etcd,

@@ -26,8 +26,9 @@ use operator::{
 use serde_json::json;
 
 use self::{
-    recreation::delete_stateful_set_for_resize, service_account::apply_service_account,
-    update::mark_pending_update,
+    recreation::delete_stateful_set_for_resize,
+    service_account::apply_service_account,
+    update::{keep_steward_file, mark_pending_update},
 };
 use crate::{
     build::Objects,
@@ -67,6 +68,7 @@ pub(crate) async fn apply(
     mut objects: Objects,
 ) -> Result<Changes, ReconcileError> {
     let Planned { plan, update, .. } = planned;
+    keep_steward_file(&mut objects.config_map, ctx.caches.applied_config(etcd));
     update.record(&mut objects.stateful_set, &plan.etcd_image);
     mark_pending_update(ctx, etcd, &mut objects.stateful_set, update).await?;
     Ok(apply_objects(ctx.operator, ctx.caches, etcd, &objects, plan.replicas).await?)

@@ -52,6 +52,8 @@ pub struct ValidatedCluster {
     pub applied: Option<StatefulSet>,
 
     pub images: Images,
+    /// Druid's own image of the steward. A pinned one may lack the launcher, or the flags that the pod gives it.
+    pub launcher_image: String,
     pub ports: Ports,
     pub tls: Tls,
     /// See [`api::labels::annotation::CERTIFICATE_SOURCES`].
@@ -300,7 +302,8 @@ pub struct EtcdOptions {
     pub auto_compaction_mode: CompactionMode,
     pub auto_compaction_retention: String,
     pub additional_peer_urls: Vec<AdditionalAdvertisePeerUrls>,
-    pub freelist_type: FreelistType,
+    /// `None`: etcd's own default.
+    pub freelist_type: Option<FreelistType>,
     /// Whether etcd serves profiling data to its clients.
     pub serves_profiles: bool,
     /// Further options, as in etcd's configuration file.

@@ -7,12 +7,15 @@
 //! later, when the members are prepared for its version. All other changes of the template are Druid's own.
 
 use api::{
-    labels::annotation::{APPLIED_GENERATION, AWAITED_ETCD_IMAGE, TEMPLATE_HASH, UPDATE_PENDING},
-    v1alpha1::{Etcd, InvalidTime},
+    labels::annotation::{
+        APPLIED_GENERATION, APPLIED_SPEC_HASH, AWAITED_ETCD_IMAGE, TEMPLATE_HASH, UPDATE_PENDING,
+    },
+    v1alpha1::{Etcd, EtcdSpec, InvalidTime},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
+use operator::apply::hash;
 
 use crate::operation::requested_operation;
 
@@ -21,6 +24,8 @@ use crate::operation::requested_operation;
 pub(crate) struct RequestedUpdate {
     /// The generation of the Etcd.
     generation: String,
+    /// See [`APPLIED_SPEC_HASH`].
+    spec_hash: String,
     /// Whether the spec has changed since it was last applied, or somebody requests a reconcile.
     is_new: bool,
     /// The wanted image of etcd, if it is requested too. Druid may have another default image by now.
@@ -38,11 +43,19 @@ impl RequestedUpdate {
     ) -> Self {
         let recorded = |annotation: &str| existing.and_then(|set| set.annotations().get(annotation));
         let generation = etcd.metadata.generation.unwrap_or_default().to_string();
-        let is_applied = is_observed || recorded(APPLIED_GENERATION) == Some(&generation);
+        let spec_hash = hash(&EtcdSpec {
+            maintenance: None,
+            ..etcd.spec.clone()
+        });
+        // Whoever sets or moves the window wants a pending update to wait for it.
+        let only_sets_window =
+            etcd.spec.maintenance.is_some() && recorded(APPLIED_SPEC_HASH) == Some(&spec_hash);
+        let is_applied = is_observed || only_sets_window || recorded(APPLIED_GENERATION) == Some(&generation);
         let is_new = !is_applied || requested_operation(etcd).is_some();
         let is_awaited = recorded(AWAITED_ETCD_IMAGE).is_some_and(|image| image == etcd_image);
         Self {
             generation,
+            spec_hash,
             is_new,
             etcd_image: (is_new || is_awaited).then(|| etcd_image.to_owned()),
         }
@@ -57,6 +70,7 @@ impl RequestedUpdate {
     pub(crate) fn record(&self, wanted: &mut StatefulSet, etcd_image: &str) {
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         annotations.insert(APPLIED_GENERATION.to_owned(), self.generation.clone());
+        annotations.insert(APPLIED_SPEC_HASH.to_owned(), self.spec_hash.clone());
         if let Some(awaited) = self.etcd_image.as_ref().filter(|image| *image != etcd_image) {
             annotations.insert(AWAITED_ETCD_IMAGE.to_owned(), awaited.clone());
         }
@@ -91,8 +105,7 @@ pub(crate) fn is_pending(
             is_marked(existing)
         } else {
             // A rollout that is under way isn't interrupted by a further change.
-            existing.annotations().contains_key(TEMPLATE_HASH)
-                && (is_marked(existing) || !has_outdated_pods(existing))
+            is_marked(existing) || !has_outdated_pods(existing)
         }
     })
 }
@@ -189,11 +202,12 @@ mod tests {
             // A rollout is under way.
             (Some(set(old, false, 1)), new, false, false),
             // An earlier version has created it.
-            (Some(set(None, false, 3)), new, false, false),
+            (Some(set(None, false, 3)), new, false, true),
         ] {
             let mut wanted = set(template, false, 0);
             let request = RequestedUpdate {
                 generation: "2".to_owned(),
+                spec_hash: String::new(),
                 is_new,
                 etcd_image: None,
             };

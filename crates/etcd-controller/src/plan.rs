@@ -4,12 +4,13 @@
 //! Planning also does what has to happen before the objects may change: it has stewards take a snapshot, remove a member
 //! or convert data, and it enlarges and deletes claims.
 
+mod capabilities;
 mod resize;
 mod scaling;
 pub(crate) mod snapshot;
 pub(crate) mod version;
 
-use api::v1alpha1::Etcd;
+use api::{capability::Capability, v1alpha1::Etcd};
 
 use self::{
     resize::grow_volumes,
@@ -52,8 +53,9 @@ pub(crate) async fn plan(
 
     let mut progress = scale(ctx, attempts, etcd, cluster, &mut plan).await?;
     // Without members, TLS is switched when the cluster wakes up.
-    if plan.replicas > 0 {
-        progress = progress.and(cluster.tls.peer_progress());
+    if plan.replicas > 0 && cluster.tls.peer != cluster.tls.wanted_peer {
+        let waiting = capabilities::wait_for(ctx, etcd, Capability::SwitchPeerTls, "a switch of peer TLS");
+        progress = progress.and(waiting.unwrap_or_else(|| cluster.tls.peer_progress()));
     }
 
     let set = ctx.caches.stateful_set(etcd);

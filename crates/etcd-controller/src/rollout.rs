@@ -35,7 +35,7 @@ use self::{
     decision::{RolloutStep, next_step},
     limit::{Cause, RolloutLimit},
     lost_volumes::replace_lost_volume,
-    member::{Health, Member, STUCK_AFTER, add_answers, is_restarting, observe},
+    member::{Health, Member, STUCK_AFTER, add_answers, may_restart, observe},
     obstacle::{Obstacle, Obstacles},
 };
 use crate::{
@@ -366,9 +366,7 @@ async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
     let action = "announce the replacement of a pod";
     annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
-    let restarts = |record: &Arc<EtcdMember>| {
-        record.name_any() != member.name && record.status.as_ref().is_some_and(is_restarting)
-    };
+    let restarts = |record: &Arc<EtcdMember>| record.name_any() != member.name && may_restart(record);
     Ok(!records.iter().any(restarts))
 }
 
@@ -379,15 +377,15 @@ async fn hand_over(
     pods: &[Pod],
     member: &Member,
 ) -> Result<String, StewardError> {
-    // Without a steward, etcd moves the leadership itself when it is stopped.
+    // Without a steward that can do it, etcd moves the leadership itself when it is stopped.
     let steward = pod_of(etcd, pods, member)
         .filter(|pod| member.is_leader() && runs_steward(pod))
         .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
     Ok(match steward {
-        Some(steward) => {
-            let moved = stewards.move_leader(&steward.target).await?;
-            format!("all members serve, and {} leads now", moved.leader)
-        }
+        Some(steward) => match stewards.move_leader(&steward.target).await {
+            Err(error) if error.is_unsupported() => "all members serve".to_owned(),
+            moved => format!("all members serve, and {} leads now", moved?.leader),
+        },
         None => "all members serve".to_owned(),
     })
 }

@@ -1,5 +1,6 @@
 //! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
 
+mod applied_options;
 mod quota;
 mod steward;
 mod store;
@@ -30,7 +31,8 @@ pub fn validate(
     if let (Some(wanted), Some(running)) = (wanted_version, MemberVersions::of(&referenced.formed_members)) {
         version::check_change(&running, wanted)?;
     }
-    let cluster = complete(etcd, referenced, images)?;
+    let mut cluster = complete(etcd, referenced, images)?;
+    applied_options::keep(&mut cluster.etcd, etcd, referenced.applied_config.as_ref());
     quota::check_change(referenced, cluster.etcd.quota)?;
     Ok(cluster)
 }
@@ -64,6 +66,7 @@ fn complete(
             steward: spec.backup.image.as_ref().unwrap_or(&images.steward).clone(),
             pull_secrets: images.pull_secrets.clone(),
         },
+        launcher_image: images.steward.clone(),
         ports: ports(etcd)?,
         tls: tls_material(etcd, referenced)?,
         certificate_sources: renewal::sources(etcd),
@@ -111,7 +114,7 @@ fn etcd_options(etcd: &Etcd, image: &str) -> Result<EtcdOptions, ValidateError> 
         auto_compaction_mode: spec.auto_compaction_mode(),
         auto_compaction_retention: spec.auto_compaction_retention().to_owned(),
         additional_peer_urls: config.additional_advertise_peer_urls.clone(),
-        freelist_type: config.freelist_type(),
+        freelist_type: Some(config.freelist_type()),
         serves_profiles: spec.backup.enable_profiling == Some(true),
         extra: extra_options(etcd, image)?,
     })

@@ -1,6 +1,7 @@
 //! Jobs that run a command of `etcd-steward` on backups: how they are built, and what has become of them.
 
 mod of_etcd;
+mod pinned;
 mod pods;
 mod result;
 mod store;

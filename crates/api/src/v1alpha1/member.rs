@@ -85,6 +85,10 @@ pub struct EtcdMemberStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub member_name: Option<String>,
+    /// What the member's steward can do that those of earlier releases can't. Controllers check it before they begin a change.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 64)))]
+    pub capabilities: Vec<String>,
     /// `Leader`, `Follower` or `Learner`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<MemberRole>,

@@ -24,6 +24,7 @@ fn etcd(backup: &Value) -> Etcd {
 fn job(backup: &Value) -> Job {
     let etcd = etcd(backup);
     let parameters = JobParameters {
+        members: &[],
         etcd: &etcd,
         store: JobStore {
             spec: etcd.spec.backup.store.as_ref().unwrap(),

@@ -1,7 +1,10 @@
-//! Records on the StatefulSet whether its new pod template waits for the maintenance window.
+//! Keeps an update of Druid from restarting anything before the maintenance window.
 
-use api::v1alpha1::Etcd;
-use k8s_openapi::api::apps::v1::StatefulSet;
+use api::{
+    steward::{FILE, StewardConfig},
+    v1alpha1::Etcd,
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::{Api, ResourceExt as _};
 use operator::request_error;
 
@@ -31,4 +34,22 @@ pub(crate) async fn mark_pending_update(
     }
     pending_update::mark(wanted, existing.as_ref(), request);
     Ok(())
+}
+
+/// Keeps the text of the stewards' file while it means the same. Releases write it differently, and all stewards of a
+/// cluster start again when a byte of it changes.
+pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: Option<ConfigMap>) {
+    let meaning = |text: &str| {
+        let mut config: StewardConfig = serde_saphyr::from_str(text).ok()?;
+        // Release 304eeaf lacks this key. It only matters during a switch of TLS, which changes the file anyway.
+        config.cluster.mixed_peer_schemes |= config.cluster.peer_tls;
+        Some(config)
+    };
+    if let Some(wanted) = wanted.data.as_mut().and_then(|data| data.get_mut(FILE))
+        && let Some(applied) = applied.and_then(|applied| applied.data?.remove(FILE))
+        && applied != *wanted
+        && meaning(&applied) == meaning(wanted)
+    {
+        *wanted = applied;
+    }
 }

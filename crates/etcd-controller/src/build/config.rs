@@ -155,7 +155,6 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
         "quota-backend-bytes": options.quota,
         "auto-compaction-mode": options.auto_compaction_mode.as_str(),
         "auto-compaction-retention": options.auto_compaction_retention,
-        "backend-bbolt-freelist-type": options.freelist_type.as_str(),
         "initial-cluster-token": cluster.uid,
         "initial-cluster": initial_cluster(cluster, plan.replicas),
         "initial-advertise-peer-urls": this.peer_urls.join(","),
@@ -166,6 +165,12 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
     });
     if let Value::Object(config) = &mut config {
         add_tls(cluster, config);
+        if let Some(freelist_type) = &options.freelist_type {
+            config.insert(
+                "backend-bbolt-freelist-type".to_owned(),
+                Value::from(freelist_type.as_str()),
+            );
+        }
         if options.serves_profiles {
             config.insert("enable-pprof".to_owned(), Value::from(true));
         }

@@ -68,7 +68,7 @@ fn install_launcher(cluster: &ValidatedCluster) -> Container {
         volume_mounts: Some(vec![mount("druid-bin", path::BIN, false)]),
         // A ResourceQuota requires them of every container. The pod doesn't need more: the steward starts afterwards.
         resources: Some(resources(cluster.pod.steward_resources.as_ref())),
-        ..container(cluster, "install", &cluster.images.steward)
+        ..container(cluster, "install", &cluster.launcher_image)
     }
 }
 
@@ -77,7 +77,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
     let mut mounts = vec![
         data_mount(cluster),
         mount("druid-config", path::CONFIG, true),
-        mount("druid-etcd-tls", path::ETCD_TLS, true),
+        mount(etcd_tls_volume(cluster), path::ETCD_TLS, true),
         mount("druid-client-tls", path::CLIENT_TLS, true),
         mount("druid-steward-tls", path::STEWARD_TLS, true),
         mount("druid-run", path::RUN, false),
@@ -205,7 +205,7 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
         // etcd's container doesn't get the client key in the same Secret: it gives the steward access to all
         // data.
         secret("druid-etcd-tls", etcd_tls.clone(), Some(&tls::OF_ETCD)),
-        secret("druid-client-tls", etcd_tls, Some(&tls::OF_CLIENT)),
+        secret("druid-client-tls", etcd_tls, None),
         secret(
             "druid-steward-tls",
             names::steward_tls_secret(&cluster.name),
@@ -309,6 +309,16 @@ fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
         mount_path: path.to_owned(),
         read_only: read_only.then_some(true),
         ..VolumeMount::default()
+    }
+}
+
+/// The volume in which the steward reads etcd's certificates. A pinned one may be of release 304eeaf, and look for its
+/// client certificate there too.
+fn etcd_tls_volume(cluster: &ValidatedCluster) -> &'static str {
+    if cluster.images.steward == cluster.launcher_image {
+        "druid-etcd-tls"
+    } else {
+        "druid-client-tls"
     }
 }
 

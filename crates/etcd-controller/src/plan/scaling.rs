@@ -11,6 +11,7 @@ mod founders;
 use std::sync::Arc;
 
 use api::{
+    capability::Capability,
     labels::{annotation, of_member_pods},
     names,
     v1alpha1::{Etcd, EtcdMember, MemberRole},
@@ -30,7 +31,7 @@ use self::{
     final_snapshot::take_final_snapshot,
     founders::must_start_over,
 };
-use super::snapshot::attempts::SnapshotAttempts;
+use super::{capabilities, snapshot::attempts::SnapshotAttempts};
 use crate::{
     children::claims::delete_claim,
     cluster::{Plan, ValidatedCluster},
@@ -119,6 +120,9 @@ async fn remove_last(
     plan: &mut Plan,
     ordinal: u32,
 ) -> Result<Progress, ReconcileError> {
+    if let Some(waiting) = capabilities::wait_for(ctx, etcd, Capability::ScaleIn, "scaling in") {
+        return Ok(waiting);
+    }
     let name = cluster.member_name(ordinal);
     plan.leaving = Some(ordinal);
     let record = ctx.caches.member(&cluster.namespace, &name);

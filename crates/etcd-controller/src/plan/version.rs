@@ -4,7 +4,7 @@
 mod decision;
 pub(crate) mod raft_snapshots;
 
-use api::v1alpha1::Etcd;
+use api::{capability::Capability, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
 use kube::{Client, ResourceExt as _};
@@ -19,7 +19,10 @@ use self::{
     decision::{Situation, VersionStep, next_step},
     raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
 };
-use super::snapshot::{Purpose, attempts::SnapshotAttempts, require_snapshot, while_snapshot_runs};
+use super::{
+    capabilities,
+    snapshot::{Purpose, attempts::SnapshotAttempts, require_snapshot, while_snapshot_runs},
+};
 use crate::{
     cluster::{Plan, ValidatedCluster},
     context::StepContext,
@@ -167,6 +170,11 @@ async fn take_snapshot_before(
 
 /// Enables etcd's downgrade to `wanted`. Done if the data of all members is converted.
 async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    if let Some(waiting) =
+        capabilities::wait_for(ctx, etcd, Capability::Downgrade, "a conversion of etcd's data")
+    {
+        return waiting;
+    }
     let version = wanted.release().to_string();
     let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
     match enable_downgrade(ctx.stewards, &stewards, &version).await {

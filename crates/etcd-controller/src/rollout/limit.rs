@@ -39,14 +39,16 @@ impl RolloutLimit {
     }
 
     /// Whether the next pod of a cluster may be replaced. From then on it counts until [`finish`](Self::finish). A
-    /// rollout that `is_under_way` continues: this process may have been restarted in the middle of it.
+    /// requested rollout that `is_under_way` continues: this process may have been restarted in the middle of it. An update
+    /// of Druid needs a place all the same, because each drained node gives new pods to clusters that wait for their window.
     pub(crate) fn start(&self, uid: &str, cause: Cause, is_under_way: bool) -> bool {
         let mut rollouts = self.rollouts.lock();
         let others = rollouts.iter().filter(|(other, rollout)| {
             let is_stale = rollout.cause == Cause::Request && rollout.last_step.elapsed() >= STALE_AFTER;
             *other != uid && !is_stale
         });
-        if !is_under_way && !rollouts.contains_key(uid) && others.count() >= self.limit {
+        let continues = is_under_way && cause == Cause::Request;
+        if !continues && !rollouts.contains_key(uid) && others.count() >= self.limit {
             return false;
         }
         let last_step = Instant::now();
@@ -72,6 +74,10 @@ mod tests {
         assert!(!limit.start("c", Cause::Request, false));
         assert!(limit.start("a", Cause::DruidUpdate, false), "it has its place");
         assert!(limit.start("d", Cause::Request, true), "it was begun before");
+        assert!(
+            !limit.start("e", Cause::DruidUpdate, true),
+            "a pod was only evicted"
+        );
         limit.finish("a");
         limit.finish("d");
         assert!(limit.start("c", Cause::Request, false));

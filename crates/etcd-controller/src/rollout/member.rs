@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
+    capability::Capability,
     conditions::member as condition,
     labels::{self, annotation},
     names,
@@ -224,8 +225,17 @@ fn is_restoring(status: &EtcdMemberStatus) -> bool {
 }
 
 /// Whether the steward restarts etcd for a new configuration, or is about to.
-pub(super) fn is_restarting(status: &EtcdMemberStatus) -> bool {
+fn is_restarting(status: &EtcdMemberStatus) -> bool {
     find_condition(&status.conditions, condition::RESTARTING).is_some_and(Condition::is_true)
+}
+
+/// Whether the steward may restart etcd although it is announced that another pod is replaced.
+pub(super) fn may_restart(record: &EtcdMember) -> bool {
+    record.status.as_ref().is_some_and(|status| {
+        let running = status.observed_config_hash.as_ref();
+        let is_due = running.is_some_and(|hash| !record.wants_config(hash));
+        is_restarting(status) || (is_due && status.lacks(Capability::YieldToRollouts))
+    })
 }
 
 fn is_learner(status: &EtcdMemberStatus) -> bool {

@@ -25,6 +25,8 @@ pub(super) struct FakeStewards {
     pub(super) unreachable: bool,
     /// Requests to move the leadership, by address.
     pub(super) moves: Mutex<Vec<String>>,
+    /// Whether they are too old to move the leadership.
+    pub(super) refuses_moves: bool,
     /// Members that were removed.
     pub(super) removed: Mutex<Vec<String>>,
     /// Whether members can be removed.
@@ -65,6 +67,9 @@ impl MembersApi for FakeStewards {
     }
 
     async fn move_leader(&self, target: &Target) -> Result<MoveLeaderResponse, StewardError> {
+        if self.refuses_moves {
+            return Err(StewardError::call(target, Status::permission_denied("")));
+        }
         self.moves.lock().unwrap().push(target.address.clone());
         *self.leader.lock().unwrap() = 2;
         Ok(MoveLeaderResponse {

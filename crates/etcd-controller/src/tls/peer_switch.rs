@@ -4,6 +4,7 @@
 //! of both kinds, so the members can be switched one after the other.
 
 use api::{
+    capability::Capability,
     conditions::member::RESTARTING,
     steward::{ClusterConfig, ClusterMember, etcd_config_hash, etcd_file},
     v1alpha1::{Condition, Etcd, MemberRole, find_condition},
@@ -18,7 +19,11 @@ pub(super) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
     let applied = referenced
         .applied_cluster()
         .filter(|_| referenced.has_formed(etcd));
+    let can_switch = Capability::SwitchPeerTls
+        .lacked_by(&referenced.formed_members)
+        .is_none();
     match applied.map(|cluster| (PeerTls::of(&cluster), cluster)) {
+        Some((current, _)) if !can_switch => current,
         Some((current, cluster)) if current != wanted => {
             let is_prepared = current == PeerTls::Prepared && all_members_run(referenced, &cluster);
             if is_prepared { wanted } else { PeerTls::Prepared }

@@ -43,7 +43,10 @@ pub(super) async fn connect(
         (Some(kubernetes), previous)
     };
     let status = Status::new(previous);
-    status.update(|status| status.member_name = Some(member.name.clone()));
+    status.update(|status| {
+        status.member_name = Some(member.name.clone());
+        status.capabilities = api::capability::Capability::reported();
+    });
     Ok(MemberContext {
         cluster: Arc::new(config.cluster.clone()),
         member: member.clone(),
@@ -99,7 +102,7 @@ fn connector(setup: &Setup) -> anyhow::Result<Connector> {
     let scheme = if cluster.client_tls { "https" } else { "http" };
     Ok(Connector {
         tls: setup.args.etcd_tls.clone(),
-        client_tls: setup.args.client_tls.clone(),
+        client_tls: setup.args.client_tls_folder().to_owned(),
         auth: Some(setup.args.steward_tls.clone()),
         local_name: api::names::local_host(&cluster.name),
         local_url: format!("{scheme}://127.0.0.1:{port}"),

@@ -43,7 +43,8 @@ impl Handler for OnDemandSnapshotCompaction {
                 spec,
                 host_path: host_path.as_deref(),
             };
-            Ok(StewardJob::compaction(etcd, store, &self.0.images.steward)?)
+            let image = &self.0.images.steward;
+            Ok(StewardJob::compaction(etcd, store, image)?.fit_to_pinned_image(&context.members, image))
         };
         Ok(
             match self.0.run(&context.task, job, "compacting", progress).await? {

@@ -119,6 +119,15 @@ spec:
                 - decidedAt
                 - decision
                 type: object
+              capabilities:
+                description: >-
+                  What the member's steward can do that those of earlier releases can't.
+                  Controllers check it before they begin a change.
+                items:
+                  maxLength: 64
+                  type: string
+                maxItems: 64
+                type: array
               clientTLSEnabled:
                 description: Whether the member's etcd serves clients with TLS, or did when it ran last.
                 type: boolean

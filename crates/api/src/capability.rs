@@ -1,0 +1,95 @@
+//! What the steward of a member can do. It may be of any earlier release than the controllers: until its pod is replaced, or
+//! for good if `spec.backup.image` pins it.
+
+use std::sync::Arc;
+
+use crate::v1alpha1::{EtcdMember, EtcdMemberStatus};
+
+/// Something that the stewards of an earlier release can't do.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Capability {
+    /// Doesn't restart its etcd while the etcd-controller replaces another pod.
+    YieldToRollouts,
+    /// Removes other members, and doesn't join again after its own removal.
+    ScaleIn,
+    SwitchPeerTls,
+    /// Has etcd convert its data for an earlier minor version.
+    Downgrade,
+    /// Takes part in a recovery from the loss of the quorum.
+    Recover,
+    /// Its image has the command `prune`, and `compact` takes `--etcd-uid` and `--verify`.
+    JobsByEtcdUid,
+}
+
+impl Capability {
+    /// Those of release 539ee5f, which doesn't report them.
+    const UNREPORTED: [Self; 6] = [
+        Self::YieldToRollouts,
+        Self::ScaleIn,
+        Self::SwitchPeerTls,
+        Self::Downgrade,
+        Self::Recover,
+        Self::JobsByEtcdUid,
+    ];
+
+    /// The names that a steward of this release reports.
+    pub fn reported() -> Vec<String> {
+        let all = Self::UNREPORTED.iter();
+        all.map(|capability| capability.name().to_owned()).collect()
+    }
+
+    /// The name in `status.capabilities` of an EtcdMember.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::YieldToRollouts => "YieldToRollouts",
+            Self::ScaleIn => "ScaleIn",
+            Self::SwitchPeerTls => "SwitchPeerTLS",
+            Self::Downgrade => "Downgrade",
+            Self::Recover => "Recover",
+            Self::JobsByEtcdUid => "JobsByEtcdUID",
+        }
+    }
+
+    /// The first member whose steward is known to lack this.
+    pub fn lacked_by(self, members: &[Arc<EtcdMember>]) -> Option<&EtcdMember> {
+        let mut members = members.iter().map(|member| &**member);
+        members.find(|member| member.status.as_ref().is_some_and(|status| status.lacks(self)))
+    }
+}
+
+impl EtcdMemberStatus {
+    /// Whether the steward that has written this is known to lack a capability.
+    pub fn lacks(&self, capability: Capability) -> bool {
+        if !self.capabilities.is_empty() {
+            return !self.capabilities.iter().any(|name| name == capability.name());
+        }
+        // The releases without a list are told apart by what they report once their etcd has answered.
+        let has_answered = self.etcd_version.is_some() && self.peer_tls_enabled.is_some();
+        let is_304eeaf = self.client_tls_enabled.is_none() && self.observed_steward_tls_hash.is_none();
+        has_answered && (is_304eeaf || !Capability::UNREPORTED.contains(&capability))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn capabilities_are_reported_or_known_by_the_release() {
+        for (status, lacks) in [
+            (json!({}), false),
+            (json!({"etcdVersion": "3.6.6", "peerTLSEnabled": false}), true),
+            (
+                json!({"etcdVersion": "3.6.6", "peerTLSEnabled": false, "clientTLSEnabled": false}),
+                false,
+            ),
+            (json!({"capabilities": Capability::reported()}), false),
+            (json!({"capabilities": ["Downgrade", "OfALaterRelease"]}), true),
+        ] {
+            let status: EtcdMemberStatus = serde_json::from_value(status).unwrap();
+            assert_eq!(status.lacks(Capability::ScaleIn), lacks, "{status:?}");
+        }
+    }
+}
