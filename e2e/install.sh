@@ -3,8 +3,6 @@
 # shellcheck source=cluster/lib.sh
 . "$(dirname "$0")/cluster/lib.sh"
 cd "$HERE/../.."
-# helm does not upgrade existing CRDs.
-kubectl apply --server-side --force-conflicts -f deploy/helm/druid/crds >/dev/null
 # helm refuses to upgrade a release whose last operation was interrupted.
 kubectl -n druid-system delete secret -l 'owner=helm,name=druid,status in (pending-install,pending-upgrade)' >/dev/null
 # The tags never change. An annotation with the images' digests restarts the pods when an image changes.
