@@ -79,6 +79,7 @@ impl ValidatedCluster {
     pub(crate) fn on_platform(mut self, platform: &Platform, defaults: PodDefaults) -> Self {
         self.images.etcd = platform.image(&self.images.etcd);
         self.images.steward = platform.image(&self.images.steward);
+        self.launcher_image = platform.image(&self.launcher_image);
         if self.steward.backup.store.is_some() {
             self.store.env.extend(platform.proxy_env());
         }
