@@ -130,6 +130,8 @@ pub mod annotation {
     pub const RAFT_INDEX_ETCD_UID: &str = "druid.gardener.cloud/raft-index-etcd-uid";
     /// On the Lease of the delta snapshots: the size of all since the newest full one, before compression.
     pub const ACCUMULATED_DELTA_SIZE: &str = "druid.gardener.cloud/accumulated-delta-size";
+    /// On an EtcdOpsTask that Druid has created: one of [`crate::defragmentation::reason`].
+    pub const DEFRAGMENTATION_REASON: &str = "druid.gardener.cloud/defragmentation-reason";
     /// On pods: keeps the cluster autoscaler from evicting them; never copied to compaction pods.
     pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 }

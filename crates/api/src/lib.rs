@@ -8,6 +8,7 @@
 pub mod capability;
 pub mod conditions;
 pub mod crd;
+pub mod defragmentation;
 pub mod duration;
 pub mod etcd_options;
 pub mod labels;

@@ -125,6 +125,11 @@ pub fn task_job(task: &str) -> String {
     format!("{task}-worker")
 }
 
+/// The EtcdOpsTask that defragments the members by schedule or by size.
+pub fn defragmentation_task(etcd: &str) -> String {
+    format!("{etcd}-auto-defragmentation")
+}
+
 /// The Secret with etcd's certificates, copied from those that the Etcd names, under fixed keys.
 pub fn etcd_tls_secret(etcd: &str) -> String {
     format!("{etcd}-etcd-tls")

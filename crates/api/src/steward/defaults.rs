@@ -12,7 +12,7 @@ impl StewardConfig {
     pub fn defragmentation_schedule(&self) -> Result<Schedule, InvalidSchedule> {
         match &self.defragmentation_schedule {
             Some(schedule) => schedule.parse(),
-            None => CronSchedule::new("0 0 */3 * *").parse(),
+            None => CronSchedule::new(crate::defragmentation::DEFAULT_SCHEDULE).parse(),
         }
     }
 

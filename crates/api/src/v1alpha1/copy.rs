@@ -11,7 +11,7 @@ use super::{Condition, StoreSpec, TaskState, condition::conditions};
 use crate::{
     duration::GoDuration,
     open_enum::open_enum,
-    schema::{embedded, labels, object_name, resources},
+    schema::{annotations, embedded, labels, object_name, resources},
     tolerant::null_as_default,
 };
 
@@ -105,6 +105,10 @@ pub struct EtcdCopyBackupsConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub pod_labels: BTreeMap<String, String>,
+    /// Annotations of the Job's pod, for example to keep a service mesh from adding its sidecar.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "annotations")]
+    pub pod_annotations: BTreeMap<String, String>,
     /// Labels of the nodes that the Job's pod may run on, for example of the one with the folder of a Local store.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]

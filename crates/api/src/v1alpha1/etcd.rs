@@ -5,6 +5,7 @@ mod bootstrap;
 mod config;
 mod defaults;
 mod edits;
+mod jobs;
 mod maintenance;
 mod rules;
 mod status;
@@ -23,6 +24,7 @@ pub use config::{
     AdditionalAdvertisePeerUrls, ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel,
     TrafficDistribution,
 };
+pub use jobs::JobsSpec;
 use k8s_openapi::{
     api::core::v1::{Affinity, Toleration, TopologySpreadConstraint},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
@@ -32,7 +34,7 @@ pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use status::{CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus};
-pub use tasks::{MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent};
+pub use tasks::{AutomaticDefragmentation, MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent};
 pub use tls::{
     IssuerReference, ManagedTls, PeerTlsConfig, SecretKeyReference, StewardTlsConfig, TlsConfig,
     UnusedSecretReference,
@@ -182,6 +184,9 @@ pub struct EtcdSpec {
     /// How the cluster is backed up.
     #[serde(default, deserialize_with = "null_as_default")]
     pub backup: BackupSpec,
+    /// The Jobs that compact and delete the backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<JobsSpec>,
     /// Settings that etcd and its backup share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_config: Option<SharedConfig>,

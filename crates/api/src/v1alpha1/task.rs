@@ -61,15 +61,13 @@ use crate::{
     ),
     validation = Rule::new("has(self.config.etcdCopyBackups) || (has(self.etcdName) && self.etcdName != '')")
         .field_path(".etcdName")
-        .message("set etcdName: only etcdCopyBackups works without an Etcd"),
-    validation = Rule::new("!has(self.intentGeneration) || (has(self.etcdName) && self.etcdName != '')")
-        .field_path(".intentGeneration")
-        .message("intentGeneration is recorded in the status of an Etcd: set etcdName")
+        .message("set etcdName: only etcdCopyBackups works without an Etcd")
 )]
 pub struct EtcdOpsTaskSpec {
     /// What to do: exactly one of its fields.
     pub config: EtcdOpsTaskConfig,
-    /// How long the task stays after it has ended, in seconds.
+    /// How long the task stays after it has ended, in seconds. One that Flux or Argo CD keeps applied stays until
+    /// they delete it.
     #[serde(default = "default_ttl")]
     #[schemars(range(min = 1))]
     pub ttl_seconds_after_finished: i32,
@@ -83,7 +81,8 @@ pub struct EtcdOpsTaskSpec {
     #[schemars(range(min = 1))]
     pub timeout_seconds: Option<i32>,
     /// Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected
-    /// if its Etcd has had one with the same name and at least this generation. Raise it to run the task once more.
+    /// if its namespace has had one with the same name and `etcdName`, and at least this generation.
+    /// Raise it to run the task once more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub intent_generation: Option<i64>,
@@ -129,7 +128,15 @@ pub struct EtcdOpsTaskStatus {
     /// When `state` last changed; the time to live counts from the change to its last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
-    /// When the work began.
+    /// UID of the Etcd that the task belongs to. It never works on another one of the same name.
+    #[serde(rename = "etcdUID", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub etcd_uid: Option<String>,
+    /// The resource version with which the task was first seen. It orders tasks that were created in the same second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub initial_resource_version: Option<String>,
+    /// When the work began, or the task was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// The last errors, oldest first.

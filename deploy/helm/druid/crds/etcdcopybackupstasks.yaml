@@ -90,6 +90,25 @@ spec:
                     (self.all(name,
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+              podAnnotations:
+                additionalProperties:
+                  type: string
+                description: >-
+                  Annotations of the Job's pod, for example to keep a service mesh from adding
+                  its sidecar.
+                maxProperties: 256
+                type: object
+                x-kubernetes-validations:
+                - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                  optionalOldSelf: true
+                  rule: >-
+                    oldSelf.hasValue() || (self.all(name,
+                    name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                  rule: >-
+                    (self.all(name,
+                    name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
+                    name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
               podLabels:
                 additionalProperties:
                   maxLength: 63

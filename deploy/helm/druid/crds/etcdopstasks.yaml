@@ -103,6 +103,19 @@ spec:
                           rule: >-
                             self.all(name,
                             name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                      podAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: >-
+                          Annotations of the Job's pod, for example to keep a service mesh from adding
+                          its sidecar.
+                        maxProperties: 256
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                          rule: >-
+                            self.all(name,
+                            name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                       podLabels:
                         additionalProperties:
                           maxLength: 63
@@ -430,6 +443,18 @@ spec:
                       force:
                         description: "Defragments even if clients have to wait: the only member, or one that a full snapshot is being read from. Default: false."
                         type: boolean
+                      maintenanceType:
+                        description: >-
+                          Another place for `etcdCompaction` and `etcdDefragmentation`, as in
+                          etcd-druid's proposal of this task.
+                        properties:
+                          etcdCompaction:
+                            description: Compacts the history up to the revision before the current one.
+                            type: boolean
+                          etcdDefragmentation:
+                            description: Defragments members one by one, the leader last.
+                            type: boolean
+                        type: object
                       minQuotaPercent:
                         description: "Skips members whose database is below this share of the quota, in percent. Default: 0."
                         format: int32
@@ -448,14 +473,23 @@ spec:
                           rule: isQuantity(string(self)) && !string(self).startsWith('-')
                     type: object
                     x-kubernetes-validations:
+                    - message: >-
+                        set etcdCompaction and etcdDefragmentation either in maintenanceType or beside
+                        it, not in both places
+                      rule: "!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))"
                     - message: "nothing to do: set etcdCompaction or etcdDefragmentation to true"
                       rule: >-
-                        (has(self.etcdCompaction) && self.etcdCompaction) ||
-                        (has(self.etcdDefragmentation) && self.etcdDefragmentation)
+                        (has(self.etcdCompaction) && self.etcdCompaction) || (has(self.maintenanceType)
+                        && has(self.maintenanceType.etcdCompaction) &&
+                        self.maintenanceType.etcdCompaction) || (has(self.etcdDefragmentation) && self.etcdDefragmentation) ||
+                        (has(self.maintenanceType) && has(self.maintenanceType.etcdDefragmentation) &&
+                        self.maintenanceType.etcdDefragmentation)
                     - message: "minReclaimable and minQuotaPercent are about defragmentation: set etcdDefragmentation to true"
                       rule: >-
                         (has(self.etcdDefragmentation) && self.etcdDefragmentation) ||
-                        (!has(self.minReclaimable) && !has(self.minQuotaPercent))
+                        (has(self.maintenanceType) && has(self.maintenanceType.etcdDefragmentation) &&
+                        self.maintenanceType.etcdDefragmentation) || (!has(self.minReclaimable) &&
+                        !has(self.minQuotaPercent))
                   onDemandSnapshot:
                     description: Takes a snapshot now.
                     properties:
@@ -537,7 +571,7 @@ spec:
                 maxLength: 253
                 type: string
               intentGeneration:
-                description: "Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected if its Etcd has had one with the same name and at least this generation. Raise it to run the task once more."
+                description: "Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected if its namespace has had one with the same name and `etcdName`, and at least this generation. Raise it to run the task once more."
                 format: int64
                 minimum: 1.0
                 type: integer
@@ -548,7 +582,9 @@ spec:
                 type: integer
               ttlSecondsAfterFinished:
                 default: 3600
-                description: How long the task stays after it has ended, in seconds.
+                description: >-
+                  How long the task stays after it has ended, in seconds. One that Flux or Argo
+                  CD keeps applied stays until they delete it.
                 format: int32
                 minimum: 1.0
                 type: integer
@@ -561,9 +597,6 @@ spec:
             - fieldPath: .etcdName
               message: "set etcdName: only etcdCopyBackups works without an Etcd"
               rule: has(self.config.etcdCopyBackups) || (has(self.etcdName) && self.etcdName != '')
-            - fieldPath: .intentGeneration
-              message: "intentGeneration is recorded in the status of an Etcd: set etcdName"
-              rule: "!has(self.intentGeneration) || (has(self.etcdName) && self.etcdName != '')"
           status:
             description: The state of a task, and its result.
             properties:
@@ -613,6 +646,18 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              etcdUID:
+                description: >-
+                  UID of the Etcd that the task belongs to. It never works on another one of the
+                  same name.
+                maxLength: 64
+                type: string
+              initialResourceVersion:
+                description: >-
+                  The resource version with which the task was first seen. It orders tasks that
+                  were created in the same second.
+                maxLength: 64
+                type: string
               lastErrors:
                 description: The last errors, oldest first.
                 items:
@@ -878,7 +923,7 @@ spec:
                     type: object
                 type: object
               startedAt:
-                description: When the work began.
+                description: When the work began, or the task was rejected.
                 format: date-time
                 type: string
               state:

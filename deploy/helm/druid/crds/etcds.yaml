@@ -1302,6 +1302,16 @@ spec:
                         +([*]|([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?))*) *$')
                     - message: "never comes due, since the month has no such day: use day 28, or * for the month"
                       rule: "!self.matches('^ *[^ ]+ +[^ ]+ +(30 +(0?2|(?i:feb))|(30[-,])?31 +(0?2|(?i:feb))|31 +(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov))(,(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov)))*) +[*] *$')"
+                  defragmentationThreshold:
+                    anyOf:
+                    - {}
+                    - {}
+                    description: "Members are also defragmented between the scheduled times, at most once an hour, when one of them would reclaim this much. 0 is never. Default: a quarter of `quota`; never for a single member, whose clients would have to wait."
+                    maxLength: 32
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 8Gi or 1073741824
+                      rule: isQuantity(string(self)) && !string(self).startsWith('-')
                   enableGRPCGateway:
                     description: "Serves etcd's JSON gateway. Default: false."
                     type: boolean
@@ -1645,6 +1655,52 @@ spec:
                     has(self.peerUrlTls.managed)))) || !(!has(oldSelf.bootstrapWithExistingCluster) ||
                     !((has(oldSelf.clientUrlTls) && has(oldSelf.clientUrlTls.managed)) || (has(oldSelf.peerUrlTls) &&
                     has(oldSelf.peerUrlTls.managed))))
+              jobs:
+                description: The Jobs that compact and delete the backups.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the Jobs and their pods. They win over `spec.annotations`.
+                    maxProperties: 256
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (self.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      rule: >-
+                        (self.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
+                        name.matches('^([A-Za-z0-9][-A-Za-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                      x-kubernetes-validations:
+                      - message: >-
+                          a label's value must be of letters, digits, dashes, underscores and dots, and
+                          start and end with a letter or digit
+                        rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
+                    description: >-
+                      Labels of the Jobs and their pods. They win over `spec.labels`, and Druid's own
+                      win over them.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (self.all(name,
+                        name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    - message: "names must be like team or example.org/team: up to 63 letters, digits, dashes, underscores and dots, after an optional domain and a slash"
+                      rule: >-
+                        (self.all(name,
+                        name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
+                        name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                type: object
               labels:
                 additionalProperties:
                   maxLength: 63
@@ -2403,7 +2459,7 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`), opstask-controller (`recovery`, `taskIntents`), compaction-controller (its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`), opstask-controller (`recovery`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               bootstrapWithExistingCluster:
                 description: The result of joining an existing cluster.
@@ -2507,6 +2563,41 @@ spec:
                 description: Pods of the current revision.
                 format: int32
                 type: integer
+              defragmentation:
+                description: The last defragmentation by schedule or by size.
+                properties:
+                  failures:
+                    description: Tasks that have failed in a row since the last scheduled time.
+                    format: int32
+                    type: integer
+                  lastScheduleTime:
+                    description: >-
+                      The last scheduled time that was dealt with, also if no member had enough to
+                      reclaim.
+                    format: date-time
+                    type: string
+                  lastTransitionTime:
+                    description: When `state` last changed.
+                    format: date-time
+                    type: string
+                  message:
+                    description: The result or the error of the task.
+                    maxLength: 4096
+                    type: string
+                  reason:
+                    description: "Why the task was created: `Scheduled` or `ThresholdReached`."
+                    maxLength: 128
+                    type: string
+                  state:
+                    description: "`InProgress`, or how the task has ended."
+                    enum:
+                    - Pending
+                    - InProgress
+                    - Succeeded
+                    - Failed
+                    - Rejected
+                    type: string
+                type: object
               etcd:
                 description: The StatefulSet that runs the members.
                 properties:
@@ -2611,6 +2702,10 @@ spec:
                 - state
                 - type
                 type: object
+              localStoreNode:
+                description: "With a Local store: the node whose folder has the newest backups. Jobs run there while no member does."
+                maxLength: 253
+                type: string
               memberRefs:
                 description: The EtcdMember objects of this Etcd, in the same namespace.
                 items:

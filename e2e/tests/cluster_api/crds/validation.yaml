@@ -432,6 +432,9 @@ cases:
 - {about: another operation, kind: EtcdOpsTask, then: {spec: {config: {onDemandSnapshot: {isFinal: true}}}}, refused: a task can't be changed}
 - {about: a finalizer, kind: EtcdOpsTask, then: {metadata: {labels: {a: b}}}}
 - {about: maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: true, etcdDefragmentation: true, minReclaimable: 100Mi, minQuotaPercent: 50, force: true}}}}}
+- {about: a type of maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {maintenanceType: {etcdDefragmentation: true}, minReclaimable: 100Mi}}}}}
+- {about: an empty type of maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {maintenanceType: {}}}}}, refused: nothing to do}
+- {about: both forms of maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {maintenanceType: {etcdCompaction: true}, etcdCompaction: false}}}}, refused: not in both places}
 - {about: maintenance that does nothing, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: false}}}}, refused: nothing to do}
 - {about: a threshold for what isn't done, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: true, minReclaimable: 100Mi}}}}, refused: are about defragmentation}
 - {about: more than all of the quota, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdDefragmentation: true, minQuotaPercent: 101}}}}, refused: "should be less than or equal to 100"}

@@ -43,6 +43,11 @@ pub struct EtcdConfig {
     /// `0 0 */3 * *`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_schedule: Option<CronSchedule>,
+    /// Members are also defragmented between the scheduled times, at most once an hour, when one of them would reclaim
+    /// this much. 0 is never. Default: a quarter of `quota`; never for a single member, whose clients would have to wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "quantity")]
+    pub defragmentation_threshold: Option<Quantity>,
     /// How long the defragmentation of one member may take before it is reported as slow. It isn't
     /// interrupted. Default: 1m, and 1s for each 8Mi of its database.
     #[serde(default, skip_serializing_if = "Option::is_none")]

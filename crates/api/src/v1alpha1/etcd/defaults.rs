@@ -37,6 +37,16 @@ impl EtcdSpec {
         quantity_or(self.storage_capacity.as_ref(), 16 * GIB)
     }
 
+    /// Reclaimable bytes at which members are defragmented between the scheduled times. 0 is never.
+    pub fn defragmentation_threshold(&self) -> Result<u64, InvalidQuantity> {
+        let default = if self.replicas > 1 {
+            self.etcd.quota()? / 4
+        } else {
+            0
+        };
+        quantity_or(self.etcd.defragmentation_threshold.as_ref(), default)
+    }
+
     pub fn auto_compaction_mode(&self) -> CompactionMode {
         let mode = self
             .shared_config
@@ -132,6 +142,13 @@ impl EtcdConfig {
     /// Size of the database, in bytes, at which etcd stops taking writes.
     pub fn quota(&self) -> Result<u64, InvalidQuantity> {
         quantity_or(self.quota.as_ref(), 8 * GIB)
+    }
+
+    pub fn defragmentation_schedule(&self) -> Result<Schedule, InvalidSchedule> {
+        schedule_or(
+            self.defragmentation_schedule.as_ref(),
+            crate::defragmentation::DEFAULT_SCHEDULE,
+        )
     }
 
     pub fn snapshot_count(&self) -> i64 {

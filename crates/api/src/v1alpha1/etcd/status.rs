@@ -4,7 +4,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BootstrapWithExistingClusterStatus, MAX_TASK_INTENTS, Recovery, TaskIntent};
+use super::{
+    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, MAX_TASK_INTENTS, Recovery, TaskIntent,
+};
 use crate::{
     open_enum::open_enum,
     schema::embedded,
@@ -14,7 +16,8 @@ use crate::{
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
 /// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`),
-/// opstask-controller (`recovery`, `taskIntents`), compaction-controller (its one condition), custodian (all others).
+/// opstask-controller (`recovery`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one
+/// condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
@@ -103,6 +106,13 @@ pub struct EtcdStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_TASK_INTENTS))]
     pub task_intents: Vec<TaskIntent>,
+    /// The last defragmentation by schedule or by size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragmentation: Option<AutomaticDefragmentation>,
+    /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub local_store_node: Option<String>,
 }
 
 /// An object, without its namespace.

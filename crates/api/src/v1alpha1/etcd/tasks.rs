@@ -4,7 +4,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{open_enum::open_enum, v1alpha1::RecoverySource};
+use crate::{
+    open_enum::open_enum,
+    v1alpha1::{RecoverySource, TaskState},
+};
 
 /// A recovery from the loss of the quorum. It locks the Etcd: meanwhile no change of the spec is carried out, no pod is
 /// replaced, no snapshots are compacted, and no other task runs.
@@ -95,3 +98,29 @@ pub struct TaskIntent {
 
 /// Intents that an Etcd remembers.
 pub const MAX_TASK_INTENTS: usize = 100;
+
+/// The last task that Druid has created to defragment the members. Their EtcdMembers have the details.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AutomaticDefragmentation {
+    /// The last scheduled time that was dealt with, also if no member had enough to reclaim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_schedule_time: Option<Time>,
+    /// Why the task was created: `Scheduled` or `ThresholdReached`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 128))]
+    pub reason: Option<String>,
+    /// `InProgress`, or how the task has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<TaskState>,
+    /// When `state` last changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_transition_time: Option<Time>,
+    /// The result or the error of the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub message: Option<String>,
+    /// Tasks that have failed in a row since the last scheduled time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<i32>,
+}

@@ -168,11 +168,11 @@ open_enum! {
 pub struct Defragmentation {
     /// `Succeeded` or `Failed`.
     pub status: DefragmentationStatus,
-    /// Why it was done or failed, as one word.
+    /// Why it was done: `Requested`, `Scheduled`, `ThresholdReached`, `NearQuota`, `NoSpace` or `External`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub reason: Option<String>,
-    /// Why it was done or failed, in a sentence.
+    /// What was reclaimed, or why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,

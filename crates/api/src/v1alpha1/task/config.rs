@@ -158,10 +158,12 @@ open_enum! {
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("(has(self.etcdCompaction) && self.etcdCompaction) || (has(self.etcdDefragmentation) && self.etcdDefragmentation)")
+    validation = Rule::new("!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))")
+        .message("set etcdCompaction and etcdDefragmentation either in maintenanceType or beside it, not in both places"),
+    validation = Rule::new(format!("{} || {}", is_wanted("etcdCompaction"), is_wanted("etcdDefragmentation")))
         .message("nothing to do: set etcdCompaction or etcdDefragmentation to true"),
     validation = Rule::new(
-        "(has(self.etcdDefragmentation) && self.etcdDefragmentation) || (!has(self.minReclaimable) && !has(self.minQuotaPercent))"
+        format!("{} || (!has(self.minReclaimable) && !has(self.minQuotaPercent))", is_wanted("etcdDefragmentation"))
     ).message("minReclaimable and minQuotaPercent are about defragmentation: set etcdDefragmentation to true")
 )]
 pub struct OnDemandMaintenanceConfig {
@@ -171,6 +173,9 @@ pub struct OnDemandMaintenanceConfig {
     /// Defragments members one by one, the leader last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_defragmentation: Option<bool>,
+    /// Another place for `etcdCompaction` and `etcdDefragmentation`, as in etcd-druid's proposal of this task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_type: Option<MaintenanceType>,
     /// Skips members that would reclaim less than this. Default: every member is defragmented.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
@@ -183,6 +188,40 @@ pub struct OnDemandMaintenanceConfig {
     /// Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
+}
+
+/// The CEL expression for an operation of maintenance that is switched on in either of its places.
+fn is_wanted(field: &str) -> String {
+    format!(
+        "(has(self.{field}) && self.{field}) \
+         || (has(self.maintenanceType) && has(self.maintenanceType.{field}) && self.maintenanceType.{field})"
+    )
+}
+
+impl OnDemandMaintenanceConfig {
+    pub fn compacts(&self) -> bool {
+        self.maintenance_type
+            .map_or(self.etcd_compaction, |type_| type_.etcd_compaction)
+            == Some(true)
+    }
+
+    pub fn defragments(&self) -> bool {
+        self.maintenance_type
+            .map_or(self.etcd_defragmentation, |type_| type_.etcd_defragmentation)
+            == Some(true)
+    }
+}
+
+/// The operations of maintenance.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MaintenanceType {
+    /// Compacts the history up to the revision before the current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_compaction: Option<bool>,
+    /// Defragments members one by one, the leader last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_defragmentation: Option<bool>,
 }
 
 /// Recovers a cluster that has permanently lost the majority of its members. Without `source` nothing is
@@ -269,6 +308,22 @@ mod tests {
         let both = json!({"onDemandSnapshot": {"type": "full"}, "onDemandSnapshotCompaction": {}});
         for (value, found) in [(json!({}), 0), (json!({"restart": {}}), 0), (both, 2)] {
             assert_eq!(config(value).task(), Err(AmbiguousTask { found }));
+        }
+    }
+
+    #[test]
+    fn maintenance_has_two_forms() {
+        for (flat, expected) in [
+            (json!({"etcdCompaction": true}), (true, false)),
+            (
+                json!({"etcdCompaction": false, "etcdDefragmentation": true}),
+                (false, true),
+            ),
+        ] {
+            for form in [json!({"maintenanceType": flat}), flat] {
+                let config: OnDemandMaintenanceConfig = serde_json::from_value(form).unwrap();
+                assert_eq!((config.compacts(), config.defragments()), expected);
+            }
         }
     }
 }
