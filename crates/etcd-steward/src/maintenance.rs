@@ -19,8 +19,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
 use self::full_databases::Attempt;
-pub use self::{defragmentation::Threshold, error::MaintenanceError, leadership::LeaderMove};
-use crate::{etcd::Connector, etcd_config::running::RunningConfig, metrics::Metrics};
+pub use self::{
+    defragmentation::{Selection, Threshold},
+    error::MaintenanceError,
+    leadership::LeaderMove,
+};
+use crate::{etcd::Connector, etcd_config::running::RunningConfig, member::MemberContext};
 
 /// Clones share a lock: the cluster's members are worked on by one task at a time.
 #[derive(Debug, Clone)]
@@ -29,7 +33,7 @@ pub struct Maintenance {
     /// How long the defragmentation of one member may take; `None`: as long as its size requires.
     defragmentation_timeout: Option<Duration>,
     running_config: RunningConfig,
-    metrics: Metrics,
+    context: MemberContext,
     lock: Arc<Mutex<()>>,
     /// By member ID. They outlast a term, which a defragmentation ends.
     attempts: Arc<Mutex<BTreeMap<u64, Attempt>>>,
@@ -38,16 +42,15 @@ pub struct Maintenance {
 impl Maintenance {
     /// `running_config` is the one that the etcd beside this steward runs with.
     pub fn new(
-        connector: Connector,
+        context: MemberContext,
         defragmentation_timeout: Option<Duration>,
         running_config: RunningConfig,
-        metrics: Metrics,
     ) -> Self {
         Self {
-            connector,
+            connector: context.connector.clone(),
             defragmentation_timeout,
             running_config,
-            metrics,
+            context,
             lock: Arc::default(),
             attempts: Arc::default(),
         }

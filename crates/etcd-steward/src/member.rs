@@ -3,11 +3,13 @@
 
 pub mod cluster_record;
 pub mod context;
+pub mod defragmentation;
 pub mod etcd_process;
 pub mod from_leader;
 pub mod kubernetes;
 pub mod learner;
 pub mod monitor;
+pub mod peer_stewards;
 pub mod peer_urls;
 pub mod quorum;
 mod quorum_probe;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::{Stream, stream};
-use steward_proto::v1::{Operation, OperationState, Progress, operation};
+use steward_proto::v1::{MemberDefragmentation, Operation, OperationState, Progress, operation};
 use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
@@ -54,6 +54,12 @@ pub struct ProgressReporter {
 }
 
 impl ProgressReporter {
+    /// Lets the caller know of a member that is done, even if the operation fails at a later one.
+    pub fn member_finished(&self, member: MemberDefragmentation) {
+        self.operation
+            .send_modify(|operation| operation.finished_members.push(member));
+    }
+
     /// `done` of `total`, counted in `unit`.
     pub fn report(&self, message: &str, done: i64, total: i64, unit: &str) {
         let progress = Progress {

@@ -3,4 +3,5 @@
 mod defragmentation;
 mod elections;
 mod history_compaction;
+mod records;
 mod schedule;

@@ -1,10 +1,13 @@
 //! etcd's alarms. NOSPACE is raised when a database has reached its quota: etcd refuses writes then, also
 //! after space was freed, until the alarm is disarmed.
 
+use api::defragmentation::reason;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, Threshold, full_databases::has_space, members::ConnectedMember};
+use super::{
+    Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space, members::ConnectedMember,
+};
 use crate::{
     etcd::{CALL_TIMEOUT, call, hex_id},
     operations::ProgressReporter,
@@ -66,7 +69,8 @@ impl Maintenance {
             // Defragmentation may still help.
             info!(%error, revision, "the history can't be compacted any further");
         }
-        self.defragment(MIN_GAIN, progress).await?;
+        self.defragment(&Selection::new(MIN_GAIN, reason::NO_SPACE), progress)
+            .await?;
         self.disarm_if_there_is_space(members).await
     }
 

@@ -5,19 +5,17 @@
 use std::{
     collections::BTreeSet,
     pin::pin,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
-use steward_proto::v1::{DefragmentResult, MemberDefragmentation};
+use service::error_chain;
+use steward_proto::v1::{DefragmentResult, MemberDefragmentation, RecordDefragmentationRequest};
 use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
 use super::{Maintenance, MaintenanceError, members::ConnectedMember};
-use crate::{
-    etcd::{CALL_TIMEOUT, EtcdError},
-    operations::ProgressReporter,
-};
+use crate::{etcd::CALL_TIMEOUT, member::defragmentation, operations::ProgressReporter};
 
 /// The time that a member gets grows with its database: disks are expected to rewrite this many bytes a
 /// second.
@@ -54,18 +52,43 @@ impl Threshold {
     }
 }
 
+/// Which members are defragmented, and why.
+#[derive(Debug, Clone)]
+pub struct Selection {
+    pub threshold: Threshold,
+    /// Names of members that are left out.
+    pub excluded: Vec<String>,
+    /// See [`api::defragmentation::reason`].
+    pub reason: String,
+}
+
+impl Selection {
+    /// All members that reach the threshold.
+    pub fn new(threshold: Threshold, reason: &str) -> Self {
+        Self {
+            threshold,
+            excluded: Vec::new(),
+            reason: reason.to_owned(),
+        }
+    }
+}
+
 impl Maintenance {
-    /// Defragments all members that reach the threshold. Elections meanwhile don't end it.
+    /// Defragments the selected members. Elections meanwhile don't end it.
     pub async fn defragment(
         &self,
-        threshold: Threshold,
+        selection: &Selection,
         progress: &ProgressReporter,
     ) -> Result<DefragmentResult, MaintenanceError> {
         let _lock = self.lock.lock().await;
         let (mut done, mut result) = (BTreeSet::new(), DefragmentResult::default());
-        let mut leader_moves = 0;
+        let (threshold, mut leader_moves) = (selection.threshold, 0);
         loop {
             let mut members = self.intact_members().await?;
+            let excluded = members
+                .iter()
+                .filter(|member| selection.excluded.contains(&member.name));
+            done.extend(excluded.map(|member| member.id));
             let total = i64::try_from(members.len()).unwrap_or(i64::MAX);
             let count = i64::try_from(done.len()).unwrap_or(i64::MAX);
             // Sorted anew each time: another member may lead by now.
@@ -84,7 +107,9 @@ impl Maintenance {
             let threshold = full_at.map_or(threshold, |_| threshold.of_size_alone());
             if !threshold.is_reached(next.db_size(), next.db_size_in_use()) {
                 done.insert(next.id);
-                result.members.push(skipped(next, threshold));
+                let skipped = skipped(next, threshold);
+                progress.member_finished(skipped.clone());
+                result.members.push(skipped);
                 continue;
             }
             if let (true, Some(successor)) = (next.is_leader(), successor) {
@@ -99,11 +124,12 @@ impl Maintenance {
             done.insert(next.id);
             let report =
                 |note: &str| progress.report(&format!("{}: {note}", next.name), count, total, "members");
-            let defragmented = self.defragment_member(next, report).await?;
+            let defragmented = self.defragment_member(next, &selection.reason, report).await?;
             if let Some(revision) = full_at {
                 self.record_attempt(next.id, revision, defragmented.db_size_after_bytes)
                     .await;
             }
+            progress.member_finished(defragmented.clone());
             result.members.push(defragmented);
         }
     }
@@ -111,14 +137,28 @@ impl Maintenance {
     async fn defragment_member(
         &self,
         member: &ConnectedMember,
+        reason: &str,
         report: impl Fn(&str),
     ) -> Result<MemberDefragmentation, MaintenanceError> {
         let before = member.db_size();
-        let start = Instant::now();
+        let (start, start_time) = (Instant::now(), SystemTime::now());
         let defragmented = self.call_defragment(member, report).await;
         let duration = start.elapsed();
-        self.metrics
+        self.context
+            .metrics
             .defragmented(&member.url, defragmented.is_ok(), duration);
+        let record = RecordDefragmentationRequest {
+            member: member.name.clone(),
+            reason: reason.to_owned(),
+            start_time: Some(start_time.into()),
+            end_time: Some((start_time + duration).into()),
+            db_size_before_bytes: member.status.db_size(),
+            db_size_after_bytes: *defragmented.as_ref().unwrap_or(&0),
+            error: defragmented
+                .as_ref()
+                .map_or_else(|error| error_chain(error), |_| String::new()),
+        };
+        defragmentation::report(&self.context, record).await;
         let after = defragmented?;
         info!(member = member.name, before, after, ?duration, "defragmented");
         Ok(MemberDefragmentation {
@@ -160,11 +200,12 @@ impl Maintenance {
         let Err(error) = response else {
             return member.current_db_size().await;
         };
-        let failed = |error| {
-            member.error(EtcdError::Call {
-                call: "defragment",
-                source: Box::new(error),
-            })
+        let failed = |error| MaintenanceError::Defragmentation {
+            member: member.name.clone(),
+            cause: match error {
+                etcd_client::Error::GRpcStatus(status) => status.message().to_owned(),
+                other => error_chain(&other),
+            },
         };
         if !is_disconnect(&error) {
             return Err(failed(error));

@@ -16,6 +16,10 @@ pub enum MaintenanceError {
         #[source]
         source: EtcdError,
     },
+    #[error(
+        "member {member} can't rewrite its database, which needs a writable volume with room for a copy: {cause}"
+    )]
+    Defragmentation { member: String, cause: String },
     #[error(transparent)]
     Etcd(#[from] EtcdError),
     #[error("the cluster hasn't come to revision {0}")]
@@ -92,6 +96,7 @@ impl Reason for MaintenanceError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Member { .. } | Self::Etcd(_) | Self::WatchEnded(_) => "EtcdUnreachable",
+            Self::Defragmentation { .. } => "DefragmentationFailed",
             Self::FutureRevision(_) => "FutureRevision",
             Self::NoSafeRevision(_) => "NoSafeRevision",
             Self::Corrupt(_) => "AlarmCorrupt",

@@ -1,5 +1,5 @@
-//! Automatic maintenance by the steward beside the leader: defragmentation by schedule and when a database comes close to
-//! its quota, alarms, and comparisons of the members' data.
+//! Automatic maintenance by the steward beside the leader: defragmentation when a database comes close to its quota, alarms,
+//! and comparisons of the members' data. Without Kubernetes, also defragmentation by schedule.
 
 mod consistency;
 mod space;
@@ -7,7 +7,13 @@ mod term;
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use api::{conditions::member as condition, quantity, schedule::Schedule, v1alpha1::MemberRole};
+use api::{
+    conditions::member as condition,
+    defragmentation::{MIN_GAIN_BYTES, MIN_GAIN_PERCENT, reason},
+    quantity,
+    schedule::Schedule,
+    v1alpha1::MemberRole,
+};
 use jiff::Timestamp;
 use service::backoff::until;
 use steward_proto::v1::{Operation, OperationState, operation};
@@ -16,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::term::TermState;
-use super::{Maintenance, Threshold};
+use super::{Maintenance, Selection, Threshold};
 use crate::{
     backup_handle::BackupHandle,
     member::MemberContext,
@@ -25,8 +31,8 @@ use crate::{
 
 /// Members with less to gain aren't defragmented.
 const MIN_GAIN: Threshold = Threshold {
-    bytes: 4 << 20,
-    percent: 10,
+    bytes: MIN_GAIN_BYTES,
+    percent: MIN_GAIN_PERCENT,
     size: 0,
 };
 /// Between the scheduled times a database is defragmented when it has reached this part of its quota…
@@ -42,7 +48,8 @@ const ACTION: &str = "Maintain";
 pub struct MaintenanceScheduler {
     pub context: MemberContext,
     pub maintenance: Maintenance,
-    pub defragmentation_schedule: Schedule,
+    /// `None` if the opstask-controller follows it.
+    pub defragmentation_schedule: Option<Schedule>,
     /// `None`: the members' data is compared only when etcd reports corruption, and no member is replaced.
     pub comparison_period: Option<Duration>,
     pub operations: Operations,
@@ -77,7 +84,7 @@ impl MaintenanceScheduler {
     /// the next term too.
     async fn lead(&self, last_replacement: Option<Instant>) -> Option<Instant> {
         let mut term = TermState::new(
-            &self.defragmentation_schedule,
+            self.defragmentation_schedule.as_ref(),
             self.comparison_period,
             last_replacement,
         );
@@ -89,11 +96,14 @@ impl MaintenanceScheduler {
                 () = self.leadership_lost() => break,
             }
             if is_due(term.next_defragmentation) {
-                let succeeded = self.defragment("by schedule").await;
-                term.defragmented(&self.defragmentation_schedule, succeeded);
-            } else if term.may_defragment_unscheduled() && self.has_quota_pressure() {
+                let succeeded = self.defragment(reason::SCHEDULED).await;
+                term.defragmented(self.defragmentation_schedule.as_ref(), succeeded);
+            } else if !self.has_quota_pressure() {
+                // The pause is only for a defragmentation that hasn't helped.
+                term.last_unscheduled_defragmentation = None;
+            } else if term.may_defragment_unscheduled() {
                 term.last_unscheduled_defragmentation = Some(Instant::now());
-                self.defragment("close to the quota").await;
+                self.defragment(reason::NEAR_QUOTA).await;
             }
             self.handle_alarms(&mut term).await;
             if is_due(term.next_comparison) {
@@ -134,11 +144,11 @@ impl MaintenanceScheduler {
     /// Returns whether all members are done.
     async fn defragment(&self, cause: &str) -> bool {
         info!(cause, "defragmenting the members that are worth it");
-        let maintenance = self.maintenance.clone();
+        let (maintenance, selection) = (self.maintenance.clone(), Selection::new(MIN_GAIN, cause));
         let operation = self
             .operations
             .start_internal("Defragment", |progress| async move {
-                let result = maintenance.defragment(MIN_GAIN, &progress).await;
+                let result = maintenance.defragment(&selection, &progress).await;
                 result
                     .map(operation::Result::Defragment)
                     .map_err(|error| OperationFailure::from(&error))

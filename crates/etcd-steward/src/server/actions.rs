@@ -1,6 +1,6 @@
 //! Starts operations, whether they are requested by gRPC or by HTTP.
 
-use api::{quantity, v1alpha1::EtcdMemberStatus};
+use api::{defragmentation::reason, quantity, v1alpha1::EtcdMemberStatus};
 use snapstore::{SnapshotKind, StoredSnapshot};
 use steward_proto::v1::{DefragmentRequest, Operation, Snapshot, SnapshotResult, SnapshotType, operation};
 use tokio::sync::watch;
@@ -9,7 +9,7 @@ use tracing::warn;
 use super::{Api, error::ApiError};
 use crate::{
     backup_handle::{BackupHandle, SnapshotMarks},
-    maintenance::Threshold,
+    maintenance::{Selection, Threshold},
     operations::{OperationFailure, OperationRequest},
 };
 
@@ -100,6 +100,15 @@ impl Api {
             ),
             request_id: &wanted.request_id,
         };
+        let reason = if wanted.reason.is_empty() {
+            reason::REQUESTED
+        } else {
+            &wanted.reason
+        };
+        let selection = Selection {
+            excluded: wanted.exclude_members.clone(),
+            ..Selection::new(threshold, reason)
+        };
         let backups = self.backups.clone().filter(|_| !wanted.force);
         let operation = self.operations.start(&request, |progress| async move {
             if let Some(mut backups) = backups.filter(|backups| backups.state.borrow().reads_database) {
@@ -107,7 +116,7 @@ impl Api {
                 // Without a sender, there are no backups any more.
                 let _ = backups.state.wait_for(|state| !state.reads_database).await;
             }
-            let result = maintenance.defragment(threshold, &progress).await;
+            let result = maintenance.defragment(&selection, &progress).await;
             let result = result.map_err(|error| OperationFailure::from(&error))?;
             if let Err(error) = maintenance.accept_writes_again().await {
                 warn!(%error, "if the alarm NOSPACE is raised, it is left to the leader's steward");

@@ -143,6 +143,10 @@ mod tests {
                     Some(Permission::Downgrade)
                 ),
                 (
+                    "/steward.v1.MaintenanceService/RecordDefragmentation",
+                    Some(Permission::Maintain)
+                ),
+                (
                     "/steward.v1.MembersService/MoveLeader",
                     Some(Permission::MoveLeader)
                 ),

@@ -165,6 +165,7 @@ async fn defragment(
         force: parameters.force,
         request_id: parameters.request_id,
         r#async: parameters.r#async,
+        ..DefragmentRequest::default()
     })?;
     finish(operation, parameters.r#async, &headers).await
 }

@@ -34,19 +34,26 @@ pub(super) fn spawn(
     };
     let config = &setup.config;
     let maintenance = Maintenance::new(
-        context.connector.clone(),
+        context.clone(),
         config
             .defragmentation_timeout()
             .context("spec.etcd.etcdDefragTimeout")?,
         setup.running_config.clone(),
-        context.metrics.clone(),
     );
     let operations = Operations::default();
+    // In Kubernetes, the opstask-controller follows the schedule.
+    let schedule = context
+        .kubernetes
+        .is_none()
+        .then(|| config.defragmentation_schedule());
+    context
+        .status
+        .update(|status| status.follows_defragmentation_schedule = Some(schedule.is_some()));
     let scheduler = MaintenanceScheduler {
         context: context.clone(),
         maintenance: maintenance.clone(),
-        defragmentation_schedule: config
-            .defragmentation_schedule()
+        defragmentation_schedule: schedule
+            .transpose()
             .context("spec.etcd.defragmentationSchedule")?,
         comparison_period: config.comparison_period().context("comparisonPeriod")?,
         operations: operations.clone(),

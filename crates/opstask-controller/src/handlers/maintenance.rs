@@ -3,7 +3,8 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
-    conditions::{all_members_ready, no_alarms},
+    conditions::{all_members_ready, no_alarms, task::CANCELLED},
+    labels::annotation::DEFRAGMENTATION_REASON,
     quantity,
     v1alpha1::{Etcd, EtcdOpsTask, MaintenanceResult, MemberMaintenanceResult, OnDemandMaintenanceConfig},
 };
@@ -59,7 +60,7 @@ impl Handler for OnDemandMaintenance {
     ) -> Result<Execution, TaskError> {
         let config = config(context)?;
         let request_id = context.task.uid().unwrap_or_default();
-        if config.etcd_compaction == Some(true) && progress.enter("Compact") {
+        if config.compacts() && progress.enter("Compact") {
             let request = CompactRequest {
                 revision: 0,
                 request_id,
@@ -67,8 +68,17 @@ impl Handler for OnDemandMaintenance {
             };
             return self.run(context, Request::Compact(request), progress).await;
         }
-        if config.etcd_defragmentation == Some(true) && progress.enter("Defragment") {
-            let request = defragment_request(config, request_id)?;
+        if config.defragments() && progress.enter("Defragment") {
+            let finished = progress
+                .result
+                .on_demand_maintenance
+                .iter()
+                .flat_map(|result| &result.members);
+            let request = DefragmentRequest {
+                exclude_members: finished.map(|member| member.name.clone()).collect(),
+                reason: automatic_reason(context).cloned().unwrap_or_default(),
+                ..defragment_request(config, request_id)?
+            };
             return self.run(context, Request::Defragment(request), progress).await;
         }
         let messages: Vec<_> = progress
@@ -95,6 +105,7 @@ impl OnDemandMaintenance {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let etcd = preconditions::etcd_exists(context)?;
+        preconditions::awake(etcd)?;
         let failed = |error| steward_error(ERROR_CODE, &error);
         let Some((steward, _)) = work::operation::locate(etcd, progress) else {
             let stewards = locator::by_rank(etcd, &context.members);
@@ -102,20 +113,31 @@ impl OnDemandMaintenance {
             progress.operation_id = Some(work::operation::id(leader, ""));
             return Ok(Execution::Waiting(Duration::ZERO));
         };
-        let operation = match work::operation::find(&self.0, etcd, progress)
-            .await
-            .map_err(failed)?
-        {
-            Some((_, operation)) => operation,
-            None => self.start(&steward, request).await.map_err(failed)?,
+        // Druid's own task is created again later, so it doesn't hold up the tasks of users while it can't begin.
+        let is_automatic = automatic_reason(context).is_some();
+        let operation = match self.find_or_start(etcd, &steward, request, progress).await {
+            Ok(Some(operation)) => operation,
+            Ok(None) => {
+                progress.operation_id = Some(work::operation::id(&steward, ""));
+                let message = format!("{}: the steward has restarted during the operation", steward.pod);
+                return Err(count_failure(
+                    TaskError::transient(ERROR_CODE, CANCELLED, message),
+                    progress,
+                ));
+            }
+            Err(error) if is_automatic => return Err(count_failure(failed(error), progress)),
+            Err(error) => return Err(failed(error)),
         };
-        let has_begun = operation
-            .progress
-            .as_ref()
-            .is_some_and(|progress| progress.done > 0);
+        let counts = is_automatic || has_begun(&operation);
+        for member in &operation.finished_members {
+            add_member(
+                progress.result.on_demand_maintenance.get_or_insert_default(),
+                member.clone(),
+            );
+        }
         let flow = work::operation::check(ERROR_CODE, &steward, operation, progress);
         match flow.map_err(|error| {
-            if has_begun {
+            if counts {
                 count_failure(error, progress)
             } else {
                 error
@@ -132,16 +154,40 @@ impl OnDemandMaintenance {
         }
     }
 
-    async fn start(&self, steward: &Location, request: Request) -> Result<Operation, StewardError> {
-        match request {
-            Request::Compact(request) => self.0.compact(&steward.target, request).await,
-            Request::Defragment(request) => self.0.defragment(&steward.target, request).await,
+    /// `None` if the steward no longer knows the operation that it has started.
+    async fn find_or_start(
+        &self,
+        etcd: &Etcd,
+        steward: &Location,
+        request: Request,
+        progress: &TaskProgress,
+    ) -> Result<Option<Operation>, StewardError> {
+        if work::operation::locate(etcd, progress).is_some_and(|(_, id)| !id.is_empty()) {
+            let found = work::operation::find(&self.0, etcd, progress).await?;
+            return Ok(found.map(|(_, operation)| operation));
         }
+        Ok(Some(match request {
+            Request::Compact(request) => self.0.compact(&steward.target, request).await?,
+            Request::Defragment(request) => self.0.defragment(&steward.target, request).await?,
+        }))
     }
 }
 
-/// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]: each attempt
-/// begins with the first member again, and may move the leadership.
+/// Why Druid has created the task. `None` for the task of a user.
+fn automatic_reason(context: &TaskContext) -> Option<&String> {
+    context.task.annotations().get(DEFRAGMENTATION_REASON)
+}
+
+/// Whether the operation has got to its first member. Stewards report a total once all members serve.
+fn has_begun(operation: &Operation) -> bool {
+    operation
+        .progress
+        .as_ref()
+        .is_some_and(|progress| progress.total > 0)
+}
+
+/// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]: each attempt takes a member out
+/// of service, and may move the leadership.
 fn count_failure(mut error: TaskError, progress: &mut TaskProgress) -> TaskError {
     if let Some(step) = progress.steps.last_mut() {
         let failures = step.failures.get_or_insert(0);
@@ -169,7 +215,7 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
 }
 
 fn no_outage(etcd: &Etcd, config: &OnDemandMaintenanceConfig) -> Result<(), TaskError> {
-    if etcd.spec.replicas == 1 && config.etcd_defragmentation == Some(true) && config.force != Some(true) {
+    if etcd.spec.replicas == 1 && config.defragments() && config.force != Some(true) {
         let message = "the only member doesn't serve while it is defragmented: set force to accept that";
         return Err(TaskError::permanent(
             ERROR_CODE,
@@ -192,6 +238,7 @@ fn defragment_request(
         force: config.force == Some(true),
         request_id,
         r#async: true,
+        ..DefragmentRequest::default()
     })
 }
 
@@ -203,23 +250,37 @@ fn add_result(result: &mut MaintenanceResult, done: Option<operation::Result>) -
             format!("history compacted at revision {}", compacted.revision)
         }
         Some(operation::Result::Defragment(defragmented)) => {
-            let members = defragmented.members;
-            let won = |member: &MemberDefragmentation| {
-                u64::try_from(member.db_size_before_bytes - member.db_size_after_bytes).unwrap_or(0)
-            };
-            let reclaimed = quantity::from_bytes(members.iter().map(won).sum());
-            let done = members.iter().filter(|member| !member.skipped).count();
-            let message = format!(
-                "{done}/{} members defragmented, {} reclaimed",
-                members.len(),
-                reclaimed.0
-            );
-            result.reclaimed = Some(reclaimed);
-            result.members = members.into_iter().map(member_result).collect();
-            message
+            for member in defragmented.members {
+                add_member(result, member);
+            }
+            let done = result
+                .members
+                .iter()
+                .filter(|member| member.message.is_none())
+                .count();
+            let reclaimed = result.reclaimed.as_ref().map_or("0", |size| &size.0);
+            format!(
+                "{done}/{} members defragmented, {reclaimed} reclaimed",
+                result.members.len()
+            )
         }
         Some(operation::Result::Snapshot(_)) | None => "done".to_owned(),
     }
+}
+
+/// The first result of a member counts: stewards before 0.2.0 exclude no members from a later attempt.
+fn add_member(result: &mut MaintenanceResult, member: MemberDefragmentation) {
+    if result.members.iter().any(|known| known.name == member.member) {
+        return;
+    }
+    let before = result
+        .reclaimed
+        .as_ref()
+        .and_then(|size| quantity::bytes(size).ok())
+        .unwrap_or(0);
+    let won = u64::try_from(member.db_size_before_bytes - member.db_size_after_bytes).unwrap_or(0);
+    result.reclaimed = Some(quantity::from_bytes(before + won));
+    result.members.push(member_result(member));
 }
 
 fn member_result(member: MemberDefragmentation) -> MemberMaintenanceResult {
@@ -229,5 +290,32 @@ fn member_result(member: MemberDefragmentation) -> MemberMaintenanceResult {
         initial_db_size: size(member.db_size_before_bytes),
         final_db_size: size(member.db_size_after_bytes),
         message: member.skipped.then(|| format!("skipped: {}", member.reason)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use steward_proto::v1::DefragmentResult;
+
+    use super::*;
+
+    #[test]
+    fn the_result_has_each_member_of_all_attempts_once() {
+        let member = |name: &str| MemberDefragmentation {
+            member: name.to_owned(),
+            db_size_before_bytes: 3 << 20,
+            db_size_after_bytes: 1 << 20,
+            ..MemberDefragmentation::default()
+        };
+        let mut result = MaintenanceResult::default();
+        for name in ["a", "a", "b"] {
+            add_member(&mut result, member(name));
+        }
+        let members = vec![member("b"), member("c")];
+        let message = add_result(
+            &mut result,
+            Some(operation::Result::Defragment(DefragmentResult { members })),
+        );
+        assert_eq!(message, "3/3 members defragmented, 6Mi reclaimed");
     }
 }

@@ -25,8 +25,8 @@ async fn churn(rig: &Rig, mebibytes: usize) -> anyhow::Result<()> {
     rig.compact(revision).await
 }
 
-/// Followers are defragmented first, and the leader last, after it has given up the leadership. Writes continue
-/// except during an election.
+/// Without Kubernetes, stewards follow the schedule. Followers are defragmented first, and the leader last, after it has given
+/// up the leadership. Writes continue except during an election.
 #[tokio::test]
 async fn all_members_are_defragmented_by_schedule() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
@@ -59,7 +59,7 @@ async fn all_small(rig: &Rig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// DFR-05: a database that has reached its quota accepts writes again without intervention.
+/// DFR-05: a database that has reached its quota accepts writes again without intervention, each time.
 #[tokio::test]
 async fn dfr_05_a_full_database_becomes_writable_again() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
@@ -70,17 +70,19 @@ async fn dfr_05_a_full_database_becomes_writable_again() -> anyhow::Result<()> {
     .await?;
     let mut client = rig.client().await?;
     let value = "x".repeat(VALUE);
-    let full = loop {
-        if let Err(error) = client.put("/key", value.as_str(), None).await {
-            break error;
-        }
-    };
-    ensure!(full.to_string().contains("space exceeded"), "{full}");
-    rig.wait_until("writes are accepted again", async || {
-        rig.client().await?.put("/key", "small", None).await?;
-        Ok(())
-    })
-    .await?;
+    for _ in 0..2 {
+        let full = loop {
+            if let Err(error) = client.put("/key", value.as_str(), None).await {
+                break error;
+            }
+        };
+        ensure!(full.to_string().contains("space exceeded"), "{full}");
+        rig.wait_until("writes are accepted again", async || {
+            rig.client().await?.put("/key", "small", None).await?;
+            Ok(())
+        })
+        .await?;
+    }
     let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     ensure!(alarms.alarms().is_empty(), "{alarms:?}");
     Ok(())

@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
-use api::steward::{ClusterMember, server_name};
+use api::steward::ClusterMember;
 use futures::future::join_all;
 use steward_proto::v1::{GetVolumeRequest, Volume, VolumeData, members_service_client::MembersServiceClient};
 use tokio::time::timeout;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tracing::debug;
 
-use crate::{bootstrap::decision::input::PeerData, member::MemberContext, volume::contents::VolumeContents};
+use crate::{
+    bootstrap::decision::input::PeerData,
+    member::{MemberContext, peer_stewards::connect},
+    volume::contents::VolumeContents,
+};
 
 /// What the steward of one other member reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,20 +59,6 @@ async fn query_volume(context: &MemberContext, member: &ClusterMember) -> anyhow
         .get_volume(GetVolumeRequest {})
         .await?;
     Ok(answer.into_inner().volume.unwrap_or_default())
-}
-
-/// Connects to another member's steward, with this steward's own certificate as client certificate.
-async fn connect(context: &MemberContext, member: &ClusterMember) -> anyhow::Result<Channel> {
-    let mut endpoint = Endpoint::from_shared(member.steward_url.clone())?;
-    if member.steward_url.starts_with("https://") {
-        let file = |name: &str| tokio::fs::read(context.steward_tls.join(name));
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(file("ca.crt").await?))
-            .identity(Identity::from_pem(file("tls.crt").await?, file("tls.key").await?))
-            .domain_name(server_name(&context.cluster.name, &context.cluster.namespace));
-        endpoint = endpoint.tls_config(tls)?;
-    }
-    Ok(endpoint.connect().await?)
 }
 
 /// The contents that a steward reports. Unknown unless it is the expected member's steward: an address may

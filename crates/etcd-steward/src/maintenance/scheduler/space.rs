@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use steward_proto::v1::{CompactResult, operation};
-use tokio::{sync::oneshot, time::Instant};
+use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
 use super::{MaintenanceScheduler, term::TermState};
@@ -23,9 +23,14 @@ impl MaintenanceScheduler {
             term.next_comparison = Some(Timestamp::now());
         }
         let compact_to = self.compactable_revision();
-        if !alarms.no_space.is_empty() && term.may_recover_space(compact_to.is_some()) {
-            term.last_space_recovery = Some((Instant::now(), compact_to.is_some()));
-            self.recover_space(&alarms, compact_to).await;
+        if alarms.no_space.is_empty() {
+            term.space_recovered();
+        } else if term.may_recover_space(compact_to.is_some()) {
+            if self.recover_space(&alarms, compact_to).await {
+                term.space_recovered();
+            } else {
+                term.space_not_recovered(compact_to.is_some());
+            }
         }
         term.alarms = alarms;
     }
@@ -38,7 +43,8 @@ impl MaintenanceScheduler {
         }
     }
 
-    async fn recover_space(&self, alarms: &Alarms, compact_to: Option<i64>) {
+    /// Returns whether writes are accepted again.
+    async fn recover_space(&self, alarms: &Alarms, compact_to: Option<i64>) -> bool {
         warn!(members = alarms.no_space.len(), "alarm NOSPACE: making room");
         let (maintenance, members) = (self.maintenance.clone(), alarms.no_space.clone());
         let (sender, recovery) = oneshot::channel();
@@ -52,10 +58,13 @@ impl MaintenanceScheduler {
         });
         let operation = wait(operation, None).await;
         if !self.has_succeeded(&operation, "NoSpaceNotCleared").await {
-            return;
+            return false;
         }
-        let Ok(recovery) = recovery.await else { return };
+        let Ok(recovery) = recovery.await else {
+            return false;
+        };
         self.report_recovery(&recovery, compact_to.is_some()).await;
+        recovery == SpaceRecovery::Recovered
     }
 
     async fn report_recovery(&self, recovery: &SpaceRecovery, compacted: bool) {

@@ -12,8 +12,9 @@ use crate::maintenance::alarms::Alarms;
 const FIRST_RETRY: Duration = Duration::from_mins(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_hours(1);
 const UNSCHEDULED_DEFRAGMENTATION_INTERVAL: Duration = Duration::from_hours(1);
-/// Between two attempts to free space in a full database. After the first one somebody has to act.
-const SPACE_RECOVERY_INTERVAL: Duration = Duration::from_mins(10);
+/// Between attempts that free no space in a full database. The next delta snapshot, or keys that somebody deletes, may
+/// soon let more history go.
+const SPACE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
 /// A scheduled defragmentation that may be unfinished is repeated so long after a change of leaders. The
 /// leader before may still be at it: it defragments itself last, when it doesn't lead any more.
 const UNFINISHED_RETRY_AFTER: Duration = Duration::from_mins(15);
@@ -29,8 +30,9 @@ pub(super) struct TermState {
     pub(super) next_defragmentation: Option<Timestamp>,
     defragmentation_backoff: Backoff,
     pub(super) last_unscheduled_defragmentation: Option<Instant>,
-    /// When space was last freed, and whether the history could be compacted for that.
-    pub(super) last_space_recovery: Option<(Instant, bool)>,
+    /// After an attempt that freed no space: when the next is due, and whether the history could be compacted.
+    space_retry: Option<(Instant, bool)>,
+    space_backoff: Backoff,
     pub(super) alarms: Alarms,
     pub(super) next_comparison: Option<Timestamp>,
     comparison_backoff: Backoff,
@@ -43,20 +45,24 @@ pub(super) struct TermState {
 
 impl TermState {
     pub(super) fn new(
-        defragmentation: &Schedule,
+        defragmentation: Option<&Schedule>,
         comparison_period: Option<Duration>,
         last_replacement: Option<Instant>,
     ) -> Self {
         let now = Timestamp::now();
         let backoff = Backoff::new(FIRST_RETRY, MAX_RETRY_INTERVAL);
         let recently = now.checked_sub(UNFINISHED_RETRY_AFTER * 4).unwrap_or(now);
-        let unfinished = defragmentation.last_until(now).filter(|last| *last > recently);
+        let unfinished = defragmentation
+            .and_then(|schedule| schedule.last_until(now))
+            .filter(|last| *last > recently);
         let retry = unfinished.and_then(|_| now.checked_add(UNFINISHED_RETRY_AFTER).ok());
+        let scheduled = defragmentation.and_then(|schedule| schedule.next_after(now));
         Self {
-            next_defragmentation: retry.into_iter().chain(defragmentation.next_after(now)).min(),
+            next_defragmentation: retry.into_iter().chain(scheduled).min(),
             defragmentation_backoff: backoff.clone(),
             last_unscheduled_defragmentation: None,
-            last_space_recovery: None,
+            space_retry: None,
+            space_backoff: SPACE_BACKOFF,
             alarms: Alarms::default(),
             next_comparison: comparison_period
                 .and_then(|period| now.checked_add(period.min(FIRST_COMPARISON_AFTER)).ok()),
@@ -79,9 +85,9 @@ impl TermState {
     }
 
     /// Sets the time of the next defragmentation. It skips the members that are done, so a retry is cheap.
-    pub(super) fn defragmented(&mut self, schedule: &Schedule, succeeded: bool) {
+    pub(super) fn defragmented(&mut self, schedule: Option<&Schedule>, succeeded: bool) {
         let now = Timestamp::now();
-        let scheduled = schedule.next_after(now);
+        let scheduled = schedule.and_then(|schedule| schedule.next_after(now));
         self.next_defragmentation = if succeeded {
             self.defragmentation_backoff.reset();
             scheduled
@@ -104,9 +110,17 @@ impl TermState {
 
     /// At once if the history can be compacted for the first time, because it is known only now what the backups hold.
     pub(super) fn may_recover_space(&self, can_compact: bool) -> bool {
-        self.last_space_recovery.is_none_or(|(last, could_compact)| {
-            (can_compact && !could_compact) || last.elapsed() > SPACE_RECOVERY_INTERVAL
-        })
+        self.space_retry
+            .is_none_or(|(due, could_compact)| (can_compact && !could_compact) || due <= Instant::now())
+    }
+
+    pub(super) fn space_recovered(&mut self) {
+        self.space_retry = None;
+        self.space_backoff.reset();
+    }
+
+    pub(super) fn space_not_recovered(&mut self, could_compact: bool) {
+        self.space_retry = Some((Instant::now() + self.space_backoff.next_wait(), could_compact));
     }
 }
 
@@ -130,8 +144,9 @@ mod tests {
 
     #[test]
     fn a_new_leader_repeats_a_defragmentation_that_may_be_unfinished() {
-        let wait =
-            |cron: &str| seconds_until(TermState::new(&schedule(cron), None, None).next_defragmentation);
+        let wait = |cron: &str| {
+            seconds_until(TermState::new(Some(&schedule(cron)), None, None).next_defragmentation)
+        };
         assert!(wait("* * * * *") <= 60, "the schedule comes first");
         // 20 minutes ago.
         let minute = Timestamp::now().as_second() / 60 % 60;
@@ -141,29 +156,31 @@ mod tests {
 
     #[test]
     fn space_is_freed_again_when_the_history_can_be_compacted() {
-        let mut term = TermState::new(&schedule("* * * * *"), None, None);
+        let mut term = TermState::new(None, None, None);
         assert!(term.may_recover_space(false));
-        term.last_space_recovery = Some((Instant::now(), false));
+        term.space_not_recovered(false);
         assert!(!term.may_recover_space(false) && term.may_recover_space(true));
-        term.last_space_recovery = Some((Instant::now(), true));
+        term.space_not_recovered(true);
         assert!(!term.may_recover_space(true));
+        term.space_recovered();
+        assert!(term.may_recover_space(true), "no pause follows a success");
     }
 
     #[test]
     fn a_failed_defragmentation_is_retried_before_the_next_scheduled_one() {
         // Nothing is due for months, most of the year.
         let schedule = schedule("0 0 1 1 *");
-        let mut term = TermState::new(&schedule, None, None);
+        let mut term = TermState::new(Some(&schedule), None, None);
         let scheduled = schedule.next_after(Timestamp::now());
         for minutes in [1, 2, 4] {
-            term.defragmented(&schedule, false);
+            term.defragmented(Some(&schedule), false);
             let wait = seconds_until(term.next_defragmentation);
             assert!(
                 (minutes * 60 * 8 / 10 - 5..=minutes * 60 * 12 / 10).contains(&wait),
                 "{wait} s"
             );
         }
-        term.defragmented(&schedule, true);
+        term.defragmented(Some(&schedule), true);
         assert_eq!(term.next_defragmentation, scheduled);
         assert_eq!(term.defragmentation_backoff.failures(), 0);
     }

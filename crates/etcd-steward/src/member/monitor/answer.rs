@@ -28,7 +28,6 @@ impl Monitor {
         // A follower keeps naming a leader that it has lost.
         let role = role_of(answer, own_id).filter(|role| !quorum_lost || *role != MemberRole::Follower);
         let served_tls = self.served_tls(config);
-        let defragmentation = detect_defragmentation(&mut self.last_db_size, answer.db_size());
         let entries_behind = self
             .lag
             .entries_behind(answer.raft_index(), answer.raft_applied_index());
@@ -59,9 +58,7 @@ impl Monitor {
             status.observed_tls_hash = Some(config.trusted_cas.clone()).filter(|hash| !hash.is_empty());
             status.initialization.take_if(|_| !is_learner);
             update_db_sizes(status, answer);
-            if let Some(done) = &defragmentation {
-                status.last_defragmentation = Some(done.clone());
-            }
+            detect_defragmentation(status, &mut self.last_db_size, answer.db_size());
         });
         transition_to_role(&self.context.status, role.as_ref());
         if is_learner {

@@ -1,13 +1,10 @@
 //! The size of etcd's database in the status: rounded, and written only when it has changed by more than a
 //! sixteenth.
 
-use api::{
-    quantity,
-    v1alpha1::{Defragmentation, DefragmentationStatus, EtcdMemberStatus},
-};
+use api::{quantity, v1alpha1::EtcdMemberStatus};
 use etcd_client::StatusResponse;
 
-use crate::member::status::now;
+use crate::member::{defragmentation::record_shrinking, status::now};
 
 /// Changes up to this many bytes aren't reported, however small the database is.
 const MIN_REPORTED_CHANGE: u64 = 1 << 18;
@@ -29,18 +26,11 @@ pub(super) fn update_db_sizes(status: &mut EtcdMemberStatus, answer: &StatusResp
 }
 
 /// Only a defragmentation makes the database file smaller, whoever requested it.
-pub(super) fn detect_defragmentation(last_size: &mut Option<u64>, size: i64) -> Option<Defragmentation> {
+pub(super) fn detect_defragmentation(status: &mut EtcdMemberStatus, last_size: &mut Option<u64>, size: i64) {
     let size = to_bytes(size);
-    let before = last_size.replace(size)?;
-    (size < before).then(|| Defragmentation {
-        status: DefragmentationStatus::Succeeded,
-        reason: None,
-        message: None,
-        start_time: None,
-        end_time: Some(now()),
-        initial_db_size: Some(quantity::from_bytes(before)),
-        final_db_size: Some(quantity::from_bytes(size)),
-    })
+    if let Some(before) = last_size.replace(size).filter(|before| size < *before) {
+        record_shrinking(status, before, size, now());
+    }
 }
 
 fn to_bytes(size: i64) -> u64 {

@@ -13,8 +13,9 @@ use steward_proto::v1::{
     GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
     GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, ListMembersRequest, ListMembersResponse,
     ListOperationsRequest, ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse,
-    MoveLeaderRequest, MoveLeaderResponse, OperationError, RemoveMemberRequest, RemoveMemberResponse,
-    SnapshotType, WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
+    MoveLeaderRequest, MoveLeaderResponse, OperationError, RecordDefragmentationRequest,
+    RecordDefragmentationResponse, RemoveMemberRequest, RemoveMemberResponse, SnapshotType,
+    WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
     maintenance_service_server::MaintenanceService, members_service_server::MembersService,
     operations_service_server::OperationsService, snapshots_service_server::SnapshotsService,
 };
@@ -24,6 +25,7 @@ use super::CallOptions;
 use crate::{
     backup_handle::{NewestChain, SnapshotMarks},
     maintenance::LeaderMove,
+    member::defragmentation,
     operations::{updates, wait},
     server::{Api, actions::snapshot, error::ApiError},
 };
@@ -111,6 +113,21 @@ impl MaintenanceService for Api {
         let operation = self.start_defragmentation(&request)?;
         let operation = Some(self.finish(operation, &options).await?);
         Ok(Response::new(DefragmentResponse { operation }))
+    }
+
+    async fn record_defragmentation(
+        &self,
+        request: Request<RecordDefragmentationRequest>,
+    ) -> Result<Response<RecordDefragmentationResponse>, Status> {
+        let (request, own) = (request.into_inner(), &self.context.member.name);
+        if request.member != *own {
+            let (parameter, message) = ("member", format!("this is the steward of {own}"));
+            return Err(ApiError::InvalidArgument { parameter, message }.into());
+        }
+        self.context
+            .status
+            .update(|status| defragmentation::record(status, &request));
+        Ok(Response::new(RecordDefragmentationResponse {}))
     }
 
     async fn compact(&self, request: Request<CompactRequest>) -> Result<Response<CompactResponse>, Status> {
