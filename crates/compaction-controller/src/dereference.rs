@@ -12,6 +12,7 @@ use kube::{
     runtime::reflector::{ObjectRef, Store},
 };
 use operator::{RequestError, cache, job::pods_of, reconcile::Guarded, request_error};
+use steward_client::locator::is_of_replaced_cluster;
 
 use crate::{backlog::Backlog, job::LastRun};
 
@@ -29,7 +30,9 @@ pub fn backlog(cache: &Store<Guarded<Lease>>, etcd: &Etcd, members: &[Arc<EtcdMe
     };
     let full = lease(names::full_snapshot_lease(&etcd.name_any()));
     let delta = lease(names::delta_snapshot_lease(&etcd.name_any()));
-    Backlog::newest(members, full.as_ref(), delta.as_ref())
+    let mut current = members.to_vec();
+    current.retain(|member| !is_of_replaced_cluster(etcd, members, member));
+    Backlog::newest(&current, full.as_ref(), delta.as_ref())
 }
 
 /// A cached Job of an Etcd. `name` makes its name of that of the Etcd.

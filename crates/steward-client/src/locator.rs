@@ -9,7 +9,7 @@ use std::{
 use api::{
     names,
     steward::server_name,
-    v1alpha1::{Etcd, EtcdMember, MemberRole},
+    v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, MemberRole, MemberStatus},
 };
 use kube::ResourceExt as _;
 
@@ -41,7 +41,13 @@ impl Location {
 pub fn by_rank(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Vec<Location> {
     let mut ranked: Vec<(Rank, u32)> = members
         .iter()
-        .filter_map(|member| Some((rank(member), ordinal(etcd, &member.name_any())?)))
+        .filter_map(|member| {
+            let rank = Rank {
+                is_replaced: is_of_replaced_cluster(etcd, members, member),
+                ..rank(member)
+            };
+            Some((rank, ordinal(etcd, &member.name_any())?))
+        })
         .collect();
     if ranked.is_empty() {
         let summaries = etcd.status.iter().flat_map(|status| &status.members);
@@ -62,6 +68,28 @@ pub fn by_rank(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Vec<Location> {
         .collect()
 }
 
+/// Whether the report of one of the `members` is from a cluster that a restore has replaced. Raft terms begin anew in the
+/// new cluster, so a former leader that has been silent since has the highest.
+pub fn is_of_replaced_cluster(etcd: &Etcd, members: &[Arc<EtcdMember>], member: &EtcdMember) -> bool {
+    let is_ready = |member: &&Arc<EtcdMember>| {
+        let mut summaries = etcd.status.iter().flat_map(|status| &status.members);
+        summaries.any(|summary| summary.status == MemberStatus::Ready && summary.name == member.name_any())
+    };
+    let all = members.iter().filter_map(|member| member.status.as_ref());
+    let mut ready = members
+        .iter()
+        .filter(is_ready)
+        .filter_map(|member| member.status.as_ref());
+    let current = EtcdMemberStatus::restored_cluster(ready.clone())
+        .or_else(|| ready.find_map(|status| status.cluster_id.as_deref()))
+        .or_else(|| EtcdMemberStatus::restored_cluster(all));
+    let own = member
+        .status
+        .as_ref()
+        .and_then(|status| status.cluster_id.as_deref());
+    own.zip(current).is_some_and(|(own, current)| own != current)
+}
+
 /// The steward in a pod of this Etcd.
 pub fn in_pod(etcd: &Etcd, pod: &str) -> Option<Location> {
     let ordinal = names::ordinal(&etcd.name_any(), None, pod)?;
@@ -79,6 +107,8 @@ pub fn rank_hash(member: &EtcdMember) -> Option<u64> {
 /// How likely a member's steward owns the backups; the least comes first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Rank {
+    /// See [`is_of_replaced_cluster`].
+    is_replaced: bool,
     /// Reports neither that it owns the backups nor that it leads.
     is_other: bool,
     /// The Raft term. A former owner that is gone can't report that it has lost its role.
@@ -93,6 +123,7 @@ fn rank(member: &EtcdMember) -> Rank {
     let term = status.and_then(|status| status.raft_term).unwrap_or(0);
     let is_other = !owns && !leads;
     Rank {
+        is_replaced: false,
         is_other,
         term: Reverse(if is_other { 0 } else { term }),
         only_leads: !owns,
@@ -176,6 +207,30 @@ mod tests {
                 ["main-1", "main-0"],
                 "{newest}"
             );
+        }
+    }
+
+    #[test]
+    fn sorts_the_silent_leader_of_a_replaced_cluster_last() {
+        let restoration = json!({
+            "type": "FromSnapshot", "status": "Success", "clusterID": "b", "startTime": "2026-01-01T00:00:00Z",
+        });
+        let without_custodian = Etcd {
+            status: None,
+            ..etcd(None)
+        };
+        for (etcd, restoration) in [(etcd(None), json!(null)), (without_custodian, restoration)] {
+            let current =
+                json!({"backupOwner": true, "raftTerm": 2, "clusterID": "b", "lastRestoration": restoration});
+            let members = [
+                member(
+                    "main-2",
+                    &json!({"backupOwner": true, "raftTerm": 9, "clusterID": "a"}),
+                ),
+                member("main-1", &current),
+                member("main-0", &json!({"clusterID": "b"})),
+            ];
+            assert_eq!(pods(&by_rank(&etcd, &members)), ["main-1", "main-0", "main-2"]);
         }
     }
 
