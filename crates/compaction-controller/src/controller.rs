@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use api::{
     conditions::compaction as condition,
     names,
-    v1alpha1::{Etcd, EtcdMember, StoreSpec, UnknownStoreProvider},
+    v1alpha1::{Etcd, EtcdMember, StoreProvider, StoreSpec, UnknownStoreProvider},
 };
 use async_trait::async_trait;
 use jiff::Timestamp;
-use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
+use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
 use kube::{
     ResourceExt as _,
     runtime::{controller::Action, reflector::Store},
@@ -18,7 +18,10 @@ use operator::{
     Context, RequestError,
     apply::ApplyError,
     children::{create, delete},
-    job::{JobResult, JobStore, STARTUP_TIME, blocked, host_path, is_ready, pods_of},
+    job::{
+        JobResult, JobStore, STARTUP_TIME, blocked, host_path, is_ready, node_of_leader,
+        place_at_local_store, pods_of, stop_sidecars,
+    },
     reconcile::{Guarded, Reconciler},
 };
 use service::{Reason, Retry, backoff::until, error_chain};
@@ -38,6 +41,8 @@ use crate::{
 
 /// Members report a full snapshot that is stored, but not one that failed.
 const FULL_SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// A Job doesn't change when the command ends in a pod that has never been ready.
+const UNREADY_POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// The deletion of a Job triggers a reconcile. This is for an event that the watch missed.
 const DELETION_RESYNC: Duration = Duration::from_secs(30);
 
@@ -122,6 +127,7 @@ impl CompactionController {
         store: &StoreSpec,
         job: Option<&Job>,
     ) -> Result<Action, CompactionError> {
+        self.record_store_node(etcd, store).await?;
         let members = dereference::members(&self.members, etcd);
         let backlog = dereference::backlog(&self.snapshot_leases, etcd, &members);
         self.metrics.observe(etcd, job, backlog);
@@ -171,7 +177,7 @@ impl CompactionController {
         backlog: Option<Backlog>,
     ) -> Result<Action, CompactionError> {
         let client = &self.context.client;
-        let pod = pods_of(client, job).await?.pop();
+        let pod = self.tend_pod(job).await?;
         let Some(blocked) = blocked(client, job, pod.as_ref()).await? else {
             return Ok(Action::requeue(STARTUP_TIME));
         };
@@ -185,10 +191,10 @@ impl CompactionController {
             }
         }
         report::job_blocked(&self.context, etcd, &blocked).await?;
-        Ok(Action::await_change())
+        Ok(Action::requeue(UNREADY_POLL_INTERVAL))
     }
 
-    /// Keeps the Job that deletes old backups while the Etcd hibernates. Returns when the first one is due, if that is later.
+    /// Keeps the Job that deletes old backups while the Etcd hibernates. Returns when to look again.
     async fn reconcile_retention(
         &self,
         etcd: &Etcd,
@@ -209,7 +215,11 @@ impl CompactionController {
                 };
                 let members = dereference::members(&self.members, etcd);
                 let job = retention::build(etcd, &members, store, &self.config)?;
-                create(client, &self.context.platform.adapt_job(client, job).await?).await?;
+                create(client, &self.prepare(etcd, job).await?).await?;
+            }
+            (Some(_), Some(job)) if JobPhase::of(&job) == JobPhase::Running && !is_ready(&job) => {
+                self.tend_pod(&job).await?;
+                return Ok(Timestamp::now().checked_add(UNREADY_POLL_INTERVAL).ok());
             }
             (Some(_), Some(job)) => {
                 if let Some((job, result)) = self.unreported_result(&job).await? {
@@ -282,7 +292,7 @@ impl CompactionController {
             attempt,
             last_revision: backlog.last_revision,
         })?;
-        let job = self.context.platform.adapt_job(client, job).await?;
+        let job = self.prepare(etcd, job).await?;
         // Both have the same name.
         self.delete_job(last_job).await?;
         if !create(client, &job).await? {
@@ -338,6 +348,37 @@ impl CompactionController {
         let snapshot = format!("at revision {}", backlog.full_revision);
         report::full_snapshot_taken(&self.context, etcd, &snapshot).await?;
         Ok(())
+    }
+
+    /// While the members stop, the leadership moves to nodes that get no backups.
+    async fn record_store_node(&self, etcd: &Etcd, store: &StoreSpec) -> Result<(), CompactionError> {
+        let client = &self.context.client;
+        let is_written = store.provider()? == Some(StoreProvider::Local) && etcd.spec.replicas > 0;
+        if is_written && let Some(node) = node_of_leader(client, etcd).await? {
+            report::record_store_node(client, etcd, &node).await?;
+        }
+        Ok(())
+    }
+
+    /// Fits a new Job to the node of its store, and to the platform.
+    async fn prepare(&self, etcd: &Etcd, mut job: Job) -> Result<Job, RequestError> {
+        let pod = job
+            .spec
+            .get_or_insert_default()
+            .template
+            .spec
+            .get_or_insert_default();
+        place_at_local_store(&self.context.client, etcd, pod).await?;
+        self.context.platform.adapt_job(&self.context.client, job).await
+    }
+
+    /// Returns the Job's pod, after stopping it if only sidecars are left. That ends the Job, which has no retries.
+    async fn tend_pod(&self, job: &Job) -> Result<Option<Pod>, RequestError> {
+        let pod = pods_of(&self.context.client, job).await?.pop();
+        if let Some(pod) = &pod {
+            stop_sidecars(&self.context.client, job, pod).await?;
+        }
+        Ok(pod)
     }
 
     async fn delete_job(&self, job: Option<&Job>) -> Result<Action, CompactionError> {

@@ -69,7 +69,7 @@ pub fn build(parameters: &JobParameters<'_>) -> Result<Job, UnknownStoreProvider
         component::COMPACTION_JOB,
         etcd,
     );
-    job.metadata.annotations = Some(last_run::start_annotations(
+    job.annotations_mut().extend(last_run::start_annotations(
         parameters.attempt,
         parameters.last_revision,
     ));

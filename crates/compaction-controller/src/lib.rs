@@ -83,6 +83,7 @@ fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
     Some((
         etcd.metadata.generation,
         etcd.recovery().is_some(),
+        operator::job::leader_of(etcd).map(str::to_owned),
         retention::hibernates_since(etcd),
     ))
 }

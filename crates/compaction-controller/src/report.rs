@@ -75,6 +75,26 @@ pub async fn retention_failed(context: &Context, etcd: &Etcd, result: &JobResult
         .await;
 }
 
+/// Records the node of a Local store, for the time when no pod shows it. A merge patch leaves the applied condition alone.
+pub async fn record_store_node(client: &Client, etcd: &Etcd, node: &str) -> Result<(), RequestError> {
+    if etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.local_store_node.as_deref())
+        == Some(node)
+    {
+        return Ok(());
+    }
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({"metadata": {"uid": etcd.uid()}, "status": {"localStoreNode": node}}));
+    let patched = api
+        .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)
+        .await;
+    patched
+        .map(drop)
+        .map_err(request_error("record the node of the Local store"))
+}
+
 /// Records on the Job that its result is reported.
 pub async fn record_result(client: &Client, job: &Job, result: &JobResult) -> Result<(), RequestError> {
     let api = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());

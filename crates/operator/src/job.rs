@@ -2,13 +2,15 @@
 
 mod of_etcd;
 mod pinned;
+mod placement;
 mod pods;
 mod result;
+mod stop;
 mod store;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::labels;
+use api::{labels, v1alpha1::JobsSpec};
 use k8s_openapi::{
     api::{
         batch::v1::{Job, JobSpec},
@@ -17,14 +19,16 @@ use k8s_openapi::{
             VolumeMount,
         },
     },
-    apimachinery::pkg::api::resource::Quantity,
+    apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
 };
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
 use service::job_report;
 
 pub use self::{
+    placement::{leader_of, member_selectors, node_of_leader, place_at_local_store},
     pods::{Blocked, STARTUP_TIME, blocked, is_pod_of, is_ready, pods_of},
     result::{JobResult, is_disrupted, is_running, report_of},
+    stop::{stop, stop_sidecars},
     store::{JobStore, host_path},
 };
 use crate::{
@@ -49,6 +53,10 @@ pub struct StewardJob {
     pub as_root: bool,
     pub pod_labels: BTreeMap<String, String>,
     pub pod_annotations: BTreeMap<String, String>,
+    /// Labels and annotations of both the Job and its pod.
+    pub metadata: JobsSpec,
+    /// Selectors that must not match the pod: see [`member_selectors`].
+    pub avoided_selectors: Vec<LabelSelector>,
     /// The parts of the pod that say where and as whom it runs.
     pub pod: PodSpec,
     /// The Job's `activeDeadlineSeconds`.
@@ -60,17 +68,26 @@ pub struct StewardJob {
 impl StewardJob {
     /// `component` is a value of [`labels::component`].
     pub fn build(self, name: &str, component: &str, owner: &impl Resource<DynamicType = ()>) -> Job {
-        let own_labels = labels::of_component(&labels::value(&owner.name_any()), component, name);
+        let mut own_labels = self.metadata.labels.clone();
+        own_labels.extend(labels::of_component(
+            &labels::value(&owner.name_any()),
+            component,
+            name,
+        ));
         let mut pod_labels = self.pod_labels.clone();
         pod_labels.extend(labels::NETWORK_ALLOWED.map(|(key, value)| (key.to_owned(), value.to_owned())));
         pod_labels.extend(own_labels.clone());
         // Selectors that etcd-druid created would match the pod as a member.
         pod_labels.remove(labels::MANAGED_BY);
+        placement::avoid(&mut pod_labels, &self.avoided_selectors);
+        let mut pod_annotations = self.pod_annotations.clone();
+        pod_annotations.extend(self.metadata.annotations.clone());
         Job {
             metadata: ObjectMeta {
                 name: Some(name.to_owned()),
                 namespace: owner.namespace(),
                 labels: Some(own_labels),
+                annotations: Some(self.metadata.annotations.clone()),
                 owner_references: Some(owner.controller_owner_ref(&()).into_iter().collect()),
                 ..ObjectMeta::default()
             },
@@ -83,7 +100,7 @@ impl StewardJob {
                 template: PodTemplateSpec {
                     metadata: Some(ObjectMeta {
                         labels: Some(pod_labels),
-                        annotations: Some(self.pod_annotations.clone()),
+                        annotations: Some(pod_annotations),
                         ..ObjectMeta::default()
                     }),
                     spec: Some(self.into_pod()),

@@ -22,10 +22,13 @@ fn etcd(backup: &Value) -> Etcd {
 }
 
 fn job(backup: &Value) -> Job {
-    let etcd = etcd(backup);
+    job_of(&etcd(backup))
+}
+
+fn job_of(etcd: &Etcd) -> Job {
     let parameters = JobParameters {
         members: &[],
-        etcd: &etcd,
+        etcd,
         store: JobStore {
             spec: etcd.spec.backup.store.as_ref().unwrap(),
             host_path: None,
@@ -92,6 +95,20 @@ fn selectors_of_members_do_not_match_the_pod() {
             .all(|(key, value)| job.labels().get(key) == Some(value))
     );
     assert_eq!(job.owner_references()[0].controller, Some(true));
+}
+
+#[test]
+fn jobs_have_labels_and_annotations_of_their_own() {
+    let mut etcd = etcd(&s3());
+    let own = json!({"labels": {"mesh": "off", labels::COMPONENT: "other"}, "annotations": {"team": "y"}});
+    etcd.spec.jobs = serde_json::from_value(own).unwrap();
+    let job = job_of(&etcd);
+    for metadata in [job.metadata, job.spec.unwrap().template.metadata.unwrap()] {
+        let found = metadata.labels.unwrap();
+        assert_eq!(found["mesh"], "off");
+        assert_eq!(found[labels::COMPONENT], component::COMPACTION_JOB);
+        assert_eq!(metadata.annotations.unwrap()["team"], "y");
+    }
 }
 
 /// The restricted Pod Security Standard, and no token of the members' ServiceAccount.

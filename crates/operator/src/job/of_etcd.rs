@@ -10,7 +10,7 @@ use k8s_openapi::{
 };
 use kube::ResourceExt as _;
 
-use super::{JobStore, SCRATCH, StewardJob};
+use super::{JobStore, SCRATCH, StewardJob, placement::member_selectors};
 use crate::store::{StoreMounts, StoreRole};
 
 impl StewardJob {
@@ -48,6 +48,8 @@ impl StewardJob {
             // The cloud may grant access to the store by the members' ServiceAccount, and Azure wants a label too.
             pod_labels: etcd.spec.labels.clone(),
             pod_annotations: etcd.spec.annotations.clone(),
+            metadata: etcd.spec.jobs.clone().unwrap_or_default(),
+            avoided_selectors: member_selectors(etcd),
             pod: PodSpec {
                 tolerations: etcd
                     .spec
@@ -68,10 +70,14 @@ impl StewardJob {
     }
 }
 
-/// A Local store is a folder of a node, so the Job prefers the nodes that members run on.
+/// A Local store is a folder of a node, so the Job keeps to the nodes that members may run on, and prefers those that they
+/// do run on. This matters if the node with the newest backups isn't known.
 fn near_members(etcd: &Etcd) -> Affinity {
     let members = labels::of_member_pods(&etcd.name_any());
+    let constraints = etcd.spec.scheduling_constraints.as_ref();
     Affinity {
+        node_affinity: constraints
+            .and_then(|constraints| constraints.affinity.as_ref()?.node_affinity.clone()),
         pod_affinity: Some(PodAffinity {
             preferred_during_scheduling_ignored_during_execution: Some(vec![WeightedPodAffinityTerm {
                 weight: 100,

@@ -4,7 +4,7 @@ use api::conditions::compaction as condition;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::{Job, JobCondition},
-    core::v1::{ContainerStateTerminated, Pod},
+    core::v1::{Container, ContainerStateTerminated, Pod},
 };
 use service::job_report::{self, JobReport};
 
@@ -33,22 +33,26 @@ impl JobResult {
     pub fn of(job: &Job, pod: Option<&Pod>, now: Timestamp) -> Option<Self> {
         let failed = true_condition(job, "Failed").or_else(|| true_condition(job, "FailureTarget"));
         let complete = true_condition(job, "Complete").or_else(|| true_condition(job, "SuccessCriteriaMet"));
-        match (complete, failed) {
-            (Some(complete), _) => Some(success(job, complete, now)),
-            (None, Some(failed)) => Some(failure(job, failed, pod, now)),
-            (None, None) => None,
+        if let Some(complete) = complete {
+            let completed = job
+                .status
+                .as_ref()
+                .and_then(|status| status.completion_time.as_ref());
+            let time = completed.or(complete.last_transition_time.as_ref());
+            return Some(success(job, time.map_or(now, |time| time.0)));
+        }
+        // With an injected sidecar, the Job runs on or fails although its command has succeeded.
+        match pod.and_then(|pod| terminated_state(job, pod)) {
+            Some(state) if state.exit_code == 0 => Some(success(
+                job,
+                state.finished_at.as_ref().map_or(now, |time| time.0),
+            )),
+            _ => failed.map(|failed| failure(job, failed, pod, now)),
         }
     }
 }
 
-fn success(job: &Job, complete: &JobCondition, now: Timestamp) -> JobResult {
-    let completed = job
-        .status
-        .as_ref()
-        .and_then(|status| status.completion_time.as_ref());
-    let finished_at = completed
-        .or(complete.last_transition_time.as_ref())
-        .map_or(now, |time| time.0);
+fn success(job: &Job, finished_at: Timestamp) -> JobResult {
     JobResult {
         succeeded: true,
         reason: condition::NONE,
@@ -83,7 +87,7 @@ fn failure(job: &Job, failed: &JobCondition, pod: Option<&Pod>, now: Timestamp) 
     if let Some((reason, failure_reason, message)) = pod.and_then(disruption) {
         return result(reason, failure_reason, message, failed_at);
     }
-    if let Some(state) = pod.and_then(terminated_state) {
+    if let Some(state) = pod.and_then(|pod| terminated_state(job, pod)) {
         let finished_at = state.finished_at.as_ref().map_or(failed_at, |time| time.0);
         let (reason, message) = process_failure(state);
         return result(reason, "processFailure", message, finished_at);
@@ -116,8 +120,8 @@ fn process_failure(state: &ContainerStateTerminated) -> (&'static str, String) {
 }
 
 /// What the command in a pod has reported at its end.
-pub fn report_of(pod: &Pod) -> Option<JobReport> {
-    report_in(terminated_state(pod)?)
+pub fn report_of(job: &Job, pod: &Pod) -> Option<JobReport> {
+    report_in(terminated_state(job, pod)?)
 }
 
 fn report_in(state: &ContainerStateTerminated) -> Option<JobReport> {
@@ -156,11 +160,21 @@ fn disruption(pod: &Pod) -> Option<(&'static str, &'static str, String)> {
     Some((reason, failure_reason, message))
 }
 
-fn terminated_state(pod: &Pod) -> Option<&ContainerStateTerminated> {
+/// How the Job's command has ended. Admission may have added other containers to the pod, or to the Job.
+pub(super) fn terminated_state<'a>(job: &Job, pod: &'a Pod) -> Option<&'a ContainerStateTerminated> {
+    let wanted = &job.spec.as_ref()?.template.spec.as_ref()?.containers;
+    let reports = |container: &&Container| {
+        container
+            .env
+            .iter()
+            .flatten()
+            .any(|env| env.name == job_report::PATH_ENV)
+    };
+    // The Jobs of etcd-druid make no report.
+    let own = wanted.iter().find(reports).or_else(|| wanted.first())?;
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    containers
-        .iter()
-        .find_map(|container| container.state.as_ref()?.terminated.as_ref())
+    let own = containers.iter().find(|container| container.name == own.name)?;
+    own.state.as_ref()?.terminated.as_ref()
 }
 
 fn seconds_since_start(job: &Job, end: Timestamp) -> f64 {
@@ -176,7 +190,7 @@ mod tests {
 
     fn job(conditions: &Value) -> Job {
         serde_json::from_value(json!({
-            "spec": {"activeDeadlineSeconds": 60, "template": {}},
+            "spec": {"activeDeadlineSeconds": 60, "template": {"spec": {"containers": [{"name": "compact"}]}}},
             "status": {
                 "startTime": "2026-01-01T00:00:00Z", "completionTime": "2026-01-01T00:00:40Z",
                 "conditions": conditions,
@@ -283,5 +297,24 @@ mod tests {
             result.unwrap().message,
             "the Job failed with exit code 3: gap between 10 and 20"
         );
+    }
+
+    #[test]
+    fn an_injected_container_does_not_decide_the_result() {
+        let (runs, exits) = (
+            json!({"running": {}}),
+            |code: i32| json!({"terminated": {"exitCode": code}}),
+        );
+        for (conditions, sidecar, own, expected) in [
+            (json!([]), runs.clone(), exits(0), Some(true)),
+            (json!([]), exits(0), runs, None),
+            (failed("BackoffLimitExceeded"), exits(137), exits(0), Some(true)),
+            (failed("BackoffLimitExceeded"), exits(0), exits(1), Some(false)),
+        ] {
+            let containers = json!([{"name": "a-mesh", "state": sidecar}, {"name": "compact", "state": own}]);
+            let pod = pod(&json!({"containerStatuses": containers}));
+            let result = JobResult::of(&job(&conditions), Some(&pod), now());
+            assert_eq!(result.map(|result| result.succeeded), expected, "{containers}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use api::{
 use async_trait::async_trait;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use operator::job::{JobStore, StewardJob, host_path};
+use operator::job::{JobStore, StewardJob, host_path, place_at_local_store};
 use service::job_report::{Compacted, JobReport};
 
 use crate::{
@@ -44,7 +44,10 @@ impl Handler for OnDemandSnapshotCompaction {
                 host_path: host_path.as_deref(),
             };
             let image = &self.0.images.steward;
-            Ok(StewardJob::compaction(etcd, store, image)?.fit_to_pinned_image(&context.members, image))
+            let mut job =
+                StewardJob::compaction(etcd, store, image)?.fit_to_pinned_image(&context.members, image);
+            place_at_local_store(&self.0.client, etcd, &mut job.pod).await?;
+            Ok(job)
         };
         Ok(
             match self.0.run(&context.task, job, "compacting", progress).await? {

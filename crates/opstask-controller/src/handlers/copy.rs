@@ -5,20 +5,25 @@ use std::{ops::ControlFlow, time::Duration};
 
 use api::{
     quantity,
-    v1alpha1::{CopyBackupsResult, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout},
+    steward::store_location,
+    v1alpha1::{CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout},
 };
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PodSpec, ServiceAccount};
-use kube::{Resource as _, ResourceExt as _, api::ObjectMeta};
+use kube::{
+    Api, Resource as _, ResourceExt as _,
+    api::{ListParams, ObjectMeta},
+};
 use operator::{
     children::create,
-    job::{JobStore, StewardJob, host_path},
+    job::{JobStore, StewardJob, host_path, member_selectors, place_at_local_store},
+    reconcile::Guarded,
+    request_error,
     store::StoreRole,
 };
 use service::job_report::{Copied, JobReport};
 
 use crate::{
-    preconditions,
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     work::job::{TaskJobs, done_without_report, job_name},
 };
@@ -32,9 +37,8 @@ impl Handler for EtcdCopyBackups {
     }
 
     /// The API server has checked the stores. Whether they work, only the Job can find out.
-    fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
-        let needs_etcd = context.task.spec.intent_generation.is_some();
-        Vec::from_iter(preconditions::etcd_exists(context).err().filter(|_| needs_etcd))
+    fn unmet_preconditions(&self, _: &TaskContext) -> Vec<TaskError> {
+        Vec::new()
     }
 
     async fn execute(
@@ -74,6 +78,7 @@ impl EtcdCopyBackups {
             args: args(config),
             resources: config.resources.clone(),
             pod_labels: config.pod_labels.clone(),
+            pod_annotations: config.pod_annotations.clone(),
             pod: PodSpec {
                 service_account_name: Some(self.service_account(task, config).await?),
                 node_selector: Some(config.node_selector.clone()),
@@ -103,7 +108,37 @@ impl EtcdCopyBackups {
                     .map(|init| vec![init]);
             }
         }
+        self.place(&mut job, task, config).await?;
         Ok(job)
+    }
+
+    /// Keeps the pod clear of the scheduling rules of the namespace's Etcds. Unless the task selects nodes, the pod runs where
+    /// the Local store of such an Etcd is.
+    async fn place(
+        &self,
+        job: &mut StewardJob,
+        task: &EtcdOpsTask,
+        config: &EtcdCopyBackupsConfig,
+    ) -> Result<(), TaskError> {
+        let client = &self.0.client;
+        let api = Api::<Guarded<Etcd>>::namespaced(client.clone(), &task.namespace().unwrap_or_default());
+        let listed = api
+            .list(&ListParams::default())
+            .await
+            .map_err(request_error("list the Etcds"))?;
+        let etcds: Vec<_> = listed.into_iter().filter_map(|etcd| etcd.0.ok()).collect();
+        job.avoided_selectors = etcds.iter().flat_map(member_selectors).collect();
+        // The source comes last, and wins.
+        for store in [&config.target_store, &config.source_store] {
+            let owner = etcds.iter().find(|etcd| {
+                let own = etcd.spec.backup.store.as_ref();
+                own.is_some_and(|own| store_location(own, None) == store_location(store, None))
+            });
+            if let Some(etcd) = owner.filter(|_| config.node_selector.is_empty()) {
+                place_at_local_store(client, etcd, &mut job.pod).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The ServiceAccount of the Job: the one that the task names, or a new one. The namespace's default

@@ -13,7 +13,10 @@ use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use kube::{Api, Client, ResourceExt as _};
 use operator::{
     children::{create, delete, is_controlled_by},
-    job::{JobResult, STARTUP_TIME, StewardJob, blocked, is_ready, is_running, pods_of, report_of},
+    job::{
+        JobResult, STARTUP_TIME, StewardJob, blocked, is_ready, is_running, pods_of, report_of, stop,
+        stop_sidecars,
+    },
     platform::Platform,
     request_error,
 };
@@ -77,7 +80,13 @@ impl TaskJobs {
             return Ok(ControlFlow::Break(Execution::Waiting(RUNNING_RESYNC)));
         }
         let pod = pods_of(&self.client, &job).await?.pop();
+        if let Some(pod) = &pod {
+            stop_sidecars(&self.client, &job, pod).await?;
+        }
         if let Some(ended) = end_of(&job, pod.as_ref()) {
+            if ended.is_ok() {
+                stop(&self.client, &job, pod.as_ref()).await?;
+            }
             return ended.map(ControlFlow::Continue);
         }
         match blocked(&self.client, &job, pod.as_ref()).await? {
@@ -86,10 +95,14 @@ impl TaskJobs {
         }
     }
 
-    /// Deletes the task's Job if it still runs. A finished Job stays, with its logs.
+    /// Stops the task's Job. It stays, with its logs, for as long as the task does.
     pub(crate) async fn cancel(&self, task: &EtcdOpsTask) -> Result<(), TaskError> {
         if let Some(job) = self.own_job(task).await?.filter(is_running) {
-            delete(&self.client, &job).await?;
+            if task.metadata.deletion_timestamp.is_some() {
+                delete(&self.client, &job).await?;
+            } else {
+                stop(&self.client, &job, pods_of(&self.client, &job).await?.last()).await?;
+            }
         }
         Ok(())
     }
@@ -115,7 +128,10 @@ fn is_taken_over(job: &Job, task: &EtcdOpsTask) -> bool {
 
 /// How the Job has ended, or its newest pod has failed.
 fn end_of(job: &Job, pod: Option<&Pod>) -> Option<Result<Option<JobReport>, TaskError>> {
-    match (JobResult::of(job, pod, Timestamp::now()), pod.and_then(report_of)) {
+    match (
+        JobResult::of(job, pod, Timestamp::now()),
+        pod.and_then(|pod| report_of(job, pod)),
+    ) {
         (Some(result), report) if result.succeeded => Some(Ok(report)),
         (
             result,

@@ -17,9 +17,14 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   verbs: [get, list, watch, create, patch, delete]
+# A patch stops the pod of a Job, and keeps its logs.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, patch]
+# Whether the node of a Local store still exists.
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [list, watch]

@@ -22,10 +22,24 @@ rules:
   verbs: [patch]
 - apiGroups: [batch]
   resources: [jobs]
-  verbs: [get, list, watch, create, delete]
+  verbs: [get, list, watch, create, patch, delete]
+# A patch stops the pod of a Job, and keeps its logs.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list]
+  verbs: [get, list, patch]
+# Whether the node of a Local store still exists.
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
+# The sizes of members that report in their Leases.
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [get]
+# Which tasks have had their turn.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [druid-task-intents]
+  verbs: [get, create, patch]
 # For the Jobs that copy backups.
 - apiGroups: [""]
   resources: [serviceaccounts]
