@@ -5,7 +5,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use api::{
     conditions::task as condition,
     labels,
-    v1alpha1::{Condition, Etcd, EtcdMember, EtcdOpsTask, TaskState, find_condition},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdOpsTask, LastOperationState, TaskState, find_condition},
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
@@ -26,11 +26,7 @@ use crate::{
     metrics::TaskMetrics,
     preconditions,
     queue::{blocked_by, is_recovery, is_same_queue},
-    status::{
-        etcd::{check_intent, record_intent},
-        lifecycle, report,
-        transition::Transition,
-    },
+    status::{intents, lifecycle, report, transition::Transition},
     task::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     work::watch::{OperationWatcher, task_ref},
 };
@@ -103,6 +99,9 @@ impl Reconciler for TaskController {
         if let Some(expiry) = lifecycle::expires_at(&task) {
             return self.expire(&task, expiry).await;
         }
+        if lifecycle::state(&task).is_none() {
+            return self.enqueue(task).await;
+        }
         let task = self.ensure_finalizer(task).await?;
         let task = match self.admit(task).await? {
             ControlFlow::Continue(started) => started,
@@ -121,6 +120,15 @@ impl Reconciler for TaskController {
 }
 
 impl TaskController {
+    /// Records the place of a new task in its queue, and its Etcd.
+    async fn enqueue(&self, task: EtcdOpsTask) -> Result<Action, ReconcileError> {
+        let context = task_context(&self.context.client, &self.members, task).await?;
+        let etcd_uid = context.etcd.and_then(|etcd| etcd.metadata.uid.clone());
+        self.write_status(&context.task, Transition::Enqueue { etcd_uid })
+            .await?;
+        Ok(Action::requeue(Duration::ZERO))
+    }
+
     /// Starts a pending task if nothing is in its way, and passes on one that has started before.
     async fn admit(&self, task: EtcdOpsTask) -> Result<ControlFlow<Action, EtcdOpsTask>, ReconcileError> {
         if lifecycle::is_running(&task) {
@@ -140,14 +148,12 @@ impl TaskController {
             return self.wait_for(&task, blocked_by).await;
         }
         let context = task_context(&self.context.client, &self.members, task).await?;
-        if let Some(etcd) = &context.etcd {
-            if let Err(error) = check_intent(etcd, &context.task) {
-                return self
-                    .reject(&context.task, condition::ALREADY_RUN, vec![error])
-                    .await;
-            }
-            // Also if it is rejected now. Otherwise it would start on some later day, when its preconditions are met.
-            record_intent(&self.context.client, etcd, &context.task).await?;
+        // A task that is rejected below has had its turn too. Otherwise it would start on some later day, when its
+        // preconditions are met.
+        if let Some(error) = intents::take_turn(&self.context.client, &context).await? {
+            return self
+                .reject(&context.task, condition::ALREADY_RUN, vec![error])
+                .await;
         }
         let errors = handler.unmet_preconditions(&context);
         let errors = handler.confirm_unmet(&context, errors).await;
@@ -247,9 +253,15 @@ impl TaskController {
     /// couldn't be deleted once Druid is uninstalled.
     async fn expire(&self, task: &EtcdOpsTask, expiry: Timestamp) -> Result<Action, ReconcileError> {
         self.release(task).await?;
+        if lifecycle::is_kept_applied(task) {
+            return Ok(Action::await_change());
+        }
         if Timestamp::now() < expiry {
             return Ok(Action::requeue(until(expiry)));
         }
+        let message = "the time to live is over: the task is deleted with all that it owns".to_owned();
+        self.write_status(task, Transition::Cleanup(LastOperationState::InProgress, message))
+            .await?;
         children::delete(&self.context.client, task).await?;
         Ok(Action::await_change())
     }
@@ -261,6 +273,10 @@ impl TaskController {
         let may_run = lifecycle::has_finalizer(task)
             && !matches!(state, Some(TaskState::Succeeded | TaskState::Rejected));
         let Some(handler) = self.handlers.of(task).ok().filter(|_| may_run) else {
+            if !lifecycle::has_cleanup_ended(task) {
+                self.report_cleanup(task, LastOperationState::Completed, "nothing runs for the task")
+                    .await?;
+            }
             return self.remove_finalizer(task).await.map(drop);
         };
         let context = task_context(&self.context.client, &self.members, task.clone()).await?;
@@ -269,10 +285,21 @@ impl TaskController {
             let waited = lifecycle::ended_at(task).map(|ended| Timestamp::now().duration_since(ended));
             // A lock or a Job would stay for ever.
             if waited < Some(CANCEL_TIMEOUT) || error.code == API_SERVER_ERROR {
+                self.report_cleanup(task, LastOperationState::InProgress, &error.message)
+                    .await?;
                 let retry_after = CANCEL_RETRY_INTERVAL;
                 return Err(ReconcileError::Task { error, retry_after });
             }
             report::publish_not_cancelled(&self.context, task, &error).await;
+            self.report_cleanup(task, LastOperationState::Failed, &error.message)
+                .await?;
+        } else {
+            self.report_cleanup(
+                task,
+                LastOperationState::Completed,
+                "what ran for the task is stopped",
+            )
+            .await?;
         }
         if self.remove_finalizer(task).await? && !lifecycle::is_finished(task) {
             self.metrics.task_finished(task, Timestamp::now());
@@ -283,6 +310,20 @@ impl TaskController {
                 handler.recovery_hint(&progress),
             )
             .await;
+        }
+        Ok(())
+    }
+
+    /// Until a task is deleted, its `lastOperation` says how it has ended.
+    async fn report_cleanup(
+        &self,
+        task: &EtcdOpsTask,
+        state: LastOperationState,
+        message: &str,
+    ) -> Result<(), ApplyError> {
+        if task.metadata.deletion_timestamp.is_some() {
+            self.write_status(task, Transition::Cleanup(state, message.to_owned()))
+                .await?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
 use kube::{Api, Client, ResourceExt as _, api::ListParams, runtime::reflector::Store};
 use operator::{RequestError, cache, reconcile::Guarded, request_error};
 
-use crate::task::TaskContext;
+use crate::{status::lifecycle::belongs_to, task::TaskContext};
 
 /// The task as the API server has it. The cache may lack the status that was written last, and the next step
 /// depends on it. `None`: it is gone.
@@ -58,7 +58,10 @@ pub(crate) async fn task_context(
         .get_opt(name)
         .await;
     Ok(TaskContext {
-        etcd: etcd.map_err(request_error("read the Etcd"))?.map(Arc::new),
+        etcd: etcd
+            .map_err(request_error("read the Etcd"))?
+            .filter(|etcd| belongs_to(&task, etcd))
+            .map(Arc::new),
         members: cache::decoded(cache::members_of(members, &namespace, name)),
         task,
     })

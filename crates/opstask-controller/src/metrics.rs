@@ -25,6 +25,8 @@ struct TaskLabels {
     state: &'static str,
     etcd: String,
     etcd_namespace: String,
+    /// Code of the error that has ended the task. Empty otherwise, which Prometheus takes for no label.
+    error_code: String,
 }
 
 /// Metrics of this controller.
@@ -43,10 +45,15 @@ impl TaskMetrics {
                 "Tasks that have ended",
                 Family::default(),
             ),
-result_bytes: registry.add("etcddruid_operator_task_result_bytes", "Bytes that tasks have stored as snapshots, before compression, copied, or reclaimed by defragmentation", Family::default()),
+            result_bytes: registry.add(
+                "etcddruid_operator_task_result_bytes",
+                "Bytes that tasks have stored as snapshots, before compression, copied, or reclaimed by \
+                 defragmentation",
+                Family::default(),
+            ),
             durations: registry.add(
                 "etcddruid_operator_task_duration_seconds",
-                "From the begin of a task's work to its end; rejected tasks have none",
+                "From the begin of a task's work to its end; 0 for rejected tasks",
                 Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
             ),
         }
@@ -61,11 +68,14 @@ result_bytes: registry.add("etcddruid_operator_task_result_bytes", "Bytes that t
             _ => "cancelled",
         };
         let type_ = task.spec.config.task().ok();
+        let error = task.status.as_ref().and_then(|status| status.last_errors.last());
+        let error = error.filter(|_| matches!(state, "failed" | "rejected"));
         let labels = TaskLabels {
             r#type: type_.map_or_else(|| "unknown".to_owned(), |task| task.type_().to_string()),
             state,
             etcd: task.spec.etcd_name.clone().unwrap_or_default(),
             etcd_namespace: task.namespace().unwrap_or_default(),
+            error_code: error.map(|error| error.code.clone()).unwrap_or_default(),
         };
         self.tasks.get_or_create(&labels).inc();
         if let Some(bytes) = task

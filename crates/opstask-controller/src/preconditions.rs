@@ -23,7 +23,7 @@ pub(crate) fn of_etcd<const N: usize>(
 pub(crate) fn etcd_exists(context: &TaskContext) -> Result<&Etcd, TaskError> {
     context.etcd.as_deref().ok_or_else(|| {
         let name = context.task.spec.etcd_name.as_deref().unwrap_or_default();
-        let message = format!("there is no Etcd {name} in this namespace");
+        let message = format!("there is no Etcd {name} in this namespace, or it was created after the task");
         TaskError::permanent("ERR_GET_ETCD", "EtcdNotFound", message)
     })
 }

@@ -4,7 +4,7 @@
 use api::{steward::store_location, v1alpha1::EtcdOpsTask};
 use kube::ResourceExt as _;
 
-use crate::status::lifecycle::{has_finalizer, is_finished, is_running};
+use crate::status::lifecycle::{has_finalizer, is_finished, is_running, state};
 
 /// Whether two tasks copy to the same place, or else are of the same Etcd. A copy may wait for a snapshot of its Etcd.
 pub(crate) fn is_same_queue(task: &EtcdOpsTask, other: &EtcdOpsTask) -> bool {
@@ -43,7 +43,7 @@ fn first<'a>(tasks: impl Iterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOps
         .min_by_key(|task| rank(task))
 }
 
-/// A running task is ahead even if its name sorts after that of a task created in the same second.
+/// A running task is ahead of all that wait.
 fn rank(task: &EtcdOpsTask) -> impl Ord + use<> {
     (!is_recovery(task), !has_started(task), position(task))
 }
@@ -57,10 +57,15 @@ fn is_released(task: &EtcdOpsTask) -> bool {
     (is_finished(task) || task.metadata.deletion_timestamp.is_some()) && !has_finalizer(task)
 }
 
-/// Creation times are whole seconds, so names break ties.
-fn position(task: &EtcdOpsTask) -> (Option<jiff::Timestamp>, String) {
+/// Creation times are whole seconds, so the first resource version breaks ties. Names do for tasks that have none on record.
+fn position(task: &EtcdOpsTask) -> impl Ord + use<> {
     let created = task.creation_timestamp().map(|time| time.0);
-    (created, task.name_any())
+    let version = match &task.status {
+        Some(status) if state(task).is_some() => &status.initial_resource_version,
+        _ => &task.metadata.resource_version,
+    };
+    let version = version.as_ref().and_then(|version| version.parse::<u128>().ok());
+    (created, version, task.name_any())
 }
 
 #[cfg(test)]
@@ -127,6 +132,16 @@ mod tests {
             let names: Vec<_> = others.iter().map(kube::ResourceExt::name_any).collect();
             assert_eq!(blocked_by(&this(), &others).as_deref(), want, "{names:?}");
         }
+    }
+
+    #[test]
+    fn tasks_of_one_second_keep_their_order_when_they_are_written() {
+        let [mut first, mut second] = ["z", "a"].map(|name| task(name, Some("main"), 5, "Pending"));
+        first.metadata.resource_version = Some("101".to_owned());
+        first.status.as_mut().unwrap().initial_resource_version = Some("99".to_owned());
+        (second.metadata.resource_version, second.status) = (Some("100".to_owned()), None);
+        assert_eq!(blocked_by(&second, [&first]).unwrap(), "z");
+        assert_eq!(blocked_by(&first, [&second]), None);
     }
 
     /// Each reconcile makes requests, so only the task that can start is reconciled when another one ends.

@@ -51,7 +51,7 @@ pub(crate) trait Handler: Send + Sync {
 #[derive(Debug, Clone)]
 pub(crate) struct TaskContext {
     pub(crate) task: EtcdOpsTask,
-    /// The Etcd that the task names. `None`: the API server has none of that name.
+    /// The Etcd that the task names. `None`: the API server has none of that name, or only a later one.
     pub(crate) etcd: Option<Arc<Etcd>>,
     /// The members of the task's Etcd.
     pub(crate) members: Vec<Arc<EtcdMember>>,

@@ -1,18 +1,13 @@
-//! The fields of an Etcd's status that tasks write: the lock of a recovery, and the intent generations
-//! already run.
+//! The fields of an Etcd's status that tasks write: the lock of a recovery, the intent generations already run, and the last
+//! automatic defragmentation.
 
-use api::{
-    conditions::task as condition,
-    v1alpha1::{Etcd, EtcdOpsTask, MAX_TASK_INTENTS, Recovery, TaskIntent},
-};
+use api::v1alpha1::{AutomaticDefragmentation, Etcd, MAX_TASK_INTENTS, Recovery, TaskIntent};
 use kube::{
     Api, Client, ResourceExt as _,
     api::{Patch, PatchParams},
 };
 use operator::{RequestError, request_error};
 use serde_json::{Value, json};
-
-use crate::task::TaskError;
 
 /// Locks the Etcd for a recovery, or unlocks it. Fails if its lock has changed since `etcd` was read: a write that
 /// arrives late must neither bring back a lock that was removed, nor remove that of another task.
@@ -48,52 +43,31 @@ pub(crate) async fn set_recovery(
     }
 }
 
-/// Fails if an earlier task of the same name had this intent generation, or a higher one.
-pub(crate) fn check_intent(etcd: &Etcd, task: &EtcdOpsTask) -> Result<(), TaskError> {
-    let earlier = intent_of(task).and_then(|own| {
-        let mut recorded = recorded_intents(etcd).iter();
-        recorded.find(|other| {
-            other.name == own.name && other.uid != own.uid && other.generation >= own.generation
-        })
-    });
-    let Some(TaskIntent { generation, .. }) = earlier else {
-        return Ok(());
-    };
-    let message = format!(
-        "a task of this name has had its turn with generation {generation}: to run it again, raise spec.intentGeneration"
-    );
-    Err(TaskError::permanent(
-        "ERR_DUPLICATE_TASK",
-        condition::ALREADY_RUN,
-        message,
-    ))
+pub(crate) async fn set_defragmentation(
+    client: &Client,
+    etcd: &Etcd,
+    record: &AutomaticDefragmentation,
+) -> Result<(), RequestError> {
+    // A merge patch removes only the fields that it has as null.
+    let mut fields = json!(record);
+    fields["message"] = json!(record.message);
+    fields["failures"] = json!(record.failures);
+    patch(client, etcd, json!({"defragmentation": fields})).await
 }
 
 /// Records the task's intent generation in the Etcd. Call it for one task at a time, with an uncached Etcd.
-pub(crate) async fn record_intent(
-    client: &Client,
-    etcd: &Etcd,
-    task: &EtcdOpsTask,
-) -> Result<(), RequestError> {
+pub(crate) async fn record_intent(client: &Client, etcd: &Etcd, own: TaskIntent) -> Result<(), RequestError> {
     let mut intents = recorded_intents(etcd).to_vec();
-    let Some(own) = intent_of(task).filter(|own| !intents.contains(own)) else {
+    if intents.contains(&own) {
         return Ok(());
-    };
+    }
     intents.retain(|other| other.name != own.name);
     intents.push(own);
     let newest = &intents[intents.len().saturating_sub(MAX_TASK_INTENTS)..];
     patch(client, etcd, json!({"taskIntents": newest})).await
 }
 
-fn intent_of(task: &EtcdOpsTask) -> Option<TaskIntent> {
-    Some(TaskIntent {
-        name: task.name_any(),
-        uid: task.uid()?,
-        generation: task.spec.intent_generation?,
-    })
-}
-
-fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
+pub(super) fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
     etcd.status.as_ref().map_or(&[], |status| &status.task_intents)
 }
 

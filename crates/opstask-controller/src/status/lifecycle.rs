@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::{
     labels::finalizer::OPS_TASK,
-    v1alpha1::{EtcdOpsTask, TaskState},
+    v1alpha1::{Etcd, EtcdOpsTask, LastOperationState, LastOperationType, TaskState},
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -32,6 +32,16 @@ pub(crate) fn has_finalizer(task: &EtcdOpsTask) -> bool {
     task.finalizers().iter().any(|name| name == OPS_TASK)
 }
 
+pub(crate) fn has_cleanup_ended(task: &EtcdOpsTask) -> bool {
+    let last = task
+        .status
+        .as_ref()
+        .and_then(|status| status.last_operation.as_ref());
+    last.is_some_and(|last| {
+        last.type_ == LastOperationType::Cleanup && last.state != LastOperationState::InProgress
+    })
+}
+
 /// When the task has finished, or was deleted before.
 pub(crate) fn ended_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     let status = task.status.as_ref().filter(|_| is_finished(task));
@@ -44,6 +54,29 @@ pub(crate) fn expires_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     let finished_at = task.status.as_ref()?.last_transition_time.as_ref()?.0;
     let ttl = SignedDuration::from_secs(task.spec.ttl_seconds_after_finished.into());
     is_finished(task).then(|| add(finished_at, ttl))
+}
+
+/// Whether Flux or Argo CD keeps the task applied. They would create it again after its time to live, and it would run again.
+pub(crate) fn is_kept_applied(task: &EtcdOpsTask) -> bool {
+    let has = |key: &str| task.labels().contains_key(key) || task.annotations().contains_key(key);
+    let is_tracked = [
+        "kustomize.toolkit.fluxcd.io/name",
+        "helm.toolkit.fluxcd.io/name",
+        "argocd.argoproj.io/tracking-id",
+        "argocd.argoproj.io/instance",
+    ]
+    .into_iter()
+    .any(has);
+    // Hooks are meant to run each time, and nothing prunes them.
+    is_tracked && !has("argocd.argoproj.io/hook") && !has("helm.sh/hook")
+}
+
+/// Whether this is the Etcd that the task was created for, and not a later one of the same name.
+pub(crate) fn belongs_to(task: &EtcdOpsTask, etcd: &Etcd) -> bool {
+    match task.status.as_ref().and_then(|status| status.etcd_uid.as_ref()) {
+        Some(uid) => etcd.metadata.uid.as_ref() == Some(uid),
+        None => etcd.metadata.creation_timestamp <= task.metadata.creation_timestamp,
+    }
 }
 
 /// How long the task may run: the timeout in its spec, or else `of_type`, the default of its type.
@@ -135,6 +168,40 @@ mod tests {
         ] {
             let delay = retry_delay(at(0), at(elapsed + left), at(elapsed));
             assert_eq!(delay.as_millis(), millis, "{elapsed} {left}");
+        }
+    }
+
+    #[test]
+    fn a_task_belongs_to_no_later_etcd_of_the_same_name() {
+        let metadata = json!({"uid": "new", "creationTimestamp": at(5)});
+        let etcd = serde_json::from_value(json!({"metadata": metadata, "spec": {"replicas": 1}})).unwrap();
+        for (uid, created, expected) in [
+            (Some("new"), 5, true),
+            (Some("old"), 5, false),
+            (None, 5, true),
+            (None, 4, false),
+        ] {
+            let mut task = task_with_status(&json!({"etcdUID": uid}));
+            task.metadata = serde_json::from_value(json!({"creationTimestamp": at(created)})).unwrap();
+            assert_eq!(belongs_to(&task, &etcd), expected, "{uid:?} {created}");
+        }
+    }
+
+    #[test]
+    fn tasks_from_git_are_kept_but_for_hooks() {
+        let (tracked, hook) = ("argocd.argoproj.io/tracking-id", "argocd.argoproj.io/hook");
+        for (metadata, expected) in [
+            (json!({}), false),
+            (
+                json!({"labels": {"kustomize.toolkit.fluxcd.io/name": "apps"}}),
+                true,
+            ),
+            (json!({"annotations": {tracked: "x"}}), true),
+            (json!({"annotations": {tracked: "x", hook: "PreSync"}}), false),
+        ] {
+            let mut task = task("Succeeded");
+            task.metadata = serde_json::from_value(metadata).unwrap();
+            assert_eq!(is_kept_applied(&task), expected, "{:?}", task.metadata);
         }
     }
 }

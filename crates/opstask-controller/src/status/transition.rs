@@ -24,6 +24,8 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
     "state",
     "type",
     "lastTransitionTime",
+    "etcdUID",
+    "initialResourceVersion",
     "startedAt",
     "lastErrors",
     "lastOperation",
@@ -41,6 +43,10 @@ const MAX_DESCRIPTION_BYTES: usize = 4096;
 /// A change of a task's status.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Transition {
+    /// The task is seen for the first time. No other write may come before, because it would change the resource version.
+    Enqueue {
+        etcd_uid: Option<String>,
+    },
     /// Another task must finish first.
     Wait {
         blocked_by: String,
@@ -58,6 +64,8 @@ pub(crate) enum Transition {
     /// The task has succeeded. The text is a sentence about the result.
     Succeed(TaskProgress, String),
     Fail(TaskProgress, TaskError),
+    /// The task is being deleted. Its state stays.
+    Cleanup(LastOperationState, String),
 }
 
 /// The status after a transition.
@@ -69,6 +77,13 @@ pub(crate) fn next_status(task: &EtcdOpsTask, transition: Transition, now: Times
     };
     next.status.type_ = task.spec.config.task().ok().map(|task| task.type_());
     match transition {
+        Transition::Enqueue { etcd_uid } => {
+            next.set_state(TaskState::Pending);
+            next.status.etcd_uid = etcd_uid;
+            next.status
+                .initial_resource_version
+                .clone_from(&task.metadata.resource_version);
+        }
         Transition::Wait { blocked_by } => next.wait(&blocked_by),
         Transition::Reject { reason, errors } => next.reject(reason, &errors),
         Transition::Start => next.start(),
@@ -76,6 +91,9 @@ pub(crate) fn next_status(task: &EtcdOpsTask, transition: Transition, now: Times
         Transition::Retry(progress, error) => next.progress(progress, Some(&error)),
         Transition::Succeed(progress, message) => next.succeed(progress, &message),
         Transition::Fail(progress, error) => next.fail(progress, &error),
+        Transition::Cleanup(state, message) => {
+            next.set_last_operation(LastOperationType::Cleanup, state, &message);
+        }
     }
     next.status
 }
@@ -105,6 +123,7 @@ impl NextStatus {
 
     fn reject(&mut self, reason: &'static str, errors: &[TaskError]) {
         self.set_state(TaskState::Rejected);
+        self.status.started_at.get_or_insert(Time(self.now));
         let message = join_messages(errors);
         for error in errors {
             self.add_error(error);

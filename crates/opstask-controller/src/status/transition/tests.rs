@@ -205,3 +205,15 @@ fn truncates_long_texts_between_characters() {
     assert!(status.last_errors[0].description.len() <= 4096);
     assert!(status.last_operation.unwrap().description.len() <= 4096);
 }
+
+#[test]
+fn a_rejected_task_has_a_start_and_its_cleanup_keeps_the_outcome() {
+    let cleanup = Transition::Cleanup(LastOperationState::InProgress, String::new());
+    let status = task_after(vec![Transition::Enqueue { etcd_uid: None }, reject(), cleanup])
+        .status
+        .unwrap();
+    assert_eq!(status.state, Some(TaskState::Rejected));
+    assert_eq!(status.started_at, Some(Time(at(1))));
+    assert_eq!(status.last_transition_time, status.started_at);
+    assert_eq!(status.last_operation.unwrap().type_, LastOperationType::Cleanup);
+}

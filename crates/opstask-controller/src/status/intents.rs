@@ -1,0 +1,149 @@
+//! Which tasks with `spec.intentGeneration` have had their turn.
+//!
+//! A ConfigMap of the namespace remembers them, because an Etcd may not exist yet, or be created again. The Etcd's status has
+//! its own tasks too, so that those of others can't push them out.
+
+use api::{
+    conditions::task as condition,
+    v1alpha1::{EtcdOpsTask, TaskIntent},
+};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{
+    Api, Client, ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use operator::{RequestError, request_error};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::etcd::{record_intent, recorded_intents};
+use crate::task::{TaskContext, TaskError};
+
+/// The chart grants access to the ConfigMaps of this name only.
+const CONFIG_MAP: &str = "druid-task-intents";
+const KEY: &str = "intents.json";
+/// With the longest names, so many still fit into a ConfigMap.
+const MAX_ENTRIES: usize = 1500;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    /// `spec.etcdName`. Empty for a copy without one.
+    etcd: String,
+    #[serde(flatten)]
+    intent: TaskIntent,
+}
+
+/// Records that the task has its turn, or returns why it gets none. Call it for one task at a time.
+pub(crate) async fn take_turn(
+    client: &Client,
+    context: &TaskContext,
+) -> Result<Option<TaskError>, RequestError> {
+    let Some(own) = entry_of(&context.task) else {
+        return Ok(None);
+    };
+    let api = Api::<ConfigMap>::namespaced(client.clone(), &context.task.namespace().unwrap_or_default());
+    let stored = api
+        .get_opt(CONFIG_MAP)
+        .await
+        .map_err(request_error(format!("read ConfigMap {CONFIG_MAP}")))?;
+    let text = stored.and_then(|stored| stored.data?.remove(KEY));
+    let entries: Vec<Entry> = match serde_json::from_str(text.as_deref().unwrap_or("[]")) {
+        Ok(entries) => entries,
+        Err(error) => {
+            let message =
+                format!("the task may have run before: correct or delete ConfigMap {CONFIG_MAP}: {error}");
+            return Ok(Some(already_run(message)));
+        }
+    };
+    let in_etcd = context.etcd.as_deref().map(recorded_intents).unwrap_or_default();
+    let holder = holder(&own, &entries, in_etcd);
+    if !entries.contains(&holder) {
+        store(&api, entries, holder.clone()).await?;
+    }
+    if let Some(etcd) = &context.etcd {
+        record_intent(client, etcd, holder.intent.clone()).await?;
+    }
+    Ok((holder != own).then(|| {
+        already_run(format!(
+            "a task of this name has had its turn with generation {}: to run it again, raise spec.intentGeneration",
+            holder.intent.generation
+        ))
+    }))
+}
+
+fn entry_of(task: &EtcdOpsTask) -> Option<Entry> {
+    Some(Entry {
+        etcd: task.spec.etcd_name.clone().unwrap_or_default(),
+        intent: TaskIntent {
+            name: task.name_any(),
+            uid: task.uid()?,
+            generation: task.spec.intent_generation?,
+        },
+    })
+}
+
+/// Of the tasks with the name and the Etcd of `own`, the first one that had the highest generation.
+fn holder(own: &Entry, entries: &[Entry], in_etcd: &[TaskIntent]) -> Entry {
+    let in_namespace = entries
+        .iter()
+        .filter(|entry| entry.etcd == own.etcd)
+        .map(|entry| &entry.intent);
+    let earlier = in_namespace
+        .chain(in_etcd)
+        .filter(|other| other.name == own.intent.name && other.generation >= own.intent.generation)
+        .max_by_key(|other| other.generation);
+    Entry {
+        etcd: own.etcd.clone(),
+        intent: earlier.unwrap_or(&own.intent).clone(),
+    }
+}
+
+async fn store(api: &Api<ConfigMap>, mut entries: Vec<Entry>, new: Entry) -> Result<(), RequestError> {
+    entries.retain(|old| old.etcd != new.etcd || old.intent.name != new.intent.name);
+    entries.push(new);
+    let newest = json!(entries[entries.len().saturating_sub(MAX_ENTRIES)..]).to_string();
+    let patch = Patch::Apply(
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CONFIG_MAP}, "data": {KEY: newest}}),
+    );
+    let params = PatchParams::apply("opstask-controller").force();
+    let stored = api.patch(CONFIG_MAP, &params, &patch).await;
+    stored
+        .map(drop)
+        .map_err(request_error(format!("write ConfigMap {CONFIG_MAP}")))
+}
+
+fn already_run(message: String) -> TaskError {
+    TaskError::permanent("ERR_DUPLICATE_TASK", condition::ALREADY_RUN, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn either_record_denies_a_second_turn() {
+        let entry = |etcd: &str, name: &str, uid: &str, generation| Entry {
+            etcd: etcd.to_owned(),
+            intent: TaskIntent {
+                name: name.to_owned(),
+                uid: uid.to_owned(),
+                generation,
+            },
+        };
+        let own = entry("main", "t", "own", 2);
+        for (recorded, expected) in [
+            (own.clone(), "own"),
+            (entry("main", "t", "earlier", 1), "own"),
+            (entry("main", "t", "earlier", 2), "earlier"),
+            (entry("main", "t", "earlier", 3), "earlier"),
+            (entry("main", "other", "earlier", 3), "own"),
+        ] {
+            assert_eq!(
+                holder(&own, std::slice::from_ref(&recorded), &[]).intent.uid,
+                expected
+            );
+            assert_eq!(holder(&own, &[], &[recorded.intent]).intent.uid, expected);
+        }
+        assert_eq!(holder(&own, &[entry("events", "t", "earlier", 2)], &[]), own);
+    }
+}
