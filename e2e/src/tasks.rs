@@ -180,6 +180,14 @@ impl TestNamespace {
         .map(drop)
     }
 
+    pub async fn log(&self, pod: &str, container: &str) -> anyhow::Result<String> {
+        let params = kube::api::LogParams {
+            container: Some(container.to_owned()),
+            ..Default::default()
+        };
+        Ok(self.api::<Pod>().logs(pod, &params).await?)
+    }
+
     /// The folder of a member's volume in the dev cluster.
     pub async fn volume_folder(&self, pod: &str) -> anyhow::Result<PathBuf> {
         let claim: PersistentVolumeClaim = self.api().get(&format!("t1-{pod}")).await?;

@@ -3,6 +3,7 @@
 mod config;
 mod controller;
 mod copy_backups_controller;
+mod defragmentation;
 mod dereference;
 mod handlers;
 mod lock_controller;
@@ -44,6 +45,7 @@ pub use crate::config::{Config, Images};
 use crate::{
     controller::TaskController,
     copy_backups_controller::CopyBackupsController,
+    defragmentation::{DefragmentationController, EtcdTrigger},
     dereference::cached_tasks,
     handlers::Handlers,
     metrics::TaskMetrics,
@@ -66,7 +68,14 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         platform: context.platform.clone(),
     };
     let ((trigger, triggered), (copy_trigger, copy_triggered)) = (Trigger::new(), Trigger::new());
-    let (members, tasks) = watches(&context, trigger.clone(), copy_trigger);
+    let (etcd_trigger, etcd_triggered) = Trigger::new();
+    let (members, tasks) = watches(&context, trigger.clone(), copy_trigger, etcd_trigger);
+    let etcds = defragmentation::watch(&context).reconcile_on(etcd_triggered);
+    let defragmenter = DefragmentationController {
+        client: context.client.clone(),
+        tasks: tasks.store(),
+        members: members.clone(),
+    };
     let reconciler = TaskController {
         handlers: Handlers::new(stewards.clone(), jobs),
         tasks: tasks.store(),
@@ -90,6 +99,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         reconcile::run("etcdopstask", tasks.reconcile_on(triggered), reconciler, &context),
         reconcile::run("etcdcopybackupstask", copies, copy_reconciler, &context),
         lock_controller::run(&context),
+        reconcile::run("defragmentation", etcds, defragmenter, &context),
     );
     Ok(())
 }
@@ -99,15 +109,17 @@ fn watches(
     context: &Context,
     trigger: Trigger,
     copies: CopyTrigger,
+    etcds: EtcdTrigger,
 ) -> (Store<Guarded<EtcdMember>>, Controller<Guarded<EtcdOpsTask>>) {
     let (client, readiness) = (&context.watch_client, &context.readiness);
     let (tasks, task_changes) =
         cache::watch::<EtcdOpsTask>(Api::all(client.clone()), cache::everything(), readiness);
     let task_changes = task_changes
         .inspect_ok({
-            let tasks = tasks.clone();
+            let (tasks, etcds) = (tasks.clone(), etcds.clone());
             move |task| {
                 trigger_others(&tasks, &trigger, task);
+                defragmentation::trigger_owner(&etcds, task);
                 copies.reconcile(
                     ObjectRef::new(&task.name_any()).within(&task.namespace().unwrap_or_default()),
                 );
@@ -117,7 +129,9 @@ fn watches(
         .predicate_filter(predicates::generation, PredicateConfig::default());
     let (members, member_changes) =
         cache::watch_trimmed(Api::all(client.clone()), cache::managed(), readiness, trim_member);
-    let member_changes = member_changes.predicate_filter(member_hash, PredicateConfig::default());
+    let member_changes = member_changes
+        .inspect_ok(move |member| defragmentation::trigger_owner(&etcds, member))
+        .predicate_filter(member_hash, PredicateConfig::default());
     let of_tasks = cache::managed_component(component::TASK_JOB);
     let (_, job_changes) =
         cache::watch::<PartialObjectMeta<Job>>(Api::all(client.clone()), of_tasks, readiness);
@@ -127,7 +141,7 @@ fn watches(
     (members, controller)
 }
 
-/// Keeps what tasks wait for: who owns the backups, and whether members start and serve.
+/// Keeps what tasks wait for: who owns the backups, whether members start and serve, and their sizes.
 fn trim_member(member: &mut EtcdMember) {
     (member.metadata.annotations, member.metadata.owner_references) = (None, None);
     member.status = member.status.take().map(|status| {
@@ -143,6 +157,9 @@ fn trim_member(member: &mut EtcdMember) {
             backup_owner: status.backup_owner,
             raft_term: status.raft_term,
             role: status.role,
+            db_size: status.db_size,
+            db_size_in_use: status.db_size_in_use,
+            follows_defragmentation_schedule: status.follows_defragmentation_schedule,
             cluster_id: status.cluster_id,
             last_restoration: status.last_restoration,
             ..EtcdMemberStatus::default()

@@ -2,6 +2,8 @@
 
 mod compaction;
 mod copies;
+mod defragmentation;
+mod jobs;
 mod lifecycle;
 mod maintenance;
 mod recovery;

@@ -1,0 +1,191 @@
+//! Whether an Etcd gets a task that defragments it. Pure.
+
+use api::{
+    conditions::{all_members_ready, ready, task::SUCCEEDED},
+    defragmentation::{MIN_GAIN_BYTES, MIN_GAIN_PERCENT, reason},
+    quantity,
+    v1alpha1::{
+        AutomaticDefragmentation, Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, MemberRole, TaskState,
+        find_condition,
+    },
+};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use operator::children::is_controlled_by;
+
+use crate::status::lifecycle;
+
+/// The conditions of the Etcd without which a task would be rejected.
+pub(super) const NEEDED_CONDITIONS: [&str; 2] = [ready::TYPE, all_members_ready::TYPE];
+/// No task is created later than this after a scheduled time, which users choose for its low load.
+const STARTING_DEADLINE: SignedDuration = SignedDuration::from_hours(2);
+/// The pause after a scheduled task has failed. It doubles with each further failure.
+const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
+/// The pause before sizes cause another task, since they may be stale. It grows like [`RETRY_DELAY`].
+const THRESHOLD_DELAY: SignedDuration = SignedDuration::from_hours(1);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// Nothing, until this time or a change.
+    Wait(Option<Timestamp>),
+    /// Write this to the status of the Etcd.
+    Record(AutomaticDefragmentation),
+    /// Create a task, in place of the finished one. The steward compares `min_reclaimable` with the true sizes, and so skips
+    /// the members that were defragmented before.
+    Start {
+        record: AutomaticDefragmentation,
+        min_reclaimable: u64,
+    },
+}
+
+/// `task` is the one with the name of the Etcd's automatic task.
+pub(super) fn decide(
+    etcd: &Etcd,
+    members: &[EtcdMemberStatus],
+    task: Option<&EtcdOpsTask>,
+    now: Timestamp,
+) -> Decision {
+    // The etcd-controller reports an invalid spec.
+    let Ok(schedule) = etcd.spec.etcd.defragmentation_schedule() else {
+        return Decision::Wait(None);
+    };
+    let next = schedule.next_after(now);
+    let wait_until = |time| Decision::Wait(next.into_iter().chain([time]).min());
+    let mut record = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.defragmentation.clone())
+        .unwrap_or_default();
+    if task.is_some_and(|task| !lifecycle::is_finished(task) || !is_controlled_by(task, etcd)) {
+        return Decision::Wait(next);
+    }
+    if record.state == Some(TaskState::InProgress) {
+        return Decision::Record(ended(record, task, now));
+    }
+    if !is_healthy(etcd) {
+        return Decision::Wait(None);
+    }
+    let sizes = sizes(members);
+    if let Some(due) = schedule
+        .last_until(now)
+        .filter(|due| now.duration_since(*due) < STARTING_DEADLINE)
+    {
+        let handled = record
+            .last_schedule_time
+            .as_ref()
+            .or(etcd.metadata.creation_timestamp.as_ref());
+        if handled.is_none_or(|handled| handled.0.as_second() < due.as_second()) {
+            (record.last_schedule_time, record.failures) = (Some(Time(due)), None);
+            return by_schedule(record, &sizes, now);
+        }
+        if record.failures.is_some() && record.reason.as_deref() == Some(reason::SCHEDULED) {
+            return match pause_end(&record, RETRY_DELAY, now) {
+                Some(time) => wait_until(time),
+                None => by_schedule(record, &sizes, now),
+            };
+        }
+    }
+    let threshold = etcd.spec.defragmentation_threshold().unwrap_or(0);
+    if threshold == 0 || sizes.iter().all(|size| size.reclaimable < threshold) {
+        return Decision::Wait(next);
+    }
+    match pause_end(&record, THRESHOLD_DELAY, now) {
+        Some(time) => wait_until(time),
+        // Members that are close to the threshold would otherwise each need a task of their own.
+        None => start(record, reason::THRESHOLD_REACHED, threshold / 2, now),
+    }
+}
+
+fn is_healthy(etcd: &Etcd) -> bool {
+    let is_true = |type_| etcd.condition(type_).is_some_and(Condition::is_true);
+    etcd.spec.replicas > 0
+        && etcd.metadata.deletion_timestamp.is_none()
+        && etcd.recovery().is_none()
+        && NEEDED_CONDITIONS.into_iter().all(is_true)
+}
+
+/// The database file of a member, in bytes.
+struct DbSize {
+    total: u64,
+    reclaimable: u64,
+}
+
+/// Empty while the leader's steward is one that follows the schedule itself.
+fn sizes(members: &[EtcdMemberStatus]) -> Vec<DbSize> {
+    let schedules = |member: &EtcdMemberStatus| {
+        member.follows_defragmentation_schedule != Some(false) && member.role != Some(MemberRole::Follower)
+    };
+    if members.iter().any(schedules) {
+        return Vec::new();
+    }
+    let size = |member: &EtcdMemberStatus| {
+        let total = quantity::bytes(member.db_size.as_ref()?).ok()?;
+        let in_use = quantity::bytes(member.db_size_in_use.as_ref()?).ok()?;
+        Some(DbSize {
+            total,
+            reclaimable: total.saturating_sub(in_use),
+        })
+    };
+    members.iter().filter_map(size).collect()
+}
+
+fn by_schedule(record: AutomaticDefragmentation, sizes: &[DbSize], now: Timestamp) -> Decision {
+    let min_gain = |size: &DbSize| (size.total / 100 * MIN_GAIN_PERCENT).max(MIN_GAIN_BYTES);
+    match sizes
+        .iter()
+        .filter(|size| size.reclaimable >= min_gain(size))
+        .map(min_gain)
+        .min()
+    {
+        Some(min_reclaimable) => start(record, reason::SCHEDULED, min_reclaimable, now),
+        None => Decision::Record(AutomaticDefragmentation {
+            failures: None,
+            ..record
+        }),
+    }
+}
+
+fn start(
+    mut record: AutomaticDefragmentation,
+    reason: &str,
+    min_reclaimable: u64,
+    now: Timestamp,
+) -> Decision {
+    (record.state, record.last_transition_time) = (Some(TaskState::InProgress), Some(Time(now)));
+    (record.reason, record.message) = (Some(reason.to_owned()), None);
+    Decision::Start {
+        record,
+        min_reclaimable,
+    }
+}
+
+/// The record with the outcome of its task. One that somebody has deleted to stop it isn't repeated as a failure.
+fn ended(
+    mut record: AutomaticDefragmentation,
+    task: Option<&EtcdOpsTask>,
+    now: Timestamp,
+) -> AutomaticDefragmentation {
+    let state = task.and_then(lifecycle::state);
+    let outcome = task.and_then(|task| find_condition(&task.status.as_ref()?.conditions, SUCCEEDED));
+    let message = outcome.map_or("the task was deleted before its end", |outcome| &outcome.message);
+    let has_failed = state.is_some_and(|state| *state != TaskState::Succeeded);
+    record.failures = has_failed.then(|| record.failures.unwrap_or(0).saturating_add(1));
+    record.state = Some(state.cloned().unwrap_or(TaskState::Failed));
+    (record.message, record.last_transition_time) = (Some(format!("{message:.1000}")), Some(Time(now)));
+    record
+}
+
+/// When the pause after the last task ends, unless it is over.
+fn pause_end(record: &AutomaticDefragmentation, first: SignedDuration, now: Timestamp) -> Option<Timestamp> {
+    let doublings = record.failures.unwrap_or(0).clamp(1, 5) - 1;
+    let end = record
+        .last_transition_time
+        .as_ref()?
+        .0
+        .checked_add(first * (1_i32 << doublings))
+        .ok()?;
+    (now < end).then_some(end)
+}
+
+#[cfg(test)]
+mod tests;
