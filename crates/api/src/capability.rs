@@ -19,6 +19,8 @@ pub enum Capability {
     Recover,
     /// Its image has the command `prune`, and `compact` takes `--etcd-uid` and `--verify`.
     JobsByEtcdUid,
+    /// Leaves `defragmentationSchedule` to the opstask-controller.
+    DefragmentByTask,
 }
 
 impl Capability {
@@ -34,7 +36,7 @@ impl Capability {
 
     /// The names that a steward of this release reports.
     pub fn reported() -> Vec<String> {
-        let all = Self::UNREPORTED.iter();
+        let all = Self::UNREPORTED.iter().chain(&[Self::DefragmentByTask]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
 
@@ -47,6 +49,7 @@ impl Capability {
             Self::Downgrade => "Downgrade",
             Self::Recover => "Recover",
             Self::JobsByEtcdUid => "JobsByEtcdUID",
+            Self::DefragmentByTask => "DefragmentByTask",
         }
     }
 

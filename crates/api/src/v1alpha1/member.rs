@@ -174,10 +174,6 @@ pub struct EtcdMemberStatus {
     /// The last defragmentation of this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_defragmentation: Option<Defragmentation>,
-    /// False if the steward leaves `defragmentationSchedule` to the opstask-controller. Those before 0.2.0 report nothing,
-    /// and follow it themselves.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub follows_defragmentation_schedule: Option<bool>,
     /// Volumes of other members that were mounted here by mistake.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(

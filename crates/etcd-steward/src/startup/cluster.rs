@@ -46,9 +46,6 @@ pub(super) fn spawn(
         .kubernetes
         .is_none()
         .then(|| config.defragmentation_schedule());
-    context
-        .status
-        .update(|status| status.follows_defragmentation_schedule = Some(schedule.is_some()));
     let scheduler = MaintenanceScheduler {
         context: context.clone(),
         maintenance: maintenance.clone(),

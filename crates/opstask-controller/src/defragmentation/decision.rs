@@ -1,6 +1,7 @@
 //! Whether an Etcd gets a task that defragments it. Pure.
 
 use api::{
+    capability::Capability,
     conditions::{all_members_ready, ready, task::SUCCEEDED},
     defragmentation::{MIN_GAIN_BYTES, MIN_GAIN_PERCENT, reason},
     quantity,
@@ -113,7 +114,7 @@ struct DbSize {
 /// Empty while the leader's steward is one that follows the schedule itself.
 fn sizes(members: &[EtcdMemberStatus]) -> Vec<DbSize> {
     let schedules = |member: &EtcdMemberStatus| {
-        member.follows_defragmentation_schedule != Some(false) && member.role != Some(MemberRole::Follower)
+        member.lacks(Capability::DefragmentByTask) && member.role != Some(MemberRole::Follower)
     };
     if members.iter().any(schedules) {
         return Vec::new();

@@ -199,11 +199,6 @@ spec:
                 description: Version of etcd that runs.
                 maxLength: 64
                 type: string
-              followsDefragmentationSchedule:
-                description: >-
-                  False if the steward leaves `defragmentationSchedule` to the
-                  opstask-controller. Those before 0.2.0 report nothing, and follow it themselves.
-                type: boolean
               id:
                 description: ID of the member in etcd, in hexadecimal.
                 maxLength: 16
@@ -236,11 +231,11 @@ spec:
                     description: Size of the database before.
                     x-kubernetes-int-or-string: true
                   message:
-                    description: What was reclaimed, or why it failed.
+                    description: Why it was done or failed, in a sentence.
                     maxLength: 4096
                     type: string
                   reason:
-                    description: "Why it was done: `Requested`, `Scheduled`, `ThresholdReached`, `NearQuota`, `NoSpace` or `External`."
+                    description: Why it was done or failed, as one word.
                     maxLength: 1024
                     type: string
                   startTime:

@@ -26,7 +26,9 @@ impl Cluster {
             }),
             db_size: Some(quantity::from_bytes(2000 << 20)),
             db_size_in_use: Some(quantity::from_bytes((2000 - reclaimable) << 20)),
-            follows_defragmentation_schedule: Some(false),
+            capabilities: Capability::reported(),
+            etcd_version: Some("3.6.6".to_owned()),
+            peer_tls_enabled: Some(false),
             ..EtcdMemberStatus::default()
         };
         Self {
@@ -126,7 +128,7 @@ fn a_single_member_is_defragmented_by_size_only_on_request() {
 fn the_schedule_is_left_to_an_old_steward_that_leads() {
     for (old, expected) in [(0, ""), (1, "Scheduled")] {
         let mut cluster = Cluster::new(&[500, 500, 500]);
-        cluster.members[old].follows_defragmentation_schedule = None;
+        cluster.members[old].capabilities.clear();
         assert_eq!(cluster.at("03:00", "Succeeded"), expected);
         // The defragmentation moves the leadership.
         cluster.members[0].role = Some(MemberRole::Follower);
