@@ -2,6 +2,7 @@
 //! over `Read`, `Write` and files, with memory that doesn't grow with the data.
 
 pub mod assemble;
+pub mod auth;
 pub mod bolt;
 pub mod chain;
 pub mod checksum;
@@ -11,6 +12,7 @@ pub mod compression;
 pub mod delta;
 pub mod dump;
 pub mod full;
+mod history;
 mod keep_index;
 mod key_hash;
 pub mod mvcc;

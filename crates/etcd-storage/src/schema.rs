@@ -22,6 +22,7 @@ use crate::{
 /// Names of buckets.
 pub(crate) mod bucket {
     pub(crate) const ALARM: &[u8] = b"alarm";
+    pub(crate) const AUTH: &[u8] = b"auth";
     pub(crate) const CLUSTER: &[u8] = b"cluster";
     pub(crate) const KEY: &[u8] = b"key";
     pub(crate) const LEASE: &[u8] = b"lease";
@@ -138,7 +139,7 @@ impl DbInfo {
     }
 
     /// Revision up to which the history is compacted, or will be when etcd starts; 0 for none.
-    pub(crate) fn compact_revision(&self) -> i64 {
+    pub fn compact_revision(&self) -> i64 {
         self.finished_compact.max(self.scheduled_compact)
     }
 

@@ -68,6 +68,25 @@ impl<'a> Cursor<'a> {
         self.next_entry_with(&mut |_| Ok(()))
     }
 
+    /// Skips the leaf pages before the one in which `key` would be. The cursor must be new.
+    pub(crate) fn skip_to_leaf_of(&mut self, key: &[u8]) -> Result<(), Error> {
+        self.enter_root(&mut |_| Ok(()))?;
+        while let Some(frame) = self.stack.last_mut()
+            && frame.header.flags == BRANCH_PAGE
+        {
+            let is_before =
+                |index: &u16| branch_element(&frame.page, *index).is_some_and(|(first, _)| first <= key);
+            let index = (0..frame.header.count).rfind(is_before).unwrap_or(0);
+            let (_, child) = branch_element(&frame.page, index).ok_or(Error::Page {
+                page: frame.header.id,
+                what: ELEMENT_OVER_END,
+            })?;
+            frame.next = index + 1;
+            self.descend(child, &mut |_| Ok(()))?;
+        }
+        Ok(())
+    }
+
     /// As [`Cursor::next_entry`], but calls `visit` with the header of every page run on the way.
     pub(super) fn next_entry_with(
         &mut self,

@@ -1,5 +1,5 @@
-//! The database of a data directory from which etcd can't start because its log or its `.snap` file is damaged. The
-//! database may be intact all the same, and have newer writes than any backup.
+//! The database of a data directory whose etcd has stopped, or can't start because its log or its `.snap` file is
+//! damaged. The database may have newer writes than any backup.
 
 use std::{
     fs::File,
@@ -15,9 +15,12 @@ use std::{
 use super::{Rejection, exists, open, unreadable};
 use crate::{
     bolt::Db,
+    checksum::Sha256,
     cluster::Id,
     compression::Compression,
+    delta::Event,
     full::{self, IntegrityOverrides, Scanner},
+    history,
     object::{Chain, Object},
     safe_path::SafePath,
     schema::DbInfo,
@@ -118,6 +121,39 @@ impl StoredDatabase {
             path,
             lock: Arc::new(lock),
         })
+    }
+
+    pub fn info(&self) -> io::Result<DbInfo> {
+        DbInfo::read(&self.db()?).map_err(io::Error::other)
+    }
+
+    /// Calls `each` with the events from revision `first` on, as far as they aren't compacted. They have no times.
+    pub fn for_each_event<E: From<io::Error>>(
+        &self,
+        first: i64,
+        each: impl FnMut(Event) -> Result<(), E>,
+    ) -> Result<(), E> {
+        history::for_each_event(&self.db()?, first, each)
+    }
+
+    /// Calls `each` with the chunks of a full snapshot as etcd sends it: the pages, and then their SHA-256.
+    pub fn for_each_chunk(&self, mut each: impl FnMut(Vec<u8>) -> io::Result<()>) -> io::Result<()> {
+        const CHUNK_BYTES: u64 = 256 << 10;
+        let db = self.db()?;
+        let mut pages = self.path.open()?.take(db.page_count() * db.page_size() as u64);
+        let mut hash = Sha256::default();
+        loop {
+            let mut chunk = Vec::new();
+            if pages.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0 {
+                return each(hash.finish().0.to_vec());
+            }
+            hash.update(&chunk);
+            each(chunk)?;
+        }
+    }
+
+    fn db(&self) -> io::Result<Db> {
+        Db::from_file(self.path.open()?).map_err(io::Error::other)
     }
 
     /// The database as a chain of its own. `read` counts the bytes that are read. It has no checksum, so a restore has to
