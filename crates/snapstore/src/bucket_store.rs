@@ -47,6 +47,10 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
         &self.location.url
     }
 
+    fn check_credentials(&self) -> Result<()> {
+        self.clients.check()
+    }
+
     async fn list(&self) -> Result<Vec<ListedObject>> {
         let client = self.clients.get()?;
         client.list(&self.location).await

@@ -124,6 +124,11 @@ pub async fn copy(
         Some(wait) => wait::for_final(source, wait, &observer).await?,
         None => source.list().await?,
     };
+    let listed = if options.for_new_etcd {
+        wait::for_manifests(source, listed).await?
+    } else {
+        listed
+    };
     let mut listing = listed.clone();
     let mut summary = CopySummary::default();
     // Each further pass has one snapshot less.

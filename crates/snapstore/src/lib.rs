@@ -13,6 +13,7 @@ pub mod chain;
 mod config;
 pub mod copy;
 mod credentials;
+mod deferred;
 mod digest;
 mod error;
 mod gcs;

@@ -48,7 +48,7 @@ impl StoredSnapshot {
 }
 
 /// A snapshot that is older and has no manifest won't get one.
-const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
+pub(crate) const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Every snapshot ends with a SHA-256.
 const HASH_SIZE: u64 = 32;

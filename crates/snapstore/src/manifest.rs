@@ -11,6 +11,7 @@ mod tests;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
+use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -60,9 +61,16 @@ pub struct SnapshotMetadata {
     /// Hash of the member's etcd configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_hash: Option<String>,
-    /// Whether authentication is enabled. The users are in the data.
+    /// Whether the steward had a password for etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<bool>,
+    /// The cluster's authentication when the snapshot was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth_state: Option<AuthState>,
+    /// Whether the users and roles in a full snapshot may be older than `auth_state`: it was compacted from a chain
+    /// during which they changed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub auth_outdated: bool,
     /// Number of keys at the last revision. Only of full snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
@@ -81,6 +89,13 @@ pub struct SnapshotMetadata {
     /// An event of the last revision. Only of full snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_event: Option<LastEvent>,
+}
+
+impl SnapshotMetadata {
+    /// The authentication in the database of a full snapshot, if that is known.
+    pub fn stored_auth(&self) -> Option<AuthState> {
+        self.auth_state.filter(|_| !self.auth_outdated)
+    }
 }
 
 /// An event of a snapshot's last revision. A cluster that has the same event at that revision has the

@@ -6,6 +6,7 @@ use crate::{
     azure,
     bucket_store::BucketStore,
     config::{Provider, StoreConfig},
+    deferred::DeferredStore,
     error::Result,
     gcs,
     local::LocalStore,
@@ -26,6 +27,15 @@ impl StoreConfig {
     /// The same for a store whose snapshots get no manifests.
     pub fn open_without_manifests(&self) -> Result<SnapshotStore> {
         Ok(SnapshotStore::without_manifests(self.open_objects()?))
+    }
+
+    /// Opens the store for a process that has other work too. If credentials or signing keys can't be used, calls of
+    /// the store fail until they are corrected.
+    pub fn open_deferred(&self, signing: &Signing) -> SnapshotStore {
+        let objects = self
+            .open_objects()
+            .unwrap_or_else(|_| Arc::new(DeferredStore::new(self, Self::open_objects)));
+        SnapshotStore::new(objects, Keyring::new(signing))
     }
 
     fn open_objects(&self) -> Result<Arc<dyn ObjectStore>> {

@@ -82,6 +82,15 @@ impl<T> Reloading<T> {
         })
     }
 
+    /// Fails if no client can be built from the current files.
+    pub(crate) fn check(&self) -> Result<()> {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.1.is_some() && current.0 == Fingerprint::take(&self.paths) {
+            return Ok(());
+        }
+        (self.build)().map(drop)
+    }
+
     /// The client for the current files. If they can't be used, the previous client stays: the files may be
     /// incomplete, and old credentials often remain valid for a while.
     pub(crate) fn get(&self) -> Result<Arc<T>> {

@@ -81,6 +81,12 @@ impl SnapshotStore {
         self.objects.location()
     }
 
+    /// Fails if the files with the credentials or the signing keys can't be used as they are now. Makes no request.
+    pub fn check_secrets(&self) -> Result<()> {
+        self.objects.check_credentials()?;
+        self.keyring.keys().map(drop)
+    }
+
     /// What is in the store, see [`ObjectStore::list`].
     pub async fn list(&self) -> Result<Listing> {
         let mut listing = Listing::classify(self.objects.list().await?);

@@ -23,6 +23,11 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// For messages: `s3://bucket/prefix`. Holds no secret.
     fn location(&self) -> &str;
 
+    /// Fails if the credential files can't be used as they are now. Calls may still work with earlier ones.
+    fn check_credentials(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// All objects below `v1/` and `v2/` of the prefix, and none of neighboring prefixes. An error says
     /// nothing about what is there: *unknown* is not *empty*.
     async fn list(&self) -> Result<Vec<ListedObject>>;

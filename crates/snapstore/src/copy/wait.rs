@@ -1,6 +1,6 @@
-//! Waits for the final snapshot of a cluster that is being deleted or moved.
+//! Waits for the final snapshot of a cluster that is being deleted or moved, and for manifests that are on their way.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -11,10 +11,13 @@ use tracing::warn;
 use super::{CopyEvent, Observer};
 use crate::{
     error::{Error, ErrorKind, Result},
-    listing::{Listing, StoredSnapshot, UnknownObject},
+    listing::{Listing, MANIFEST_TIMEOUT, StoredSnapshot, UnknownObject},
     name::SnapshotName,
     snapshot_store::SnapshotStore,
 };
+
+/// Time between listings while a manifest is expected.
+const MANIFEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How to wait for a final snapshot.
 #[derive(Debug, Clone)]
@@ -67,6 +70,35 @@ pub(super) async fn for_final(
             None => tokio::time::sleep_until(next).await,
         }
     }
+}
+
+/// Waits until the new snapshots at the end of `listing` have their manifests, or are too old to get any. A copy
+/// without its manifest has no signature. Snapshots that appear meanwhile are left out, or a busy cluster could keep
+/// the copy waiting.
+pub(super) async fn for_manifests(source: &SnapshotStore, mut listing: Listing) -> Result<Listing> {
+    let names: HashSet<_> = listing.stored().map(|stored| stored.name.clone()).collect();
+    let deadline = Instant::now() + MANIFEST_TIMEOUT.unsigned_abs();
+    while expects_manifest(&listing) && Instant::now() < deadline {
+        tokio::time::sleep(MANIFEST_INTERVAL).await;
+        listing = source.list().await?;
+        listing.snapshots.retain(|stored| names.contains(&stored.name));
+        listing
+            .awaiting_manifest
+            .retain(|stored| names.contains(&stored.name));
+    }
+    Ok(listing)
+}
+
+/// Whether the newest full snapshot or the newest delta was stored a moment ago, and lacks the manifest that others have.
+fn expects_manifest(listing: &Listing) -> bool {
+    let mut separated = listing.clone();
+    if listing.snapshots.iter().any(|stored| stored.manifest.is_some()) {
+        separated.separate_awaiting_manifest(Timestamp::now());
+    }
+    separated.awaiting_manifest.iter().any(|new| {
+        let is_later = |other: &StoredSnapshot| other.name.kind == new.name.kind && other.name > new.name;
+        !separated.snapshots.iter().any(is_later)
+    })
 }
 
 fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> Result<Listing> {

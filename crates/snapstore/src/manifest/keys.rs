@@ -128,22 +128,22 @@ impl fmt::Debug for Key {
 impl Keyring {
     /// Fails if the keys can't be used.
     pub fn open(signing: &Signing) -> Result<Self> {
+        let keyring = Self::new(signing);
+        keyring.keys()?;
+        Ok(keyring)
+    }
+
+    /// Doesn't read the keys yet.
+    pub(crate) fn new(signing: &Signing) -> Self {
         let by_default = if signing.keys.is_some() {
             SignaturePolicy::Required
         } else {
             SignaturePolicy::IfPresent
         };
-        let keyring = Self {
+        Self {
             folder: signing.keys.clone(),
             signatures: signing.signatures.unwrap_or(by_default),
-        };
-        if keyring.folder.is_none() && keyring.signatures == SignaturePolicy::Required {
-            return Err(invalid(
-                "signatures are required, but no folder of signing keys is given",
-            ));
         }
-        keyring.keys()?;
-        Ok(keyring)
     }
 
     pub fn signatures(&self) -> SignaturePolicy {
@@ -153,6 +153,11 @@ impl Keyring {
     /// All keys sorted by ID. The last one signs. Fails if there are none but signatures are verified.
     pub(crate) fn keys(&self) -> Result<Vec<Key>> {
         let Some(folder) = &self.folder else {
+            if self.signatures == SignaturePolicy::Required {
+                return Err(invalid(
+                    "signatures are required, but no folder of signing keys is given",
+                ));
+            }
             return Ok(Vec::new());
         };
         let unreadable = |error: io::Error| {

@@ -394,3 +394,29 @@ async fn a_missing_source_is_an_error() {
     let (result, _) = copied(&missing, &store(&to), CopyOptions::default()).await;
     assert_eq!(result.unwrap_err().kind(), ErrorKind::BucketNotFound);
 }
+
+#[tokio::test]
+async fn a_copy_waits_for_the_manifest_of_the_newest_snapshot() {
+    let (from, to) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let [source, target] = [&from, &to].map(|folder| {
+        let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+        config.open(&snapstore::manifest::Signing::default()).unwrap()
+    });
+    for name in ["Full-00000000-00000005-100", "Incr-00000006-00000007-101"].map(name) {
+        let body = snapstore::Body::from_bytes(snapshot(&name, 10));
+        source.put(&name, body).await.unwrap();
+    }
+    let manifest = "v2/Manifest-Incr-00000006-00000007-101";
+    let (late, aside) = (from.path().join(manifest), from.path().join("aside"));
+    std::fs::rename(&late, &aside).unwrap();
+    let options = CopyOptions {
+        for_new_etcd: true,
+        ..CopyOptions::default()
+    };
+    let (copied, ()) = tokio::join!(copy(&source, &target, &options, quiet()), async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        std::fs::rename(&aside, &late).unwrap();
+    });
+    assert_eq!(copied.unwrap().snapshots, 2);
+    assert!(to.path().join(manifest).exists());
+}
