@@ -208,6 +208,7 @@ pub mod member {
     /// Of a restoration: no member of a cluster that had formed had data left.
     pub const ALL_DATA_LOST: &str = "AllDataLost";
     pub const VALIDATING: &str = "Validating";
+    pub const AUTHENTICATION_LOST: &str = "AuthenticationLost";
     pub const WAITING_TO_JOIN: &str = "WaitingToJoin";
     pub const CHAIN_DAMAGED: &str = "ChainDamaged";
     pub const CHAIN_UNREADABLE: &str = "ChainUnreadable";

@@ -32,6 +32,9 @@ pub const POD_NAME_ENV: &str = "POD_NAME";
 /// the configuration names it already.
 pub const STORE_SECRET_ENV: &str = "STORE_SECRET";
 
+/// The same with the pod's limit of ephemeral storage in bytes. Set only if the scratch space counts towards it.
+pub const EPHEMERAL_STORAGE_LIMIT_ENV: &str = "EPHEMERAL_STORAGE_LIMIT";
+
 /// Says which store this is, to compare what an Etcd wants with what a steward has. `None`: backups are off.
 /// With another Secret it may be another store, because the account or the endpoint can be in there. The text has
 /// to stay the same in later versions: until its pod is replaced, a steward may be older than the controller.

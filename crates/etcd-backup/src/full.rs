@@ -3,22 +3,27 @@
 
 use std::{
     fs::File,
-    io::{self, BufWriter, Write as _},
+    io::{self, BufWriter, Write},
     iter,
     path::Path,
+    sync::Arc,
 };
 
 use etcd_client::Client;
 use etcd_storage::{
     compression::{Compression, Encoder},
     full::{self, FullSummary, Scanner},
+    validate::StoredDatabase,
 };
+use indicatif::HumanBytes;
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
 use tracing::instrument;
 
 use crate::etcd::{CALL_TIMEOUT, EtcdError, call};
 
+/// What the names of the temporary files begin with.
+pub const SPOOL_PREFIX: &str = "full-";
 /// More threads for the compression would take CPU time from the etcd on the same node.
 const COMPRESSION_THREADS: usize = 2;
 /// Messages of etcd's stream that may wait for the compression.
@@ -33,6 +38,8 @@ pub enum FullError {
     /// The folder for temporary files can't be used.
     #[error("scratch space: {0}")]
     Scratch(#[from] io::Error),
+    #[error("read etcd's database: {0}")]
+    Database(#[source] io::Error),
     #[error("the snapshot that etcd sent is damaged: {0}")]
     Damaged(#[from] full::Error),
 }
@@ -59,22 +66,16 @@ pub struct SpooledSnapshot {
     pub summary: FullSummary,
 }
 
-/// Takes a snapshot of the etcd that `client` is connected to.
+/// Takes a snapshot of the etcd that `client` is connected to. `limit`: the most bytes that it may take in `temp`.
 #[instrument(name = "fetch", skip_all)]
 pub async fn fetch(
     mut client: Client,
     compression: Compression,
     temp: &Path,
+    limit: Option<u64>,
 ) -> Result<SpooledSnapshot, FullError> {
-    std::fs::create_dir_all(temp)?;
-    let file = tempfile::Builder::new().prefix("full-").tempfile_in(temp)?;
-    let mut stream = call("start a snapshot", CALL_TIMEOUT, client.snapshot()).await?;
-    let (chunks, mut received) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
-    let sink = file.reopen()?;
-    let spool = tokio::task::spawn_blocking(move || {
-        spool(iter::from_fn(|| received.blocking_recv()), sink, compression)
-    });
-    let forwarded = async {
+    let send = |chunks: mpsc::Sender<Vec<u8>>| async move {
+        let mut stream = call("start a snapshot", CALL_TIMEOUT, client.snapshot()).await?;
         loop {
             let message = stream.message().await.map_err(|source| EtcdError::Call {
                 call: "read the snapshot",
@@ -87,22 +88,91 @@ pub async fn fetch(
                 None => return Ok(()),
             }
         }
-    }
-    .await;
-    drop(chunks);
+    };
+    spool_from(send, compression, temp, limit).await
+}
+
+/// Like [`fetch`], from the database of an etcd that has stopped.
+pub async fn read(
+    database: Arc<StoredDatabase>,
+    compression: Compression,
+    temp: &Path,
+    limit: Option<u64>,
+) -> Result<SpooledSnapshot, FullError> {
+    let send = |chunks: mpsc::Sender<Vec<u8>>| async move {
+        // The reader ends when this future is dropped, and so gives the database back to etcd.
+        let weak = chunks.downgrade();
+        let reader = tokio::task::spawn_blocking(move || {
+            database.for_each_chunk(|chunk| {
+                let sent = weak.upgrade().and_then(|chunks| chunks.blocking_send(chunk).ok());
+                sent.ok_or_else(|| io::ErrorKind::BrokenPipe.into())
+            })
+        });
+        match reader.await.map_err(io::Error::other)? {
+            Err(error) if !chunks.is_closed() => Err(FullError::Database(error)),
+            _ => Ok(()),
+        }
+    };
+    spool_from(send, compression, temp, limit).await
+}
+
+async fn spool_from<F: Future<Output = Result<(), FullError>>>(
+    send: impl FnOnce(mpsc::Sender<Vec<u8>>) -> F,
+    compression: Compression,
+    temp: &Path,
+    limit: Option<u64>,
+) -> Result<SpooledSnapshot, FullError> {
+    std::fs::create_dir_all(temp)?;
+    let file = tempfile::Builder::new().prefix(SPOOL_PREFIX).tempfile_in(temp)?;
+    let (chunks, mut received) = mpsc::channel(MAX_QUEUED_CHUNKS);
+    let sink = LimitedFile {
+        file: file.reopen()?,
+        written: 0,
+        limit: limit.unwrap_or(u64::MAX),
+    };
+    let spool = tokio::task::spawn_blocking(move || {
+        spool(iter::from_fn(|| received.blocking_recv()), sink, compression)
+    });
+    let sent = send(chunks).await;
     let spooled = spool.await.map_err(|error| io::Error::other(error.to_string()))?;
     // If the stream broke off, that explains whatever the check found.
-    forwarded.map_err(FullError::Etcd)?;
+    sent?;
     Ok(SpooledSnapshot {
         file,
         summary: spooled?,
     })
 }
 
+/// A file that doesn't grow beyond `limit` bytes.
+struct LimitedFile {
+    file: File,
+    written: u64,
+    limit: u64,
+}
+
+impl Write for LimitedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.written + bytes.len() as u64 > self.limit {
+            let cause = format!(
+                "the compressed snapshot needs more than {}",
+                HumanBytes(self.limit)
+            );
+            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, cause));
+        }
+        let count = self.file.write(bytes)?;
+        self.written += count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
 /// Checks, compresses and writes a snapshot as etcd sends it.
 pub fn spool(
     chunks: impl IntoIterator<Item = Vec<u8>>,
-    sink: File,
+    sink: impl Write,
     compression: Compression,
 ) -> Result<FullSummary, FullError> {
     let mut scanner = Scanner::new();

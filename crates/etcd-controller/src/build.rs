@@ -6,6 +6,7 @@ pub mod members;
 pub mod pod;
 mod pod_defaults;
 pub mod rbac;
+mod scratch;
 pub mod services;
 pub mod stateful_set;
 
@@ -56,7 +57,7 @@ pub fn build(cluster: &ValidatedCluster, plan: &Plan) -> Result<Objects, EncodeE
         role_binding: rbac::role_binding(cluster),
         config_map: pod_defaults::record(cluster, config::planned_config_map(cluster, plan)?),
         peer_service: services::peer(cluster),
-        client_service: services::client(cluster),
+        client_service: services::client(cluster, plan),
         disruption_budget: disruption_budget::disruption_budget(cluster, plan),
         leases: (0..plan.replicas)
             .map(|ordinal| members::lease(cluster, plan, ordinal))

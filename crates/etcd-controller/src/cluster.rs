@@ -102,6 +102,7 @@ pub struct Plan {
     pub voters: u32,
     /// The ordinal of the member that scaling in removes.
     pub leaving: Option<u32>,
+    pub client_endpoints: ClientEndpoints,
     /// The image of etcd in the pod template.
     pub etcd_image: String,
     /// Size of the volumes that the StatefulSet creates, in bytes.
@@ -117,11 +118,25 @@ impl Plan {
             replicas: cluster.wanted_replicas,
             voters: cluster.wanted_replicas,
             leaving: None,
+            client_endpoints: if cluster.wants_members() {
+                ClientEndpoints::Ready
+            } else {
+                ClientEndpoints::None
+            },
             etcd_image: cluster.images.etcd.clone(),
             capacity: cluster.volume.capacity,
             member_objects: MemberObjects::default(),
         }
     }
+}
+
+/// The pods to which the client Service leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientEndpoints {
+    None,
+    Ready,
+    /// Also those that aren't ready.
+    All,
 }
 
 /// The kinds of objects in which members report. The feature gate `EtcdMember` chooses them.

@@ -5,6 +5,7 @@
 //! or convert data, and it enlarges and deletes claims.
 
 mod capabilities;
+mod endpoints;
 mod resize;
 mod scaling;
 pub(crate) mod snapshot;
@@ -52,6 +53,7 @@ pub(crate) async fn plan(
     };
 
     let mut progress = scale(ctx, attempts, etcd, cluster, &mut plan).await?;
+    endpoints::keep_clients_connected(ctx, etcd, cluster, &mut plan).await?;
     // Without members, TLS is switched when the cluster wakes up.
     if plan.replicas > 0 && cluster.tls.peer != cluster.tls.wanted_peer {
         let waiting = capabilities::wait_for(ctx, etcd, Capability::SwitchPeerTls, "a switch of peer TLS");

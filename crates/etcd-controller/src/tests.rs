@@ -4,6 +4,7 @@ mod api_server;
 mod certificates;
 mod formed_cluster;
 mod founders;
+mod hibernation;
 mod lost_volumes;
 mod member_objects;
 mod mounts;

@@ -4,6 +4,8 @@
 //! While this member leads, `owner` runs these tasks, which share a `BackupContext`:
 //!
 //! - `snapshotter` takes full snapshots and deltas, and `upload` stores them.
+//! - `auth` has a full snapshot taken when users or roles change.
+//! - `secrets` reports credentials and signing keys that can't be used.
 //! - `verification` reads the newest chain back, and looks for lost keys.
 //! - `retention` deletes old backups, as far as both found the newer ones good.
 //! - `prefix::watch` sees whether another cluster stores its backups in the same place.
@@ -12,6 +14,7 @@
 //! The `fence` keeps a former leader from writing to the store. `chain` checks whose history stored snapshots
 //! belong to, and `findings` keeps what the tasks have learned about them.
 
+mod auth;
 mod chain;
 mod chunked_buffer;
 mod context;
@@ -24,7 +27,9 @@ mod health;
 mod owner;
 mod prefix;
 mod retention;
+pub mod scratch;
 mod secondary;
+mod secrets;
 mod settings;
 mod snapshotter;
 #[cfg(test)]
@@ -36,4 +41,5 @@ pub use self::{
     context::{BackupDependencies, SecondaryStore},
     owner::BackupOwner,
     settings::{BackupSettings, SettingsError},
+    snapshotter::OfflineSnapshots,
 };

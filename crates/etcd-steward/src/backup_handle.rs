@@ -76,7 +76,7 @@ impl BackupHandle {
     }
 
     /// Waits for [`FAILING_SNAPSHOT_TIMEOUT`], and then until snapshots of this kind fail.
-    async fn failure(&self, kind: SnapshotKind, start: Instant) -> BackupError {
+    pub(crate) async fn failure(&self, kind: SnapshotKind, start: Instant) -> BackupError {
         sleep(FAILING_SNAPSHOT_TIMEOUT).await;
         let mut state = self.state.clone();
         let has_failed = |state: &BackupState| {

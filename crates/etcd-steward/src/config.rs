@@ -8,7 +8,9 @@ use std::{
 
 use api::{
     port,
-    steward::{ClusterMember, FILE, POD_NAME_ENV, STORE_SECRET_ENV, StewardConfig, path},
+    steward::{
+        ClusterMember, EPHEMERAL_STORAGE_LIMIT_ENV, FILE, POD_NAME_ENV, STORE_SECRET_ENV, StewardConfig, path,
+    },
 };
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use service::telemetry::{LogFormat, TelemetryConfig};
@@ -41,6 +43,9 @@ pub struct Args {
     /// Scratch space for snapshots.
     #[arg(long, default_value = path::TEMP)]
     pub temp: PathBuf,
+    /// The pod's limit of ephemeral storage in bytes, if the scratch space counts towards it.
+    #[arg(long, env = EPHEMERAL_STORAGE_LIMIT_ENV)]
+    pub ephemeral_storage_limit: Option<u64>,
     /// Socket for the launcher, in the folder that it shares with the steward.
     #[arg(long, default_value = path::SOCKET)]
     pub socket: PathBuf,

@@ -5,6 +5,7 @@ mod api;
 mod authorization;
 mod error;
 mod grpc;
+mod hold;
 mod http;
 mod members;
 mod recovery;

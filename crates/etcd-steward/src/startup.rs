@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use self::{cluster::ClusterTasks, tasks::Tasks};
 use crate::{
+    backup::OfflineSnapshots,
     bootstrap::source_check::SourceChecks,
     config::{self, Args},
     etcd_config::running::RunningConfig,
@@ -70,16 +71,20 @@ pub async fn run(args: Args) -> anyhow::Result<Stopped> {
         config,
         member,
     };
-    start(&setup, &tasks).await?;
+    let offline_snapshots = start(&setup, &tasks).await?;
     tasks.finished().await?;
     Ok(if signal.is_cancelled() {
+        if let Some(snapshots) = offline_snapshots {
+            snapshots.store_last_writes().await;
+        }
         Stopped::BySignal
     } else {
         Stopped::ByChangedConfig
     })
 }
 
-async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
+/// Returns what takes snapshots after etcd has stopped, if there is a store.
+async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSnapshots>> {
     let registry = Registry::default();
     let metrics = Metrics::new(&registry);
     metrics.set_cluster_size(setup.config.cluster.members.len());
@@ -95,6 +100,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
     member::spawn(setup, &context, tasks)?;
     let ClusterTasks {
         backups,
+        offline_snapshots,
         maintenance,
         operations,
     } = cluster::spawn(setup, &context, store.clone(), tasks)?;
@@ -102,6 +108,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
     let api = Api {
         context,
         backups,
+        offline_snapshots: offline_snapshots.clone(),
         store_location: setup.store_location(),
         maintenance,
         operations,
@@ -110,7 +117,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<()> {
         registry,
     };
     api::spawn(setup, api, tasks);
-    Ok(())
+    Ok(offline_snapshots)
 }
 
 /// Cancels `shutdown` when the steward's configuration differs from `text`. etcd keeps running.

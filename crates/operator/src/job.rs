@@ -10,14 +10,14 @@ mod store;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::{labels, v1alpha1::JobsSpec};
+use api::{
+    labels,
+    v1alpha1::{JobsSpec, ScratchVolumeSpec},
+};
 use k8s_openapi::{
     api::{
         batch::v1::{Job, JobSpec},
-        core::v1::{
-            Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, ResourceRequirements, Volume,
-            VolumeMount,
-        },
+        core::v1::{Container, PodSpec, PodTemplateSpec, ResourceRequirements, VolumeMount},
     },
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
 };
@@ -48,6 +48,8 @@ pub struct StewardJob {
     /// The command, which is also the name of the container, and its flags.
     pub args: Vec<String>,
     pub stores: StoreMounts,
+    /// `None`: temporary files are in an `emptyDir`.
+    pub scratch: Option<ScratchVolumeSpec>,
     /// `None`: requests that suffice for any size of backups.
     pub resources: Option<ResourceRequirements>,
     pub as_root: bool,
@@ -121,11 +123,7 @@ impl StewardJob {
     }
 
     fn into_pod(self) -> PodSpec {
-        let scratch = Volume {
-            name: "scratch".to_owned(),
-            empty_dir: Some(EmptyDirVolumeSource::default()),
-            ..Volume::default()
-        };
+        let scratch = crate::scratch::volume("scratch", self.scratch.as_ref());
         PodSpec {
             containers: vec![self.container()],
             volumes: Some(self.stores.volumes.into_iter().chain([scratch]).collect()),

@@ -17,6 +17,7 @@ pub mod pod;
 pub mod reconcile;
 pub mod request;
 pub mod runtime;
+pub mod scratch;
 pub mod store;
 
 pub use config::Config;

@@ -118,6 +118,26 @@ impl StoreMounts {
         mounts
     }
 
+    /// The same for a pod that has to start also while a Secret, or a key in it, is missing.
+    #[must_use]
+    pub fn with_optional_secrets(mut self) -> Self {
+        for secret in self
+            .volumes
+            .iter_mut()
+            .filter_map(|volume| volume.secret.as_mut())
+        {
+            secret.optional = Some(true);
+        }
+        let sources = self
+            .env
+            .iter_mut()
+            .filter_map(|variable| variable.value_from.as_mut());
+        for key in sources.filter_map(|source| source.secret_key_ref.as_mut()) {
+            key.optional = Some(true);
+        }
+        self
+    }
+
     /// Both together.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use steward_proto::v1::{
-    CancelDowngradeRequest, EnableDowngradeRequest, ListMembersRequest, Member, MoveLeaderRequest,
-    MoveLeaderResponse, RemoveMemberRequest,
+    CancelDowngradeRequest, EnableDowngradeRequest, HoldAction, HoldEtcdRequest, HoldEtcdResponse,
+    ListMembersRequest, Member, MoveLeaderRequest, MoveLeaderResponse, RemoveMemberRequest,
 };
 
 use crate::{
@@ -25,6 +25,9 @@ pub trait MembersApi: Debug + Send + Sync {
 
     /// Removes another member than the steward's from the cluster. Returns false if the cluster doesn't list it.
     async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError>;
+
+    /// Stops the etcd of the steward's member, or lets it start again.
+    async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError>;
 
     /// Has etcd convert the data of all members for an earlier minor version, such as `3.5`. Returns the members whose
     /// data isn't converted yet.
@@ -93,6 +96,13 @@ impl MembersApi for StewardClient {
         };
         let response = self.members(target)?.remove_member(request).await;
         Ok(StewardError::answer(target, response)?.removed)
+    }
+
+    async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
+        let request = HoldEtcdRequest {
+            action: action.into(),
+        };
+        StewardError::answer(target, self.members(target)?.hold_etcd(request).await)
     }
 
     async fn enable_downgrade(&self, target: &Target, version: &str) -> Result<Vec<String>, StewardError> {

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 
 pub use backup::{
     BackupSpec, CompressionPolicy, CompressionSpec, GarbageCollectionPolicy, LeaderElectionSpec,
-    RevisionAfterRestore, SecondarySpec, SignaturePolicy, SigningSpec, SnapshotCompactionSpec,
+    RevisionAfterRestore, ScratchVolumeSpec, SecondarySpec, SignaturePolicy, SigningSpec,
+    SnapshotCompactionSpec,
 };
 pub use bootstrap::{BootstrapMember, BootstrapWithExistingClusterSpec, BootstrapWithExistingClusterStatus};
 pub use config::{

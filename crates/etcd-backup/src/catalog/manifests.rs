@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use etcd_storage::chain::{ChainPlan, SnapshotRef};
+use etcd_storage::{
+    auth::AuthState,
+    chain::{ChainPlan, SnapshotRef},
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use snapstore::{
     SnapshotStore, StoredSnapshot,
@@ -17,6 +20,8 @@ use crate::{
 };
 
 pub(super) const MAX_CONCURRENT_READS: usize = 16;
+/// Snapshots overlap, so the one with the highest revision needn't be the last one that was taken.
+const AUTH_MANIFESTS: usize = 4;
 
 /// Why [`Catalog::find_plan`] found none.
 #[derive(Debug, thiserror::Error)]
@@ -51,11 +56,39 @@ impl Catalog {
         let metadata = self.manifest(newest).map(|manifest| manifest.metadata.clone());
         let mut metadata = metadata.unwrap_or_else(|| self.cluster_metadata(chain));
         metadata.database_sha256 = None;
+        let base = self.manifest(&chain.base).map(|base| &base.metadata);
+        let manifests = chain
+            .deltas
+            .iter()
+            .chain([&chain.base])
+            .filter_map(|link| self.manifest(link));
+        metadata.auth_state = manifests
+            .filter_map(|manifest| manifest.metadata.auth_state)
+            .max();
+        metadata.auth_outdated = base.and_then(SnapshotMetadata::stored_auth) < metadata.auth_state;
         if let Some(delta) = chain.deltas.last() {
             metadata.keys = None;
             metadata.last_event = last_event_of(store, &self.0[delta.index].stored).await;
         }
         metadata
+    }
+
+    /// The authentication that the cluster had last. Snapshots that a restore leaves out count too: data of an earlier
+    /// revision needs the same protection.
+    pub async fn newest_auth(&self, store: &SnapshotStore) -> Result<Option<AuthState>, snapstore::Error> {
+        let mut described: Vec<_> = self.0.iter().collect();
+        described.retain(|entry| !entry.is_other_cluster && entry.stored.manifest.is_some());
+        described.sort_by_key(|entry| (entry.link.last, entry.link.created_on));
+        let mut newest = Vec::new();
+        for entry in described.into_iter().rev().take(AUTH_MANIFESTS) {
+            newest.extend(match &entry.manifest {
+                Some(manifest) => Some(manifest.metadata.clone()),
+                None => store.metadata(&entry.stored).await?,
+            });
+        }
+        let cluster = newest.first().and_then(|metadata| metadata.cluster_id.clone());
+        newest.retain(|metadata| metadata.cluster_id == cluster);
+        Ok(newest.iter().filter_map(|metadata| metadata.auth_state).max())
     }
 
     /// The cluster by the newest manifest there is: that of the newest snapshot may be late, or may never

@@ -32,6 +32,11 @@ pub(super) enum CliError {
     /// signed.
     #[error("snapshot {0} was stored a moment ago, and has no manifest yet: try again in a minute")]
     Unsettled(SnapshotName),
+    #[error(
+        "authentication was enabled after the full snapshot, so anybody could read the restored data: to restore it all \
+         the same, add --without-authentication, and enable it again before clients can connect"
+    )]
+    AuthenticationLost,
     #[error(transparent)]
     Engine(#[from] assemble::Error),
     #[error("{path}: {source}")]
@@ -102,6 +107,7 @@ impl CliError {
         match self {
             Self::Store(error) => error.reason(),
             Self::Plan(_) => "NotInBackups",
+            Self::AuthenticationLost => "AuthenticationLost",
             _ => match self.exit() {
                 Exit::Usage => "Usage",
                 Exit::Damaged => service::job_report::DAMAGED,
@@ -114,7 +120,7 @@ impl CliError {
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Store(error) => error.is_retryable() || error.kind() == ErrorKind::AlreadyExists,
-            Self::Plan(_) => false,
+            Self::Plan(_) | Self::AuthenticationLost => false,
             _ => self.exit() == Exit::Failed,
         }
     }

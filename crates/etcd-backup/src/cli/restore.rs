@@ -7,6 +7,7 @@ mod report;
 use std::{fs::File, path::Path, sync::Arc};
 
 use etcd_storage::{
+    auth::AuthState,
     cluster::NewCluster,
     compression::Compression,
     object::{Chain, Object, RestoreTarget},
@@ -23,7 +24,10 @@ use super::{
     interrupt::Interrupt,
     progress::ProgressBar,
 };
-use crate::catalog::{Catalog, Damage, Fallback, RestorePlan};
+use crate::{
+    auth::RestoredAuth,
+    catalog::{Catalog, Damage, Fallback, RestorePlan},
+};
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     args.cluster.check()?;
@@ -51,6 +55,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         let new = args
             .cluster
             .new_cluster(|| Ok(fingerprint::of_plan(&catalog, &plan)))?;
+        let newest_auth = catalog.newest_auth(&store).await?;
         let options = options(&args, &new.cluster, plan.target);
         match restore(&store, &catalog, &plan, options, interrupt.clone()).await {
             // The next plan does without the damaged snapshot, or says what is missing.
@@ -59,11 +64,24 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
                 let names = catalog.snapshots(&plan.chain);
                 let names = names.map(|stored| stored.name.to_string()).collect();
                 let report = RestoreReport::new(&args, new.token, names, restored?);
-                args.output.print(&report.with_losses(plan))?;
+                let auth = check_auth(&args, newest_auth)?;
+                args.output.print(&report.with_losses(plan, auth))?;
                 return Ok(Exit::Done);
             }
         }
     }
+}
+
+/// Removes the restored data again if it has lost its protection, unless the user accepts that.
+fn check_auth(args: &Args, newest: Option<AuthState>) -> Result<RestoredAuth, CliError> {
+    let failed = || CliError::io(format!("check the authentication in {}", args.data_dir.display()));
+    let data_dir = args.data_dir.canonicalize().map_err(failed())?;
+    let auth = RestoredAuth::of(AuthState::of_data_dir(&data_dir).map_err(failed())?, newest);
+    if auth == RestoredAuth::Lost && !args.without_authentication {
+        std::fs::remove_dir_all(data_dir.join("member")).map_err(failed())?;
+        return Err(CliError::AuthenticationLost);
+    }
+    Ok(auth)
 }
 
 fn options(args: &Args, cluster: &NewCluster, target: RestoreTarget) -> Options {

@@ -112,7 +112,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let catalog = Catalog::new(store.list().await?);
     let client = args.etcd.connect().await?;
     let bar = ProgressBar::spinner("reading the snapshot");
-    let spooled = full::fetch(client, args.compression, &args.temp_dir).await?;
+    let spooled = full::fetch(client, args.compression, &args.temp_dir, None).await?;
     let revision = spooled.summary.revision;
     // A restore would never choose this snapshot while the store has newer ones of another history.
     let newest = catalog.last_revision();

@@ -101,6 +101,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         // The check of a large snapshot keeps in memory what it can't write to a temporary file.
         env_var("TMPDIR", path::TEMP),
     ];
+    env.extend(super::scratch::limit_env(cluster));
     env.extend(cluster.store.env.clone());
     let store = cluster.steward.backup.store.as_ref();
     let secret = store.and_then(StoreSpec::secret_name);
@@ -213,7 +214,7 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
         ),
         empty("druid-bin", None),
         empty("druid-run", Some("Memory")),
-        empty("druid-temp", None),
+        operator::scratch::volume("druid-temp", cluster.steward.backup.scratch_volume.as_ref()),
         api_token(),
     ];
     volumes.extend(cluster.store.volumes.clone());

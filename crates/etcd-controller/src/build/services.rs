@@ -11,7 +11,7 @@ use k8s_openapi::{
 use kube::api::ObjectMeta;
 
 use super::meta;
-use crate::cluster::ValidatedCluster;
+use crate::cluster::{ClientEndpoints, Plan, ValidatedCluster};
 
 /// The headless Service. It also names pods that aren't ready: members must reach each other to form a cluster.
 pub fn peer(cluster: &ValidatedCluster) -> Service {
@@ -35,8 +35,8 @@ pub fn peer(cluster: &ValidatedCluster) -> Service {
 /// A label that no pod has: the Service leads to none.
 const NO_PODS: (&str, &str) = ("druid.gardener.cloud/hibernated", "true");
 
-/// Leads clients to the members that are ready.
-pub fn client(cluster: &ValidatedCluster) -> Service {
+/// Leads clients to the members that the plan names.
+pub fn client(cluster: &ValidatedCluster, plan: &Plan) -> Service {
     let metadata = meta(
         cluster,
         component::CLIENT_SERVICE,
@@ -47,7 +47,7 @@ pub fn client(cluster: &ValidatedCluster) -> Service {
     // Druid's labels replace the user's: the Service is selected by them.
     labels.extend(metadata.labels.unwrap_or_default());
     let mut selector = labels::of_member_pods(&cluster.name);
-    if !cluster.wants_members() {
+    if plan.client_endpoints == ClientEndpoints::None {
         selector.insert(NO_PODS.0.to_owned(), NO_PODS.1.to_owned());
     }
     Service {
@@ -60,6 +60,7 @@ pub fn client(cluster: &ValidatedCluster) -> Service {
             type_: Some("ClusterIP".to_owned()),
             session_affinity: Some("None".to_owned()),
             selector: Some(selector),
+            publish_not_ready_addresses: (plan.client_endpoints == ClientEndpoints::All).then_some(true),
             ports: Some(vec![
                 port("client", cluster.ports.client),
                 port("backuprestore", cluster.ports.steward),

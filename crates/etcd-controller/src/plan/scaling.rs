@@ -5,14 +5,14 @@
 //! between any two steps, and can be taken back at any time.
 
 mod decision;
-mod final_snapshot;
 mod founders;
+pub(super) mod hibernation;
 
 use std::sync::Arc;
 
 use api::{
     capability::Capability,
-    labels::{annotation, of_member_pods},
+    labels::annotation,
     names,
     v1alpha1::{Etcd, EtcdMember, MemberRole},
 };
@@ -28,13 +28,13 @@ use tracing::info;
 
 use self::{
     decision::{ScalingStep, Size, next_step},
-    final_snapshot::take_final_snapshot,
     founders::must_start_over,
+    hibernation::{hibernate, take_back},
 };
 use super::{capabilities, snapshot::attempts::SnapshotAttempts};
 use crate::{
     children::claims::delete_claim,
-    cluster::{Plan, ValidatedCluster},
+    cluster::{ClientEndpoints, Plan, ValidatedCluster},
     context::StepContext,
     error::{ReconcileError, ValidateError},
     observe::{caches::cached, stateful_set::replicas},
@@ -53,6 +53,7 @@ pub(crate) async fn scale(
     let members = decoded(ctx.caches.members_of(etcd));
     let size = observe_size(ctx, etcd, cluster).await?;
     plan.replicas = size.running;
+    take_back(ctx, etcd).await?;
 
     let progress = match next_step(size) {
         ScalingStep::Run(replicas) => {
@@ -60,7 +61,16 @@ pub(crate) async fn scale(
             progress_with(size, replicas)
         }
         ScalingStep::Remove(ordinal) => remove_last(ctx, etcd, cluster, plan, ordinal).await?,
-        ScalingStep::Hibernate => hibernate(ctx, attempts, etcd, cluster, plan).await?,
+        ScalingStep::Hibernate => {
+            let step = hibernate(ctx, attempts, etcd).await?;
+            if step.keeps_clients {
+                plan.client_endpoints = ClientEndpoints::Ready;
+            }
+            if !step.keeps_pods {
+                plan.replicas = 0;
+            }
+            step.progress
+        }
         ScalingStep::Refuse => {
             return Err(ValidateError::NotFormed {
                 replicas: size.wanted,
@@ -184,37 +194,6 @@ async fn delete_records(
     }
     Ok(())
 }
-
-/// Takes the clients off, then a final snapshot, and then all pods.
-async fn hibernate(
-    ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
-    etcd: &Etcd,
-    cluster: &ValidatedCluster,
-    plan: &mut Plan,
-) -> Result<Progress, ReconcileError> {
-    let service = names::client_service(&cluster.name);
-    let service = cached(&ctx.caches.services, &cluster.namespace, &service);
-    let selects_pods = service
-        .and_then(|service| service.0.as_ref().ok()?.spec.as_ref()?.selector.clone())
-        .is_some_and(|selector| selector == of_member_pods(&cluster.name));
-    if selects_pods {
-        return Ok(Progress::Preparing("clients are disconnected".to_owned()));
-    }
-    let progress = match take_final_snapshot(ctx, attempts, etcd).await {
-        Ok(progress) => progress,
-        Err(error) => Progress::blocked_by(NOT_HIBERNATED, &error),
-    };
-    if progress == Progress::Done {
-        plan.replicas = 0;
-        return Ok(Progress::UnderWay("the pods terminate".to_owned()));
-    }
-    Ok(progress)
-}
-
-/// The beginning of messages about a final snapshot that failed.
-const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
-                              one, set the annotation druid.gardener.cloud/skip-snapshot";
 
 /// The progress of an Etcd that runs `replicas` members next.
 fn progress_with(size: Size, replicas: u32) -> Progress {

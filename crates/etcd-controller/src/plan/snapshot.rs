@@ -30,7 +30,12 @@ const STORE_TIMEOUT: Duration = Duration::from_mins(5);
 /// The change that a snapshot is taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    Hibernation,
+    /// Shows that backups work, before a hibernation takes anything from clients.
+    BeforeHibernation,
+    /// The final snapshot, from the database of the stopped member with this ordinal.
+    Hibernation { ordinal: u32, applied_index: u64 },
+    /// The final snapshot of a cluster whose stewards can't stop etcd.
+    HibernationWhileServing,
     /// The members change to this minor version of etcd.
     Version(EtcdVersion),
 }
@@ -38,13 +43,25 @@ pub(crate) enum Purpose {
 impl fmt::Display for Purpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Hibernation => f.write_str("hibernation"),
+            Self::BeforeHibernation => f.write_str("before-hibernation"),
+            Self::Hibernation {
+                ordinal,
+                applied_index,
+            } => write!(f, "hibernation-{ordinal}-{applied_index}"),
+            Self::HibernationWhileServing => f.write_str("hibernation"),
             Self::Version(version) => write!(f, "etcd-{version}"),
         }
     }
 }
 
-/// Starts a full snapshot in the store that the spec names now, or asks how far it is. `None`: the Etcd has
+/// The store in which a snapshot is required. `None` if there is none, or the user doesn't want to wait.
+pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
+    let store = etcd.spec.backup.store.as_ref()?;
+    store_location(store, store.secret_name())
+        .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
+}
+
+/// Starts a snapshot in the store that the spec names now, or asks how far it is. `None`: the Etcd has
 /// no store, or its user doesn't want to wait. The same request finds the same snapshot, also after a restart
 /// of this controller.
 pub(crate) async fn require_snapshot(
@@ -53,22 +70,28 @@ pub(crate) async fn require_snapshot(
     etcd: &Etcd,
     purpose: Purpose,
 ) -> Result<Option<SnapshotProgress>, StewardError> {
-    let store = etcd.spec.backup.store.as_ref();
-    let Some(store) = store.and_then(|store| store_location(store, store.secret_name())) else {
+    let Some(store) = required_store(etcd) else {
         return Ok(None);
     };
-    if etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT) {
-        return Ok(None);
-    }
     let uid = etcd.uid().unwrap_or_default();
     // Watches may trigger the next reconcile at once.
     if let Some(message) = attempts.recent_failure(&uid) {
         return Ok(Some(SnapshotProgress::Failed(message)));
     }
     let generation = etcd.metadata.generation.unwrap_or(0);
+    // After a failure, only a full snapshot shows that another attempt is worth stopping etcd.
+    let is_delta = purpose == Purpose::BeforeHibernation && attempts.failures(&uid) == 0;
+    let type_ = if is_delta {
+        SnapshotType::Delta
+    } else {
+        SnapshotType::Full
+    };
     let request = CreateSnapshotRequest {
-        r#type: SnapshotType::Full.into(),
-        r#final: purpose == Purpose::Hibernation,
+        r#type: type_.into(),
+        r#final: matches!(
+            purpose,
+            Purpose::Hibernation { .. } | Purpose::HibernationWhileServing
+        ),
         accept_fewer_keys: false,
         request_id: format!("{purpose}-{uid}-{generation}-{}", attempts.failures(&uid)),
         r#async: true,
@@ -78,9 +101,13 @@ pub(crate) async fn require_snapshot(
         if let Some(operation) = ask_for_snapshot(ctx.stewards, attempts, &uid, &request.request_id).await {
             operation
         } else {
-            let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+            let stewards = match purpose {
+                Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
+                _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
+            };
             let started = match create_snapshot(ctx.stewards, &stewards, &request).await {
                 Ok(started) => started,
+                Err(error) if error.is_unsupported() => return Err(error),
                 Err(error) => return after_refusal(attempts, &uid, &request.request_id, error).map(Some),
             };
             let operation = started.operation.clone();

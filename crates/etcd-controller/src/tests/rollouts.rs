@@ -7,7 +7,8 @@ use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Pod;
 use steward_client::{MembersApi, StewardApi, StewardError, Target};
 use steward_proto::v1::{
-    CreateSnapshotRequest, Member, MemberRole, MoveLeaderResponse, Operation, OperationState,
+    CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse, Operation,
+    OperationState,
 };
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -37,6 +38,7 @@ pub(super) struct FakeStewards {
     pub(super) snapshots: Mutex<Vec<CreateSnapshotRequest>>,
     /// What becomes of snapshots.
     pub(super) snapshot_state: Mutex<OperationState>,
+    pub(super) holds: super::hibernation::Holds,
     /// Requests for downgrades: the version, or `cancel`.
     pub(super) downgrades: Mutex<Vec<String>>,
     /// Members whose data isn't converted yet.
@@ -93,6 +95,10 @@ impl MembersApi for FakeStewards {
         Ok(is_listed)
     }
 
+    async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
+        self.holds.change(target, action)
+    }
+
     async fn enable_downgrade(&self, _: &Target, version: &str) -> Result<Vec<String>, StewardError> {
         self.downgrades.lock().unwrap().push(version.to_owned());
         Ok(self.unconverted.lock().unwrap().clone())
@@ -112,8 +118,13 @@ impl StewardApi for FakeStewards {
         request: CreateSnapshotRequest,
     ) -> Result<Operation, StewardError> {
         if let Some(reason) = self.refusal {
+            let code = if reason == "PermissionDenied" {
+                Code::PermissionDenied
+            } else {
+                Code::Unavailable
+            };
             let details = ErrorDetails::with_error_info(reason, "x", HashMap::<String, String>::new());
-            let status = Status::with_error_details(Code::Unavailable, "refused", details);
+            let status = Status::with_error_details(code, "refused", details);
             return Err(StewardError::call(target, status));
         }
         let id = request.request_id.clone();

@@ -1,13 +1,8 @@
 //! Changes of the number of members: in which order members, pods and records go, and what stops that.
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
-use steward_proto::{error_info, v1::OperationState};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use super::{
-    rollouts::{cluster, roll},
-    volumes::size_of_new_volumes,
-    *,
-};
+use super::{volumes::size_of_new_volumes, *};
 
 /// A cluster of three members, whose pods run.
 async fn formed() -> Arc<Server> {
@@ -20,7 +15,7 @@ async fn formed() -> Arc<Server> {
 }
 
 /// Three members report that they have formed a cluster.
-fn report_members(server: &Server) {
+pub(super) fn report_members(server: &Server) {
     for ordinal in 0..3 {
         let mut recorded = serde_json::to_value(server.get::<EtcdMember>(&name(ordinal)).unwrap()).unwrap();
         recorded["status"] = json!({"id": format!("a{ordinal}"), "clusterID": "c1", "role": "Follower"});
@@ -39,7 +34,7 @@ fn report_pods(server: &Server, pods: u32) {
     server.put::<StatefulSet>(set);
 }
 
-fn want(server: &Server, replicas: u32, change: impl FnOnce(&mut Value)) {
+pub(super) fn want(server: &Server, replicas: u32, change: impl FnOnce(&mut Value)) {
     let mut etcd = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
     etcd["spec"]["replicas"] = json!(replicas);
     let generation = etcd["metadata"]["generation"].as_i64().unwrap();
@@ -49,7 +44,7 @@ fn want(server: &Server, replicas: u32, change: impl FnOnce(&mut Value)) {
 }
 
 /// One reconcile.
-async fn step(server: &Arc<Server>, stewards: &Arc<FakeStewards>) {
+pub(super) async fn step(server: &Arc<Server>, stewards: &Arc<FakeStewards>) {
     let etcd: Etcd = server.get("main").unwrap();
     reconcile_with(server, etcd, Config::default(), Arc::clone(stewards))
         .await
@@ -57,12 +52,12 @@ async fn step(server: &Arc<Server>, stewards: &Arc<FakeStewards>) {
 }
 
 /// How many pods the StatefulSet has to run.
-fn replicas(server: &Server) -> i32 {
+pub(super) fn replicas(server: &Server) -> i32 {
     let set: StatefulSet = server.get("main").unwrap();
     set.spec.unwrap().replicas.unwrap()
 }
 
-fn last_operation(server: &Server) -> (String, String) {
+pub(super) fn last_operation(server: &Server) -> (String, String) {
     let status = server.get::<Etcd>("main").unwrap().status.unwrap();
     let last = status.last_operation.unwrap();
     (last.state.as_str().to_owned(), last.description)
@@ -274,125 +269,6 @@ async fn pdb_01_a_member_that_leaves_does_not_count_for_the_budget() {
     step(&server, &stewards).await;
     step(&server, &stewards).await;
     assert_eq!((replicas(&server), budget(&server)), (2, Some(json!(2))));
-}
-
-#[tokio::test]
-async fn an_etcd_hibernates_after_a_final_snapshot_and_wakes_up_with_all_members() {
-    let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
-    let store = json!({"store": {"provider": "S3", "container": "bkp", "prefix": "p"}});
-    want(&server, 0, |etcd| etcd["spec"]["backup"] = store);
-    let selector = |server: &Server| {
-        let service: Service = server.get("main-client").unwrap();
-        service.spec.unwrap().selector.unwrap()
-    };
-    let selects_pods = |server: &Server| selector(server) == labels::of_member_pods("main");
-
-    // No clients first, then the snapshot, then no pods.
-    step(&server, &stewards).await;
-    assert!(!selects_pods(&server) && stewards.snapshots.lock().unwrap().is_empty());
-    *stewards.snapshot_state.lock().unwrap() = OperationState::Running;
-    step(&server, &stewards).await;
-    *stewards.snapshot_state.lock().unwrap() = OperationState::Failed;
-    step(&server, &stewards).await;
-    assert_eq!(
-        (replicas(&server), last_operation(&server).0.as_str()),
-        (3, "Error")
-    );
-    *stewards.snapshot_state.lock().unwrap() = OperationState::Succeeded;
-    step(&server, &stewards).await;
-    assert_eq!(replicas(&server), 0);
-    assert!(
-        stewards
-            .snapshots
-            .lock()
-            .unwrap()
-            .iter()
-            .all(|request| request.r#final)
-    );
-    step(&server, &stewards).await;
-    assert_eq!(last_operation(&server).0, "Succeeded");
-    for ordinal in 0..3 {
-        assert!(
-            server.get::<EtcdMember>(&name(ordinal)).is_some(),
-            "it records the cluster"
-        );
-    }
-
-    // One of three members would never have a quorum.
-    want(&server, 1, |_| ());
-    step(&server, &stewards).await;
-    assert_eq!(replicas(&server), 3);
-    assert!(selects_pods(&server));
-    assert_eq!(*stewards.removed.lock().unwrap(), [""; 0]);
-}
-
-/// One edit has the Etcd hibernate, and names another store. Some of the members may need new pods to have it, so those
-/// don't wait for the snapshot.
-#[tokio::test]
-async fn the_final_snapshot_is_taken_in_the_store_that_the_spec_names() {
-    let server = cluster([("old", true); 3]).await;
-    report_members(&server);
-    let store = json!({"store": {"provider": "S3", "container": "new", "prefix": "p"}});
-    want(&server, 0, |etcd| etcd["spec"]["backup"] = store);
-    let outdated = Arc::new(FakeStewards {
-        refusal: Some(error_info::OTHER_STORE),
-        ..FakeStewards::default()
-    });
-    // Clients are disconnected first.
-    assert_eq!(roll(&server, &outdated).await, [""; 0]);
-    assert_eq!(roll(&server, &outdated).await, ["main-1"]);
-    assert_eq!(replicas(&server), 3);
-    let (state, description) = last_operation(&server);
-    assert_eq!(state, "Processing");
-    assert!(description.contains("have the store"), "{description}");
-
-    let updated = Arc::<FakeStewards>::default();
-    *updated.snapshot_state.lock().unwrap() = OperationState::Succeeded;
-    step(&server, &updated).await;
-    assert_eq!(replicas(&server), 0);
-    assert_eq!(updated.snapshots.lock().unwrap()[0].store, "S3: new/p");
-}
-
-#[tokio::test]
-async fn an_etcd_does_not_hibernate_if_its_store_can_not_be_used() {
-    let server = formed().await;
-    let stewards = Arc::new(FakeStewards {
-        refusal: Some("CredentialsUnavailable"),
-        ..FakeStewards::default()
-    });
-    let store = json!({"store": {"provider": "S3", "container": "new", "prefix": "p"}});
-    want(&server, 0, |etcd| etcd["spec"]["backup"] = store);
-    step(&server, &stewards).await;
-    step(&server, &stewards).await;
-    assert_eq!(replicas(&server), 3);
-    let status = server.get::<Etcd>("main").unwrap().status.unwrap();
-    assert_eq!(status.last_errors[0].code, "FinalSnapshotFailed");
-}
-
-/// Somebody has deleted the StatefulSet without its pods, or it is about to be created again for larger volumes.
-#[tokio::test]
-async fn members_without_a_stateful_set_hibernate_after_a_final_snapshot_too() {
-    let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
-    server.remove::<StatefulSet>("main");
-    let store = json!({"store": {"provider": "S3", "container": "bkp", "prefix": "p"}});
-    want(&server, 0, |etcd| etcd["spec"]["backup"] = store);
-    step(&server, &stewards).await;
-    assert_eq!(replicas(&server), 3);
-    *stewards.snapshot_state.lock().unwrap() = OperationState::Succeeded;
-    step(&server, &stewards).await;
-    assert_eq!(
-        (replicas(&server), stewards.snapshots.lock().unwrap().len()),
-        (0, 1)
-    );
-    step(&server, &stewards).await;
-
-    // An Etcd that hibernates stays without pods.
-    server.remove::<StatefulSet>("main");
-    step(&server, &stewards).await;
-    assert_eq!(
-        (replicas(&server), stewards.snapshots.lock().unwrap().len()),
-        (0, 1)
-    );
 }
 
 #[tokio::test]

@@ -33,7 +33,7 @@ pub(crate) fn store_mounts(
         }
         all = all.and(StoreMounts::of_signing(signing));
     }
-    Ok(all)
+    Ok(all.with_optional_secrets())
 }
 
 fn text(secret: &Secret, key: &str) -> Option<String> {

@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
 use snapstore::{SnapshotKind, SnapshotStore, manifest::SnapshotMetadata};
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{
     deduplicator::EventDeduplicator,
@@ -124,9 +125,18 @@ impl BackupContext {
         }
     }
 
+    /// The authentication that etcd has now; `None` if its database can't be read.
+    pub(super) fn auth_state(&self) -> Option<AuthState> {
+        AuthState::of_data_dir(self.settings.data_dir.as_ref()?)
+            .inspect_err(|error| debug!(%error, "the state of authentication isn't known"))
+            .ok()
+    }
+
     /// What manifests say about the cluster.
     pub(super) fn metadata(&self) -> SnapshotMetadata {
+        let auth_state = self.auth_state();
         self.status.read(|status| SnapshotMetadata {
+            auth_state,
             cluster_id: status.cluster_id.clone(),
             etcd_version: status.etcd_version.clone(),
             config_hash: status.observed_config_hash.clone(),

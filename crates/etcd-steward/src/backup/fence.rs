@@ -2,43 +2,70 @@
 //! cluster at that moment, in the Raft term in which the work began. A linearizable read proves the quorum,
 //! and the member's status has leader and term. Nothing is written into the user's keyspace.
 
+use std::sync::Arc;
+
 use etcd_client::{Client, ResponseHeader};
+use etcd_storage::validate::StoredDatabase;
 
 use crate::{
     backup_handle::BackupError,
     etcd::{CALL_TIMEOUT, Connector, call, revision},
 };
 
-/// A Raft term in which this member led.
+/// What has to stay true for a write to the store.
 #[derive(Clone)]
-pub(super) struct Fence {
-    client: Client,
-    term: u64,
+pub(super) enum Fence {
+    /// This member leads in this Raft term.
+    Term {
+        client: Box<Client>,
+        term: u64,
+        /// For a final snapshot: the cluster is still at its revision.
+        final_revision: Option<i64>,
+    },
+    /// etcd has stopped, and the lock of its database keeps it from starting.
+    Stopped(Arc<StoredDatabase>),
 }
 
 impl std::fmt::Debug for Fence {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Fence")
-            .field("term", &self.term)
-            .finish_non_exhaustive()
+        f.debug_struct("Fence").finish_non_exhaustive()
     }
 }
 
 impl Fence {
     /// A fence for the current term. Fails unless this member leads.
     pub(super) async fn new(connector: &Connector) -> Result<Self, BackupError> {
-        let mut client = connector.local().await?;
+        let mut client = Box::new(connector.local().await?);
         let (term, _) = read_term(&mut client).await?;
-        Ok(Self { client, term })
+        Ok(Self::Term {
+            client,
+            term,
+            final_revision: None,
+        })
     }
 
-    /// Fails unless this member still leads in the same term. Returns the cluster's revision.
+    /// Makes the fence fail as soon as anything is written after `revision`.
+    pub(super) fn end_at(&mut self, revision: i64) {
+        if let Self::Term { final_revision, .. } = self {
+            *final_revision = Some(revision);
+        }
+    }
+
+    /// Fails unless the fence still holds. Returns the cluster's revision.
     pub(super) async fn check(&self) -> Result<i64, BackupError> {
-        let (term, revision) = read_term(&mut self.client.clone()).await?;
-        if term == self.term {
-            Ok(revision)
-        } else {
-            Err(BackupError::NotLeader)
+        let (mut client, term, final_revision) = match self.clone() {
+            Self::Term {
+                client,
+                term,
+                final_revision,
+            } => (client, term, final_revision),
+            Self::Stopped(database) => return Ok(database.revision),
+        };
+        let (current_term, cluster) = read_term(&mut client).await?;
+        match final_revision {
+            _ if current_term != term => Err(BackupError::NotLeader),
+            Some(snapshot) if cluster > snapshot => Err(BackupError::StillWritten { snapshot, cluster }),
+            _ => Ok(cluster),
         }
     }
 }

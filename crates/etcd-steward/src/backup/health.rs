@@ -44,6 +44,24 @@ impl BackupContext {
         }
     }
 
+    /// Reports what is wrong with the mounted Secrets, if that has changed. Stored snapshots don't clear it.
+    pub(super) async fn report_secrets(&self, fault: Option<BackupError>) {
+        let failure = fault.map(|error| BackupFailure {
+            reason: error.reason(),
+            message: format!("{}: correct the Secret", error_chain(&error)),
+            at: Instant::now(),
+        });
+        let reported = self.state().failures.secrets.map(|reported| reported.message);
+        if reported.as_ref() == failure.as_ref().map(|failure| &failure.message) {
+            return;
+        }
+        self.update_state(|state| state.failures.secrets.clone_from(&failure));
+        self.report_remaining().await;
+        if let Some(failure) = failure {
+            self.report_warning(failure.reason, &failure.message).await;
+        }
+    }
+
     /// Reports something that doesn't keep backups from working, in the log and by an Event. The same reason
     /// is reported again only after a failure and a recovery.
     pub(super) async fn report_warning(&self, reason: &'static str, note: &str) {
@@ -60,6 +78,11 @@ impl BackupContext {
     /// stays reported.
     pub(super) async fn report_success(&self, kind: SnapshotKind) {
         self.update_state(|state| state.failures.clear(kind));
+        self.report_remaining().await;
+    }
+
+    /// Reports the newest failure that is left, or that there is none.
+    async fn report_remaining(&self) {
         if let Some(failure) = self.state().failures.newest() {
             let (reason, message) = (failure.reason, &failure.message);
             self.status

@@ -1,11 +1,12 @@
 //! Makes this steward the backup owner for as long as its member leads the cluster.
 
-use std::time::Duration;
+use std::{panic::AssertUnwindSafe, time::Duration};
 
 use api::{
     conditions::member as condition,
     v1alpha1::{EtcdMemberStatus, MemberRole},
 };
+use futures::FutureExt as _;
 use service::{Backoff, Reason as _, error_chain};
 use tokio::{
     sync::mpsc,
@@ -15,12 +16,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::{
+    auth,
     context::{BackupContext, BackupDependencies},
-    prefix, retention, secondary,
-    snapshotter::Snapshotter,
+    prefix, retention, secondary, secrets,
+    snapshotter::{OfflineSnapshots, Snapshotter},
     verification::{self, key_counts},
 };
-use crate::backup_handle::{BackupError, BackupHandle};
+use crate::{
+    backup_handle::{BackupError, BackupHandle},
+    member::MemberContext,
+};
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(2);
@@ -44,6 +49,11 @@ impl BackupOwner {
         (Self { context }, handle)
     }
 
+    /// What takes snapshots after the etcd of `member` has stopped.
+    pub fn offline_snapshots(&self, member: MemberContext) -> OfflineSnapshots {
+        OfflineSnapshots::new(self.context.clone(), member)
+    }
+
     /// Takes backups whenever this member leads, until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
         let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
@@ -57,7 +67,9 @@ impl BackupOwner {
             }
             let start = Instant::now();
             tokio::select! {
-                error = self.own_backups() => {
+                // A panic must not end the steward: its pod wouldn't be ready.
+                ended = AssertUnwindSafe(self.own_backups()).catch_unwind() => {
+                    let error = ended.unwrap_or(BackupError::Panicked);
                     if start.elapsed() > BACKOFF_RESET_AFTER {
                         backoff.reset();
                     }
@@ -124,6 +136,8 @@ impl BackupOwner {
                 Err(error) => error,
             },
             never = Box::pin(retention::run(context, &fence)) => match never {},
+            never = Box::pin(auth::run(context)) => match never {},
+            never = Box::pin(secrets::run(context)) => match never {},
             never = Box::pin(verification::run(context)) => match never {},
             never = Box::pin(key_counts::run(context)) => match never {},
             error = Box::pin(prefix::watch::run(context, found)) => error,

@@ -92,6 +92,8 @@ impl SecondarySync {
         secondary: &SecondaryStore,
     ) -> Result<(), SyncFailure> {
         self.copy(context, secondary).await?;
+        let checked = secondary.store.check_secrets();
+        checked.map_err(|error| SyncFailure::new("correct the Secret of the second store", &error))?;
         if context.settings.retention_period.is_none() {
             return Ok(());
         }

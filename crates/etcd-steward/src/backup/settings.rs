@@ -26,6 +26,10 @@ pub struct BackupSettings {
     pub retention_period: Option<Duration>,
     /// Folder for temporary files.
     pub temp: PathBuf,
+    /// Bytes at which the kubelet evicts the pod, if the temporary files count.
+    pub ephemeral_storage_limit: Option<u64>,
+    /// etcd's data directory. Without it, changes of users and roles aren't noticed.
+    pub data_dir: Option<PathBuf>,
     /// Tells the snapshots of this Etcd from those of others.
     pub etcd_uid: Option<String>,
 }
@@ -66,6 +70,8 @@ impl BackupSettings {
             },
             retention_period: (retention_period >= Duration::from_secs(1)).then_some(retention_period),
             temp,
+            ephemeral_storage_limit: None,
+            data_dir: None,
             etcd_uid: None,
         })
     }

@@ -5,6 +5,7 @@ mod backlog;
 mod collector;
 mod jobs;
 mod next_delta;
+mod offline;
 mod own_chain;
 mod schedule;
 mod status;
@@ -17,6 +18,7 @@ use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot};
 use tokio::{sync::mpsc, time::Instant};
 use tracing::{debug, info, warn};
 
+pub use self::offline::OfflineSnapshots;
 use self::{
     backlog::Backlog,
     collector::Collector,
@@ -53,6 +55,9 @@ pub(super) struct Snapshotter {
     /// Set while no snapshot has the revisions before this one, after which events are collected. Later
     /// deltas are stored only after a full snapshot of at least this revision.
     gap: Option<i64>,
+    /// Whether the backups end with a final snapshot. The next write is stored at once then, so that no copy takes that
+    /// snapshot for the cluster's last state.
+    ends_with_final: bool,
     /// Since when the watch is behind the cluster's revision and has brought nothing.
     watch_behind_since: Option<Instant>,
     /// [`OwnChain::unnamed_fulls`] at the start.
@@ -69,6 +74,7 @@ impl Snapshotter {
         let stored = OwnChain::read(context, current).await?;
         let full = stored.chain.full.as_ref();
         let is_full_due = full.is_none_or(|full| full.name.is_final);
+        let ends_with_final = stored.chain.newest().is_some_and(|newest| newest.name.is_final);
         let schedule = Schedule::new(settings, full);
         info!(
             covered = stored.last_revision,
@@ -103,6 +109,7 @@ impl Snapshotter {
             schedule,
             status: SnapshotStatus::new(context),
             gap,
+            ends_with_final,
             watch_behind_since: None,
             unnamed_fulls: stored.unnamed_fulls,
         };
@@ -211,10 +218,11 @@ impl Snapshotter {
     /// Completes the delta that is being collected if it is due, requested or large, and starts to store the
     /// next one.
     async fn start_delta(&mut self) -> Result<(), BackupError> {
-        let is_needed = self
-            .jobs
-            .deltas
-            .needs(self.collector.delta.base(), self.collector.delta.last());
+        let is_needed = self.ends_with_final
+            || self
+                .jobs
+                .deltas
+                .needs(self.collector.delta.base(), self.collector.delta.last());
         let is_idle = !self.jobs.deltas.is_running() && self.backlog.is_idle();
         let is_large = !self.has_room();
         if (is_large && self.backlog.has_room()) || (is_idle && self.gap.is_none() && is_needed) {
@@ -279,11 +287,17 @@ impl Snapshotter {
         match result {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
+                self.ends_with_final = uploaded.snapshot.name.is_final;
                 self.jobs.fulls.succeeded(&uploaded.snapshot);
                 self.close_gap(uploaded.snapshot.name.last_revision);
                 self.check_revision().await
             }
             Err(BackupError::NotLeader) => Err(BackupError::NotLeader),
+            // Only the request has failed: the backups work.
+            Err(error @ BackupError::StillWritten { .. }) => {
+                self.jobs.fulls.failed(error);
+                Ok(())
+            }
             Err(error) => {
                 self.context
                     .report_snapshot_failure(SnapshotKind::Full, &error)
@@ -302,6 +316,7 @@ impl Snapshotter {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
                 let revision = uploaded.snapshot.name.last_revision;
+                self.ends_with_final &= self.context.state().chain.deltas.is_empty();
                 self.jobs.deltas.succeeded(revision, Some(&uploaded.snapshot));
                 self.check_revision().await
             }

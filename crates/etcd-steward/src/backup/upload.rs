@@ -20,7 +20,7 @@ use tokio::{
 };
 use tracing::{debug, instrument, warn};
 
-use super::{chain::full_presence, context::BackupContext, delta::Delta, fence::Fence};
+use super::{chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, scratch};
 use crate::backup_handle::{BackupError, SnapshotMarks};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -43,12 +43,12 @@ impl ReadBack {
 }
 
 /// A snapshot that is to be stored.
-struct Upload {
-    name: SnapshotName,
-    metadata: SnapshotMetadata,
+pub(super) struct Upload {
+    pub(super) name: SnapshotName,
+    pub(super) metadata: SnapshotMetadata,
     /// For the digest: what is sent may be throttled.
-    content: Body,
-    read_back: ReadBack,
+    pub(super) content: Body,
+    pub(super) read_back: ReadBack,
 }
 
 pub(super) type UploadResult = Result<Uploaded, BackupError>;
@@ -67,26 +67,41 @@ pub(super) struct Uploaded {
 #[instrument(name = "full snapshot", skip_all)]
 pub(super) async fn take_full(
     context: BackupContext,
-    fence: Fence,
+    mut fence: Fence,
     marks: SnapshotMarks,
     read_back: ReadBack,
     current_delta: watch::Receiver<u64>,
 ) -> UploadResult {
     let as_of = Timestamp::now();
     let settings = &context.settings;
+    // Read first: the manifest must not promise a change that came during the snapshot.
+    let auth_state = context.auth_state();
     let fetched = async {
         let _reading = ReadingDatabase::new(&context);
         let client = context.connector.local().await?;
-        Ok::<_, BackupError>(full::fetch(client, settings.compression, &settings.temp).await?)
+        Ok::<_, BackupError>(
+            full::fetch(
+                client,
+                settings.compression,
+                &settings.temp,
+                scratch::limit(settings),
+            )
+            .await?,
+        )
     };
     let spooled = timeout(settings.timeout, fetched)
         .await
         .map_err(|_| BackupError::Timeout(settings.timeout))??;
     let revision = spooled.summary.revision;
+    if marks.is_final {
+        fence.end_at(revision);
+        fence.check().await?;
+    }
     let name = SnapshotName::full(revision, new_full_time(&context), settings.compression);
     let name = name.with_final(marks.is_final);
     let metadata = SnapshotMetadata {
         keys: count_keys(&context, &spooled.summary).await,
+        auth_state,
         fewer_keys_accepted: marks.accepts_fewer_keys,
         database_sha256: Some(spooled.summary.sha256.to_string()),
         last_event: Box::pin(last_event::last_event(&context.connector, revision)).await,
@@ -101,6 +116,7 @@ pub(super) async fn take_full(
         read_back,
     };
     let snapshot = Box::pin(upload(&context, &fence, full, body)).await?;
+    context.update_state(|state| state.own_full_auth = auth_state.map(|auth| (snapshot.name.clone(), auth)));
     Ok(Uploaded {
         snapshot,
         size: spooled.summary.db_size,
@@ -202,7 +218,7 @@ async fn remove_if_orphaned(
 /// Uploads until the store has what was sent, or until this member doesn't lead any more. `body` is called before each
 /// try. Its errors end the upload, except those of the store.
 #[instrument(skip_all, fields(name = %object.name))]
-async fn upload<F, Fut>(
+pub(super) async fn upload<F, Fut>(
     context: &BackupContext,
     fence: &Fence,
     object: Upload,
@@ -232,8 +248,9 @@ where
         };
         // Other errors of the fence don't matter here: this member may still lead, though etcd doesn't
         // answer.
-        if let Err(BackupError::NotLeader) = fence.check().await {
-            return Err(BackupError::NotLeader);
+        if let Err(ended @ (BackupError::NotLeader | BackupError::StillWritten { .. })) = fence.check().await
+        {
+            return Err(ended);
         }
         if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::AlreadyExists) {
             // Something else may be left under this name.

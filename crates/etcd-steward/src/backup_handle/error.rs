@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_backup::full::{FullError, StoreAhead};
+use etcd_launcher::files::is_out_of_space;
 use etcd_storage::delta;
 use service::{Reason, Retry};
 
@@ -23,7 +24,19 @@ pub enum BackupError {
     Scratch(#[from] std::io::Error),
     /// A full snapshot wasn't taken.
     #[error(transparent)]
-    Full(#[from] FullError),
+    Full(FullError),
+    #[error(
+        "the scratch space is too small: {0}. Set or enlarge spec.backup.scratchVolume, or raise the limit of \
+         ephemeral-storage in spec.backup.resources"
+    )]
+    ScratchFull(std::io::Error),
+    #[error(
+        "no final snapshot was stored, because the cluster went on from revision {snapshot} to {cluster} meanwhile: \
+         stop its clients first, or hibernate the Etcd"
+    )]
+    StillWritten { snapshot: i64, cluster: i64 },
+    #[error("a fault in the steward itself interrupted the backups: see its log")]
+    Panicked,
     /// The events can't be written as a delta.
     #[error(transparent)]
     Delta(#[from] delta::EncodeError),
@@ -69,13 +82,25 @@ pub enum BackupError {
     Abandoned(&'static str),
 }
 
+impl From<FullError> for BackupError {
+    fn from(error: FullError) -> Self {
+        match error {
+            FullError::Scratch(cause) if is_out_of_space(&cause) => Self::ScratchFull(cause),
+            error => Self::Full(error),
+        }
+    }
+}
+
 impl Reason for BackupError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Store { source, .. } => source.reason(),
             Self::Etcd(_) | Self::Full(FullError::Etcd(_)) | Self::WatchEnded(_) => "EtcdUnreachable",
-            Self::Scratch(_) | Self::Full(FullError::Scratch(_)) => "ScratchSpace",
+            Self::Scratch(_) | Self::ScratchFull(_) | Self::Full(FullError::Scratch(_)) => "ScratchSpace",
             Self::Full(FullError::Damaged(_)) => "SnapshotDamaged",
+            Self::Full(FullError::Database(_)) => "DatabaseUnreadable",
+            Self::StillWritten { .. } => "StillWritten",
+            Self::Panicked => "Panicked",
             Self::Delta(_) => "DeltaOutOfOrder",
             Self::StoreAhead(_) => "StoreAhead",
             Self::PrefixInUse { .. } => "PrefixInUse",

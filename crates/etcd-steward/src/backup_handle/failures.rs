@@ -19,11 +19,13 @@ pub struct BackupFailures {
     delta: Option<BackupFailure>,
     /// A failure that affects both kinds.
     common: Option<BackupFailure>,
+    /// A fault of the mounted Secrets, which needn't keep snapshots from being stored yet.
+    pub(crate) secrets: Option<BackupFailure>,
 }
 
 impl BackupFailures {
     pub fn newest(&self) -> Option<&BackupFailure> {
-        let all = [&self.common, &self.full, &self.delta];
+        let all = [&self.common, &self.full, &self.delta, &self.secrets];
         all.into_iter().flatten().max_by_key(|failure| failure.at)
     }
 

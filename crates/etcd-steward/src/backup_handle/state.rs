@@ -1,6 +1,7 @@
 //! What the backup owner knows about the backups.
 
-use snapstore::{Listing, SnapshotKind, StoredSnapshot};
+use etcd_storage::auth::AuthState;
+use snapstore::{Listing, SnapshotKind, SnapshotName, StoredSnapshot};
 
 use super::failures::{BackupFailure, BackupFailures};
 
@@ -20,6 +21,9 @@ pub struct BackupState {
     pub awaits_full: bool,
     /// Whether etcd is sending a full snapshot.
     pub reads_database: bool,
+    /// The last full snapshot that this steward has stored, and the authentication in it. The credentials may not allow
+    /// reading its manifest.
+    pub own_full_auth: Option<(SnapshotName, AuthState)>,
 }
 
 impl BackupState {

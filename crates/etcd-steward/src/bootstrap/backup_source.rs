@@ -12,6 +12,8 @@ pub struct BackupSource {
     pub endpoint: Option<String>,
     /// Whether to raise the revision above all that clients can have seen.
     pub bump_revision: bool,
+    /// Whether the user accepts restored data without the authentication that the cluster had.
+    pub may_lose_auth: bool,
 }
 
 /// The snapshots that a restore for the Etcd with this UID chooses from.

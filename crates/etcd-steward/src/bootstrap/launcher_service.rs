@@ -69,9 +69,8 @@ impl LauncherService {
         etcd.set_running((!needs_start).then(|| ConfigHash::from(sanitize(&hello.config_hash))));
         loop {
             let event = if needs_start {
-                let setbacks = self.crashes.lock().await.setbacks();
                 tokio::select! {
-                    config = self.bootstrap.prepare(setbacks) => SessionEvent::Prepared(config),
+                    config = self.prepare_unless_held() => SessionEvent::Prepared(config),
                     message = requests.message() => SessionEvent::Message(message),
                 }
             } else {
@@ -90,7 +89,8 @@ impl LauncherService {
                     send(&commands, Command::Start(Start { config, config_hash })).await
                 }
                 SessionEvent::RestartRequested => {
-                    let reason = "it is to start again, with another configuration or other data".to_owned();
+                    let reason = "it is held, or is to start again with another configuration or other data"
+                        .to_owned();
                     send(&commands, Command::Stop(Stop { reason })).await
                 }
                 SessionEvent::Message(Ok(Some(message))) => {
@@ -105,6 +105,18 @@ impl LauncherService {
             };
             if !is_connected {
                 break;
+            }
+        }
+    }
+
+    async fn prepare_unless_held(&self) -> StartConfig {
+        loop {
+            self.etcd().released().await;
+            let setbacks = self.crashes.lock().await.setbacks();
+            tokio::select! {
+                biased;
+                () = self.etcd().held() => {}
+                config = self.bootstrap.prepare(setbacks) => return config,
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Restores the backups into a new data directory, which replaces the old one when it is complete.
 
+mod auth;
 mod damaged_data;
 mod engine;
 mod progress;
@@ -70,6 +71,11 @@ pub(super) enum RestoreError {
          with a task of type quorumLossRecovery, or move the data directory away"
     )]
     NewerDatabase { revision: i64, backups_end: i64 },
+    #[error(
+        "the backups aren't restored, because anybody could read the data: authentication is off in their full \
+         snapshot, but {0}. Keep clients away, set spec.backup.restoreWithoutAuthentication, and enable it again"
+    )]
+    AuthenticationLost(&'static str),
     /// Two clusters might serve.
     #[error(
         "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
@@ -87,6 +93,7 @@ impl RestoreError {
             Self::ManifestPending(_) => condition::MANIFEST_PENDING,
             Self::Plan(_) => condition::CHAIN_DAMAGED,
             Self::Engine(_) => condition::RESTORATION_FAILED,
+            Self::AuthenticationLost(_) => condition::AUTHENTICATION_LOST,
             Self::Cluster(_) => condition::INVALID_CONFIGURATION,
             Self::Volume(error) => error.reason(),
             Self::Record(_) => condition::RECORD_UNWRITABLE,
@@ -104,6 +111,7 @@ impl RestoreError {
                 | Self::SourceUnusable(_)
                 | Self::NewerDatabase { .. }
                 | Self::Volume(_)
+                | Self::AuthenticationLost(_)
                 | Self::Record(_)
                 | Self::Aborted(_)
                 | Self::Superseded
@@ -337,7 +345,9 @@ async fn restore_plan(
     plan: &RestorePlan,
     first_revision: FirstRevision,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
-    let from = RestoredFrom::backups(catalog, plan);
+    let newest_auth = catalog.newest_auth(&source.store).await;
+    let newest_auth = newest_auth.map_err(|error| store_error(source, error))?;
+    let mut from = RestoredFrom::backups(catalog, plan);
     let chain = Source {
         chain: catalog.open(&source.store, &plan.chain, &Handle::current()),
         end: plan.chain.end,
@@ -345,6 +355,7 @@ async fn restore_plan(
         overrides: IntegrityOverrides::default(),
     };
     let new = write_data_dir(context, chain, first_revision).await?;
+    from.auth_warning = auth::check(context, source, &new.path, newest_auth)?;
     Ok((new, from))
 }
 

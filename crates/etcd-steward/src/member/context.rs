@@ -1,9 +1,10 @@
 //! What all parts of the steward that work for this member need.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use api::steward::{ClusterConfig, ClusterMember, etcd_file};
 use etcd_client::{Client, MemberListResponse};
+use etcd_storage::validate::StoredDatabase;
 use service::error_chain;
 use tokio::time::timeout;
 use tracing::debug;
@@ -13,7 +14,7 @@ use crate::{
     etcd::{Connector, Consistency, EtcdError, list_members},
     etcd_config::with_scheme,
     metrics::Metrics,
-    volume::{contents::OwnVolumeContents, identity::Identity},
+    volume::{contents::OwnVolumeContents, exit_record, identity::Identity},
 };
 
 /// Limits the wait for the record of another member, which a connection to its etcd must not depend on.
@@ -126,6 +127,13 @@ impl MemberContext {
     pub fn member_id(&self) -> Option<u64> {
         let id = self.status.read(|status| status.id.clone())?;
         u64::from_str_radix(&id, 16).ok()
+    }
+
+    /// The database, if etcd has closed it cleanly: only then does it have all that etcd has acknowledged. Fails while
+    /// etcd has it open.
+    pub fn closed_database(&self) -> io::Result<Option<StoredDatabase>> {
+        let database = StoredDatabase::find(&self.data_dir, Duration::ZERO)?;
+        Ok(database.filter(|_| exit_record::read(&self.volume).is_some_and(|exit| exit.is_clean())))
     }
 
     /// The file with this member's etcd configuration.

@@ -1,6 +1,11 @@
-//! The etcd process beside the steward, as the launcher reports it, and requests to restart it.
+//! The etcd process beside the steward, as the launcher reports it, and requests to restart or hold it.
 
-use tokio::sync::watch;
+use std::time::Duration;
+
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 use crate::etcd_config::ConfigHash;
 
@@ -11,6 +16,7 @@ pub struct EtcdProcess {
     crash_loop: watch::Sender<Option<String>>,
     version: watch::Sender<String>,
     restart_requests: watch::Sender<u64>,
+    held_until: watch::Sender<Option<Instant>>,
 }
 
 impl EtcdProcess {
@@ -50,8 +56,57 @@ impl EtcdProcess {
         self.restart_requests.send_modify(|count| *count += 1);
     }
 
+    /// Has etcd shut down cleanly, and keeps it from starting for `duration`.
+    pub fn hold(&self, duration: Duration) {
+        self.held_until.send_replace(Some(Instant::now() + duration));
+        self.request_restart();
+    }
+
+    pub fn release(&self) {
+        self.held_until.send_replace(None);
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.held_until.borrow().is_some_and(|end| Instant::now() < end)
+    }
+
+    /// Waits until etcd is held.
+    pub async fn held(&self) {
+        let mut changes = self.held_until.subscribe();
+        while !self.is_held() && changes.changed().await.is_ok() {}
+    }
+
+    /// Waits until etcd isn't held.
+    pub async fn released(&self) {
+        let mut changes = self.held_until.subscribe();
+        loop {
+            let Some(end) = *changes.borrow_and_update() else {
+                return;
+            };
+            if timeout_at(end, changes.changed()).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Changes with each request.
     pub(crate) fn restart_requests(&self) -> watch::Receiver<u64> {
         self.restart_requests.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hold_ends_unless_it_is_renewed() {
+        let (etcd, start, minute) = (EtcdProcess::default(), Instant::now(), Duration::from_mins(1));
+        etcd.hold(2 * minute);
+        tokio::join!(etcd.released(), async {
+            tokio::time::sleep(minute).await;
+            etcd.hold(2 * minute);
+        });
+        assert_eq!((start.elapsed(), etcd.is_held()), (3 * minute, false));
     }
 }

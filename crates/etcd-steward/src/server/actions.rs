@@ -32,7 +32,9 @@ impl Api {
         let Some(backups) = self.backups.clone() else {
             return self.check_store(store).and(Err(ApiError::NoStore));
         };
-        if !backups.accepts_requests() {
+        let is_offline = marks.is_final && self.context.etcd.is_held();
+        let offline = self.offline_snapshots.clone().filter(|_| is_offline);
+        if !is_offline && !backups.accepts_requests() {
             return Err(self.not_owner_error(&backups, store).await);
         }
         self.check_store(store)?;
@@ -43,7 +45,11 @@ impl Api {
         };
         let status = self.context.status.clone();
         let operation = self.operations.start(&request, |_| async move {
-            match backups.take(kind, marks).await {
+            let taken = match offline {
+                Some(offline) => offline.take_final(marks).await.map(Some),
+                None => backups.take(kind, marks).await,
+            };
+            match taken {
                 Ok(stored) => Ok(operation::Result::Snapshot(SnapshotResult {
                     skipped: stored.is_none(),
                     snapshot: stored.map(|stored| {

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::error::ApiError;
 use crate::{
+    backup::OfflineSnapshots,
     backup_handle::BackupHandle,
     bootstrap::source_check::SourceChecks,
     etcd::{Consistency, list_members},
@@ -21,6 +22,8 @@ pub struct Api {
     pub context: MemberContext,
     /// `None` if the Etcd has no backup store.
     pub backups: Option<BackupHandle>,
+    /// `None` if the Etcd has no backup store.
+    pub offline_snapshots: Option<OfflineSnapshots>,
     /// See [`api::steward::store_location`].
     pub store_location: Option<String>,
     pub maintenance: Maintenance,

@@ -14,7 +14,7 @@ pub(super) enum Permission {
     Maintain,
     /// Move the leadership to another member.
     MoveLeader,
-    /// Remove other members from the cluster.
+    /// Remove other members from the cluster, and stop this member's etcd.
     RemoveMember,
     /// Enable and cancel etcd's downgrade.
     Downgrade,
@@ -46,7 +46,7 @@ pub(super) fn required_permission(method: &Method, path: &str) -> Option<Permiss
         ["steward.v1.SnapshotsService", "CreateSnapshot"] => Permission::Snapshot,
         ["steward.v1.OperationsService", "CancelOperation"] => Permission::Cancel,
         ["steward.v1.MembersService", "MoveLeader"] => Permission::MoveLeader,
-        ["steward.v1.MembersService", "RemoveMember"] => Permission::RemoveMember,
+        ["steward.v1.MembersService", "RemoveMember" | "HoldEtcd"] => Permission::RemoveMember,
         [
             "steward.v1.MaintenanceService",
             "EnableDowngrade" | "CancelDowngrade",
@@ -145,6 +145,10 @@ mod tests {
                 (
                     "/steward.v1.MaintenanceService/RecordDefragmentation",
                     Some(Permission::Maintain)
+                ),
+                (
+                    "/steward.v1.MembersService/HoldEtcd",
+                    Some(Permission::RemoveMember)
                 ),
                 (
                     "/steward.v1.MembersService/MoveLeader",

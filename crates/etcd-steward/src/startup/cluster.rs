@@ -7,7 +7,7 @@ use snapstore::SnapshotStore;
 
 use super::{Setup, stores, tasks::Tasks};
 use crate::{
-    backup::{BackupDependencies, BackupOwner, BackupSettings},
+    backup::{BackupDependencies, BackupOwner, BackupSettings, OfflineSnapshots, scratch},
     backup_handle::BackupHandle,
     maintenance::{Maintenance, scheduler::MaintenanceScheduler},
     member::MemberContext,
@@ -18,6 +18,7 @@ use crate::{
 pub(super) struct ClusterTasks {
     /// `None` without a store.
     pub(super) backups: Option<BackupHandle>,
+    pub(super) offline_snapshots: Option<OfflineSnapshots>,
     pub(super) maintenance: Maintenance,
     pub(super) operations: Operations,
 }
@@ -28,10 +29,8 @@ pub(super) fn spawn(
     store: Option<Arc<SnapshotStore>>,
     tasks: &Tasks,
 ) -> anyhow::Result<ClusterTasks> {
-    let backups = match store {
-        Some(store) => Some(spawn_backups(setup, context.clone(), store, tasks)?),
-        None => None,
-    };
+    let spawned = store.map(|store| spawn_backups(setup, context.clone(), store, tasks));
+    let (backups, offline_snapshots) = spawned.transpose()?.unzip();
     let config = &setup.config;
     let maintenance = Maintenance::new(
         context.clone(),
@@ -59,6 +58,7 @@ pub(super) fn spawn(
     tasks.spawn("maintenance", scheduler.run(tasks.shutdown.clone()));
     Ok(ClusterTasks {
         backups,
+        offline_snapshots,
         maintenance,
         operations,
     })
@@ -69,22 +69,26 @@ fn spawn_backups(
     context: MemberContext,
     store: Arc<SnapshotStore>,
     tasks: &Tasks,
-) -> anyhow::Result<BackupHandle> {
+) -> anyhow::Result<(BackupHandle, OfflineSnapshots)> {
     let spec = &setup.config.backup;
     let uid = Some(setup.config.cluster.uid.clone());
     let settings = BackupSettings {
         etcd_uid: uid.filter(|uid| !uid.is_empty()),
+        data_dir: Some(context.data_dir.clone()),
+        ephemeral_storage_limit: setup.args.ephemeral_storage_limit,
         ..BackupSettings::new(spec, setup.args.temp.clone())?
     };
+    scratch::remove_leftovers(&settings.temp);
     let (owner, backups) = BackupOwner::new(BackupDependencies {
         store,
         secondary: stores::secondary(spec)?,
         settings,
-        connector: context.connector,
-        status: context.status,
-        kubernetes: context.kubernetes,
-        metrics: context.metrics,
+        connector: context.connector.clone(),
+        status: context.status.clone(),
+        kubernetes: context.kubernetes.clone(),
+        metrics: context.metrics.clone(),
     });
+    let offline = owner.offline_snapshots(context);
     tasks.spawn("backups", owner.run(tasks.shutdown.clone()));
-    Ok(backups)
+    Ok((backups, offline))
 }

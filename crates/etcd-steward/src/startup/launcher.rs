@@ -37,6 +37,7 @@ pub(super) fn spawn(
             store,
             endpoint,
             bump_revision: spec.raises_revision(),
+            may_lose_auth: spec.restore_without_authentication == Some(true),
         }),
     };
     let service = LauncherService::new(bootstrap, setup.running_config.clone());

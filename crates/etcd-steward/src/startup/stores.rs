@@ -1,4 +1,5 @@
-//! Opens the object stores that `spec.backup` names.
+//! Opens the object stores that `spec.backup` names. Faults of their Secrets show when they are used: etcd has to start
+//! all the same.
 
 use std::sync::Arc;
 
@@ -43,5 +44,5 @@ fn open_store(spec: &StoreSpec, role: StoreRole) -> anyhow::Result<Option<Arc<Sn
         );
     }
     let signing = Signing::from_env(&config.environment)?;
-    Ok(Some(Arc::new(config.open(&signing)?)))
+    Ok(Some(Arc::new(config.open_deferred(&signing))))
 }

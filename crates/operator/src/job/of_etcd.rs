@@ -17,6 +17,7 @@ impl StewardJob {
     /// Compacts the newest chain, and reads the result back. `image` is for Etcds that name none.
     pub fn compaction(etcd: &Etcd, store: JobStore<'_>, image: &str) -> Result<Self, UnknownStoreProvider> {
         let mut job = Self::of_etcd("compact", etcd, store, image)?;
+        job.scratch.clone_from(&etcd.spec.backup.scratch_volume);
         job.args
             .extend([format!("--temp-dir={SCRATCH}/compaction"), "--verify".to_owned()]);
         Ok(job)

@@ -120,6 +120,15 @@ impl Member {
         Ok(response.map(|response| response.into_inner().removed))
     }
 
+    /// Has the steward stop its etcd, or start it again.
+    pub async fn hold_etcd(&self, action: proto::HoldAction) -> anyhow::Result<proto::HoldEtcdResponse> {
+        let mut members = MembersServiceClient::connect(self.api_url()).await?;
+        let request = proto::HoldEtcdRequest {
+            action: action.into(),
+        };
+        Ok(members.hold_etcd(request).await?.into_inner())
+    }
+
     /// Has the steward enable etcd's downgrade. Returns the members whose data isn't converted yet.
     pub async fn enable_downgrade(&self, version: &str) -> anyhow::Result<Result<Vec<String>, Status>> {
         let mut maintenance = MaintenanceServiceClient::connect(self.api_url()).await?;

@@ -182,6 +182,13 @@ impl Member {
         Ok(launcher.wait()?.code())
     }
 
+    /// Sends `SIGTERM` to the steward, and returns its exit code.
+    pub fn stop_steward(&mut self) -> anyhow::Result<Option<i32>> {
+        let pid = self.steward_pid().context("a steward")?;
+        kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM)?;
+        self.wait_for_steward_exit()
+    }
+
     /// Starts the member with another version of etcd, as in a new pod.
     pub fn change_etcd(&mut self, version: &'static str) -> anyhow::Result<()> {
         self.stop_launcher()?;

@@ -85,9 +85,14 @@ impl Rig {
 
     /// Waits until the first member's condition says that backups work.
     pub async fn wait_until_backups_work(&self) -> anyhow::Result<()> {
-        self.wait_until("backups work", async || {
-            let (reason, message) = self.members[0].condition("BackupReady").await?;
-            ensure!(reason == "BackupSucceeded", "{reason}: {message}");
+        self.wait_for_condition("BackupReady", "BackupSucceeded").await
+    }
+
+    /// Waits until a condition of the first member has `text` in its reason or its message.
+    pub async fn wait_for_condition(&self, type_: &str, text: &str) -> anyhow::Result<()> {
+        self.wait_until(&format!("{type_} says {text}"), async || {
+            let (reason, message) = self.members[0].condition(type_).await?;
+            ensure!(reason == text || message.contains(text), "{reason}: {message}");
             Ok(())
         })
         .await

@@ -302,12 +302,38 @@ spec:
                         [oldSelf.limits[name]].all(limit, [oldSelf.requests[name]].all(request,
                         !isQuantity(string(limit)) || !isQuantity(string(request)) ||
                         !quantity(string(limit)).isLessThan(quantity(string(request)))))))
+                  restoreWithoutAuthentication:
+                    description: "Restores the backups also if etcd's authentication may have been enabled only after their full snapshot. Anybody can read the data then, until you enable it again. Default: false."
+                    type: boolean
                   revisionAfterRestore:
                     description: "The revision after a restore by Druid itself. `Raise`: the cluster continues beyond any revision that a client can have seen, and all revisions before are compacted, so that watches and caches notice the restore. `Keep`: it continues at the revision of the backup, and watches that are ahead of it miss events. Default: `Raise`."
                     enum:
                     - Raise
                     - Keep
                     type: string
+                  scratchVolume:
+                    description: "A volume for the temporary files of each member and each Job. Default: an `emptyDir`, which counts as the pod's ephemeral storage."
+                    properties:
+                      storageCapacity:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: "Size of the volume. A member needs room for a compressed full snapshot and 512Mi, a compaction for the uncompressed database with its deltas. Default: 16Gi."
+                        maxLength: 32
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: must be a size like 512Mi, 8Gi or 1073741824
+                          rule: isQuantity(string(self)) && !string(self).startsWith('-')
+                        - message: "must be at least 16Mi, since a full snapshot has to fit: is the unit missing?"
+                          rule: "!isQuantity(string(self)) || string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('16Mi'))"
+                      storageClass:
+                        description: "Storage class of the volume. Default: the cluster's."
+                        maxLength: 253
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                          rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
+                    type: object
                   secondary:
                     description: A second place, into which the backups are copied.
                     properties:

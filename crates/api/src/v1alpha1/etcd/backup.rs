@@ -10,7 +10,7 @@ use crate::{
     duration::GoDuration,
     open_enum::open_enum,
     schedule::CronSchedule,
-    schema::{image, quantity, resources},
+    schema::{image, object_name, quantity, resources},
     v1alpha1::{SecretReference, StoreSpec},
 };
 
@@ -50,6 +50,10 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
     pub resources: Option<ResourceRequirements>,
+    /// A volume for the temporary files of each member and each Job. Default: an `emptyDir`, which counts as the
+    /// pod's ephemeral storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scratch_volume: Option<ScratchVolumeSpec>,
     /// When stored snapshots are compacted by a Job, and with which resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_compaction: Option<SnapshotCompactionSpec>,
@@ -88,6 +92,10 @@ pub struct BackupSpec {
     /// events. Default: `Raise`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_after_restore: Option<RevisionAfterRestore>,
+    /// Restores the backups also if etcd's authentication may have been enabled only after their full snapshot.
+    /// Anybody can read the data then, until you enable it again. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_without_authentication: Option<bool>,
     /// Has etcd serve profiling data under `/debug/pprof/` at its client port. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enable_profiling: Option<bool>,
@@ -97,6 +105,29 @@ pub struct BackupSpec {
     /// How the steward determines the member that takes the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_election: Option<LeaderElectionSpec>,
+}
+
+/// A generic ephemeral volume: its claim is created and deleted with the pod.
+#[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ScratchVolumeSpec {
+    /// Size of the volume. A member needs room for a compressed full snapshot and 512Mi, a compaction for the
+    /// uncompressed database with its deltas. Default: 16Gi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "quantity")]
+    #[x_kube(validation = rules::at_least("16Mi", "a full snapshot has to fit"))]
+    pub storage_capacity: Option<Quantity>,
+    /// Storage class of the volume. Default: the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "object_name")]
+    pub storage_class: Option<String>,
+}
+
+impl ScratchVolumeSpec {
+    pub fn storage_capacity(&self) -> Quantity {
+        let wanted = self.storage_capacity.clone();
+        wanted.unwrap_or_else(|| Quantity("16Gi".to_owned()))
+    }
 }
 
 /// A second store that the backups are copied to, so that the loss of either store loses nothing. Old backups

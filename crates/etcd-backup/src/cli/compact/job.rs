@@ -35,8 +35,9 @@ pub(super) struct CompactionJob {
     compression: Compression,
     /// A final full snapshot without deltas stays final. If there are deltas, the cluster has continued.
     is_final: bool,
-    /// The time of the newest full snapshot at the end of the chain.
-    newest_full_time: Option<Timestamp>,
+    /// The time in the new name: that of the start. A full snapshot that the cluster stores at the same revision meanwhile
+    /// has to be the newer one, because it may be final, or have other users.
+    time: Timestamp,
     bar: ProgressBar,
 }
 
@@ -63,7 +64,9 @@ impl CompactionJob {
             runtime,
             compression: args.compression.or(newest_compression).unwrap_or_default(),
             is_final: newest.is_some_and(|stored| stored.name.is_final),
-            newest_full_time: newest.and_then(|stored| catalog.newest_full_time(stored.name.last_revision)),
+            time: newest
+                .and_then(|stored| catalog.newest_full_time(stored.name.last_revision))
+                .map_or_else(Timestamp::now, next_time),
         }
     }
 
@@ -81,8 +84,7 @@ impl CompactionJob {
                 (Arc::clone(&last_revision), self.compression, self.is_final);
             move || {
                 let revision = last_revision.load(Ordering::Relaxed);
-                let time = self.newest_full_time.map_or_else(Timestamp::now, next_time);
-                SnapshotName::full(revision, time, compression).with_final(is_final)
+                SnapshotName::full(revision, self.time, compression).with_final(is_final)
             }
         };
         let mut upload = Upload::new(Arc::clone(&self.store), self.runtime.clone(), name);

@@ -45,6 +45,9 @@ pub struct Args {
     /// The structure of the database is still checked, but the values can't be.
     #[arg(long)]
     pub(super) skip_hash_check: bool,
+    /// Restore also if authentication was enabled only after the full snapshot. Anybody can read the data then.
+    #[arg(long)]
+    pub(super) without_authentication: bool,
     /// Raise the revision by this number and mark all earlier revisions as compacted, so that watches and
     /// caches notice the restore. The revision must stay below 2^62.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=MAX_START_REVISION))]

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::Args;
 use crate::{
+    auth::RestoredAuth,
     catalog::{RestorePlan, RevisionRange, UnusableSnapshot},
     cli::output::Report,
 };
@@ -31,6 +32,8 @@ pub(super) struct RestoreReport {
     lost: Option<RevisionRange>,
     /// What is wrong with the full snapshot, without a loss of data.
     warning: Option<String>,
+    /// `None` for a file, which has its own users and roles.
+    authentication: Option<RestoredAuth>,
     cluster_id: String,
     member_id: String,
     initial_cluster_token: String,
@@ -60,6 +63,7 @@ impl RestoreReport {
             snapshots,
             left_out: Vec::new(),
             lost: None,
+            authentication: None,
             warning: restored.warnings.text(),
             cluster_id: restored.cluster_id.to_string(),
             member_id: restored.member_id.to_string(),
@@ -76,10 +80,11 @@ impl RestoreReport {
     }
 
     /// Adds what the restore had to do without.
-    pub(super) fn with_losses(self, plan: RestorePlan) -> Self {
+    pub(super) fn with_losses(self, plan: RestorePlan, auth: RestoredAuth) -> Self {
         Self {
             left_out: plan.left_out,
             lost: plan.lost,
+            authentication: Some(auth),
             ..self
         }
     }
@@ -108,6 +113,9 @@ impl Report for RestoreReport {
         }
         if let Some(warning) = &self.warning {
             writeln!(out, "warning: {base}: {warning}")?;
+        }
+        if let Some(warning) = self.authentication.and_then(RestoredAuth::warning) {
+            writeln!(out, "note: {warning}")?;
         }
         if let Some(lost) = &self.lost {
             writeln!(out, "lost: {lost}")?;

@@ -109,7 +109,8 @@ pub(in crate::backup) fn must_yield_to<'a>(
     now: Timestamp,
 ) -> Option<&'a ClusterBackups> {
     let is_alive = |other: &ClusterBackups| match own {
-        Some(own) => other.newest_stored > own.first_stored,
+        // A copy stores snapshots long after they were taken.
+        Some(own) => other.newest_stored > own.first_stored && other.newest_taken >= origin.since,
         None => is_recent(other.newest_taken, delta_period, now),
     };
     others.iter().find(|other| match origin.relation(&other.origin) {
@@ -208,6 +209,20 @@ mod tests {
         let hours = Duration::from_hours(5);
         assert!(must_yield_to(&own, None, &others, hours, second(600)).is_some());
         assert!(must_yield_to(&own, None, &others, hours, second(700)).is_none());
+    }
+
+    #[test]
+    fn a_copy_that_ends_late_stops_no_cluster() {
+        let own = origin("b", "u2", 100);
+        let copied = [ClusterBackups {
+            newest_taken: second(50),
+            ..cluster_backups(&origin("a", "u1", 1), 90, 120)
+        }];
+        let (backups, period) = (cluster_backups(&own, 101, 101), Duration::from_secs(20));
+        assert_eq!(
+            must_yield_to(&own, Some(&backups), &copied, period, second(121)),
+            None
+        );
     }
 
     #[test]

@@ -108,7 +108,7 @@ async fn check_history(
 
 /// Removes the deltas that a restore wouldn't use: those after a gap, and those that overlap the ones before
 /// but have no manifest. Their owner ended before it wrote one; the revisions are collected and stored again.
-fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
+pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
     let Some(full) = chain.full.as_ref().filter(|full| full.manifest.is_some()) else {
         return chain;
     };

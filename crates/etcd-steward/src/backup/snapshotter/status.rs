@@ -159,7 +159,7 @@ fn refresh(reported: &mut Option<SnapshotInfo>, stored: Option<&StoredSnapshot>)
 }
 
 /// Without the uncompressed size.
-fn snapshot_info(snapshot: &StoredSnapshot) -> SnapshotInfo {
+pub(super) fn snapshot_info(snapshot: &StoredSnapshot) -> SnapshotInfo {
     SnapshotInfo {
         timestamp: Some(Time(snapshot.name.created_on)),
         name: snapshot.name.to_string(),

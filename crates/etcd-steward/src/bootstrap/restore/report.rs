@@ -35,6 +35,8 @@ pub(super) struct RestoredFrom {
     pub(super) data_loss: Option<String>,
     /// Why a database that reaches beyond the backups wasn't used.
     pub(super) unused_database: Option<String>,
+    /// Set unless users, roles and authentication are proven to be the cluster's last ones.
+    pub(super) auth_warning: Option<&'static str>,
 }
 
 impl RestoredFrom {
@@ -108,6 +110,9 @@ impl RestoredFrom {
         // A database never has the checksum that a snapshot ends with.
         if let (Some(warning), None) = (restored.warnings.text(), &self.database) {
             let _ = write!(text, "; {full}: {warning}");
+        }
+        if let Some(warning) = self.auth_warning {
+            let _ = write!(text, "; {warning}");
         }
         if let Some(unused) = &self.unused_database {
             let _ = write!(text, "; {unused}");

@@ -38,6 +38,7 @@ fn backups(fixture: &str) -> BackupSource {
         store: Arc::new(store.unwrap()),
         endpoint: None,
         bump_revision: true,
+        may_lose_auth: false,
     }
 }
 

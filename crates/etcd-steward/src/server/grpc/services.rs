@@ -11,11 +11,11 @@ use steward_proto::v1::{
     DefragmentResponse, EnableDowngradeRequest, EnableDowngradeResponse, GetBackupStatusRequest,
     GetBackupStatusResponse, GetLatestSnapshotsRequest, GetLatestSnapshotsResponse, GetMemberRequest,
     GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
-    GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, ListMembersRequest, ListMembersResponse,
-    ListOperationsRequest, ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse,
-    MoveLeaderRequest, MoveLeaderResponse, OperationError, RecordDefragmentationRequest,
-    RecordDefragmentationResponse, RemoveMemberRequest, RemoveMemberResponse, SnapshotType,
-    WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
+    GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, HoldEtcdRequest, HoldEtcdResponse,
+    ListMembersRequest, ListMembersResponse, ListOperationsRequest, ListOperationsResponse,
+    ListSnapshotsRequest, ListSnapshotsResponse, MoveLeaderRequest, MoveLeaderResponse, OperationError,
+    RecordDefragmentationRequest, RecordDefragmentationResponse, RemoveMemberRequest, RemoveMemberResponse,
+    SnapshotType, WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
     maintenance_service_server::MaintenanceService, members_service_server::MembersService,
     operations_service_server::OperationsService, snapshots_service_server::SnapshotsService,
 };
@@ -198,6 +198,13 @@ impl MembersService for Api {
     ) -> Result<Response<MoveLeaderResponse>, Status> {
         let LeaderMove { leader, moved } = self.maintenance.move_leader().await.map_err(ApiError::from)?;
         Ok(Response::new(MoveLeaderResponse { leader, moved }))
+    }
+
+    async fn hold_etcd(
+        &self,
+        request: Request<HoldEtcdRequest>,
+    ) -> Result<Response<HoldEtcdResponse>, Status> {
+        Ok(Response::new(self.change_hold(request.get_ref().action())?))
     }
 
     async fn remove_member(

@@ -1,0 +1,203 @@
+//! Hibernates an Etcd so that its final snapshot has every acknowledged write.
+//!
+//! 1. A snapshot shows that the backups work. Clients are served until then.
+//! 2. The client Service leads to no pod any more. Its selector records that this step is reached.
+//! 3. All stewards stop their etcd: nothing else ends open connections, and the expiry of leases.
+//! 4. The member with the newest database stores it as the final snapshot, and the pods are deleted.
+//!
+//! After a failure, the members serve again, and it begins anew.
+
+mod hold;
+
+use std::time::Duration;
+
+use api::{labels::of_member_pods, names, v1alpha1::Etcd};
+use kube::ResourceExt as _;
+use operator::RequestError;
+use service::error_chain;
+use steward_client::backup_owner::SnapshotProgress;
+use steward_proto::v1::HoldAction;
+
+use self::hold::{Hold, change_hold};
+use crate::{
+    context::StepContext,
+    observe::caches::cached,
+    plan::snapshot::{
+        Purpose, attempts::SnapshotAttempts, require_snapshot, required_store, while_snapshot_runs,
+    },
+    progress::Progress,
+};
+
+/// The beginning of messages about a final snapshot that failed.
+const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
+                              one, set the annotation druid.gardener.cloud/skip-snapshot";
+/// The longest wait for the periodic delta of a steward that takes no snapshot on request.
+const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
+
+/// What has to be applied for a hibernation now.
+pub(in crate::plan) struct HibernationStep {
+    pub(in crate::plan) progress: Progress,
+    /// Whether the client Service leads to the members.
+    pub(in crate::plan) keeps_clients: bool,
+    pub(in crate::plan) keeps_pods: bool,
+}
+
+/// Takes the next step.
+pub(in crate::plan) async fn hibernate(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    etcd: &Etcd,
+) -> Result<HibernationStep, RequestError> {
+    let has_clients = selects_pods(ctx, etcd) == Some(true);
+    let uid = etcd.uid().unwrap_or_default();
+    let progress = if required_store(etcd).is_none() {
+        Progress::Done
+    } else if let Some(cause) = attempts.recent_failure(&uid) {
+        failed(&cause)
+    } else if has_clients {
+        check_backups(ctx, attempts, etcd).await?
+    } else {
+        match take_final_snapshot(ctx, attempts, etcd).await? {
+            Ok(progress) => progress,
+            Err(cause) => {
+                attempts.fail(&uid, &cause);
+                change_hold(ctx, etcd, HoldAction::Release).await?;
+                failed(&cause)
+            }
+        }
+    };
+    let (keeps_clients, keeps_pods, progress) = match progress {
+        Progress::Done if has_clients => (
+            false,
+            true,
+            Progress::Preparing("clients are disconnected".to_owned()),
+        ),
+        Progress::Done => (false, false, Progress::UnderWay("the pods terminate".to_owned())),
+        Progress::Blocked { .. } => (true, true, progress),
+        _ => (has_clients, true, progress),
+    };
+    Ok(HibernationStep {
+        progress,
+        keeps_clients,
+        keeps_pods,
+    })
+}
+
+/// Lets etcd start again if a hibernation is taken back before the pods are gone.
+pub(in crate::plan) async fn take_back(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    if etcd.spec.replicas > 0 && selects_pods(ctx, etcd) == Some(false) {
+        // The hold of a steward that misses this call expires.
+        change_hold(ctx, etcd, HoldAction::Release).await?;
+    }
+    Ok(())
+}
+
+/// Whether the client Service leads to the members; `None` if there is none.
+fn selects_pods(ctx: StepContext<'_>, etcd: &Etcd) -> Option<bool> {
+    let (namespace, name) = (etcd.namespace()?, etcd.name_any());
+    let service = cached(&ctx.caches.services, &namespace, &names::client_service(&name))?;
+    let selector = service.0.as_ref().ok()?.spec.as_ref()?.selector.as_ref()?;
+    Some(*selector == of_member_pods(&name))
+}
+
+/// Done if nothing is known that would keep the final snapshot from being stored.
+async fn check_backups(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    etcd: &Etcd,
+) -> Result<Progress, RequestError> {
+    let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
+    let snapshot = require_snapshot(ctx, attempts, etcd, Purpose::BeforeHibernation).await;
+    Ok(match (snapshot, hold) {
+        (Ok(Some(SnapshotProgress::Running)), _) => {
+            while_snapshot_runs(attempts, etcd, "the backups are brought up to date".to_owned())
+        }
+        (Err(error), _) if !error.is_unsupported() => Progress::blocked_by(NOT_HIBERNATED, &error),
+        (Ok(Some(SnapshotProgress::Failed(cause))), _) | (_, Hold::Failed(cause)) => failed(&cause),
+        _ => Progress::Done,
+    })
+}
+
+/// Stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
+async fn take_final_snapshot(
+    ctx: StepContext<'_>,
+    attempts: &SnapshotAttempts,
+    etcd: &Etcd,
+) -> Result<Result<Progress, String>, RequestError> {
+    // No member stops unless all can.
+    let hold = match change_hold(ctx, etcd, HoldAction::Unspecified).await? {
+        Hold::Running | Hold::Stopped { .. } => change_hold(ctx, etcd, HoldAction::Hold).await?,
+        impossible => impossible,
+    };
+    let purpose = match hold {
+        Hold::Failed(cause) => return Ok(Err(cause)),
+        Hold::Running => {
+            return Ok(Ok(Progress::Preparing(
+                "etcd stops for the final snapshot".to_owned(),
+            )));
+        }
+        Hold::Stopped {
+            ordinal,
+            applied_index,
+        } => Purpose::Hibernation {
+            ordinal,
+            applied_index,
+        },
+        Hold::Unsupported => Purpose::HibernationWhileServing,
+    };
+    Ok(match require_snapshot(ctx, attempts, etcd, purpose).await {
+        Ok(None) => Ok(Progress::Done),
+        Ok(Some(SnapshotProgress::Running)) => {
+            Ok(Progress::Preparing("the final snapshot is taken".to_owned()))
+        }
+        Ok(Some(SnapshotProgress::Stored(name))) => {
+            if purpose == Purpose::HibernationWhileServing {
+                warn_of_old_stewards(ctx, etcd, "stop etcd before the final snapshot").await;
+            }
+            let note = format!("the final snapshot {name} is stored, and the pods are deleted");
+            ctx.operator
+                .events
+                .normal(etcd, "Scale", "Hibernating", note)
+                .await;
+            Ok(Progress::Done)
+        }
+        Ok(Some(SnapshotProgress::Failed(cause))) => Err(cause),
+        Err(error) if error.is_unsupported() => Ok(await_periodic_delta(ctx, attempts, etcd).await),
+        Err(error) => Err(error_chain(&error)),
+    })
+}
+
+/// Gives stewards that take no snapshot for this controller the time to store the last writes by themselves.
+async fn await_periodic_delta(ctx: StepContext<'_>, attempts: &SnapshotAttempts, etcd: &Etcd) -> Progress {
+    let period = etcd
+        .spec
+        .backup
+        .delta_snapshot_period()
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let waited = attempts.await_delta(&etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+    if waited < period.saturating_mul(2).min(MAX_DELTA_WAIT) {
+        return Progress::Preparing("the members store their last delta snapshot".to_owned());
+    }
+    warn_of_old_stewards(ctx, etcd, "take a final snapshot").await;
+    Progress::Done
+}
+
+async fn warn_of_old_stewards(ctx: StepContext<'_>, etcd: &Etcd, ability: &str) {
+    let note = format!(
+        "the stewards are too old to {ability}, so the last writes may be only on the volumes. Before you delete \
+         those, wake the Etcd up with the current steward image, and hibernate it again"
+    );
+    ctx.operator
+        .events
+        .warning(etcd, "Scale", "FinalSnapshotUnproven", note)
+        .await;
+}
+
+fn failed(cause: &str) -> Progress {
+    Progress::Blocked {
+        code: "FinalSnapshotFailed",
+        description: format!("{NOT_HIBERNATED}: {cause}"),
+    }
+}

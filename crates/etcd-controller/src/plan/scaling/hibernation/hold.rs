@@ -1,0 +1,177 @@
+//! Has all stewards stop their etcd, and finds the database that has every acknowledged write.
+
+use api::{names, quorum::majority, v1alpha1::Etcd};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use operator::RequestError;
+use service::error_chain;
+use steward_client::{StewardError, locator};
+use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
+
+use crate::{
+    context::StepContext,
+    observe::pods::{is_ready, list_pods, pod_condition, running_container},
+};
+
+/// How far the members are with stopping.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// An etcd runs, or may start.
+    Running,
+    /// All have stopped, and this member has the newest database.
+    Stopped { ordinal: u32, applied_index: u64 },
+    /// A steward is too old to stop its etcd.
+    Unsupported,
+    /// Holds the cause.
+    Failed(String),
+}
+
+struct Answer {
+    ordinal: u32,
+    /// Whether clients may have reached an etcd in the pod.
+    may_serve: bool,
+    response: Result<HoldEtcdResponse, StewardError>,
+}
+
+/// Sends `action` to the stewards of all pods at once.
+pub(super) async fn change_hold(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    action: HoldAction,
+) -> Result<Hold, RequestError> {
+    let mut calls = Vec::new();
+    for pod in list_pods(ctx.client(), etcd).await? {
+        let Some(ordinal) = names::ordinal(&etcd.name_any(), None, &pod.name_any()) else {
+            continue;
+        };
+        calls.push(async move {
+            let steward = locator::location(etcd, ordinal);
+            Answer {
+                ordinal,
+                may_serve: may_serve(&pod),
+                response: ctx.stewards.hold_etcd(&steward.target, action).await,
+            }
+        });
+    }
+    Ok(assess(&join_all(calls).await))
+}
+
+fn may_serve(pod: &Pod) -> bool {
+    // Kubernetes marks the pods of a lost node as not ready, but not their containers.
+    let is_lost =
+        !is_ready(pod) && pod_condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True");
+    !is_lost && running_container(pod, "etcd").is_some_and(|etcd| etcd.started == Some(true))
+}
+
+/// A member applies a write before it acknowledges it, so the database with the highest index has all of them.
+fn assess(answers: &[Answer]) -> Hold {
+    let errors = || {
+        answers
+            .iter()
+            .filter_map(|answer| Some((answer, answer.response.as_ref().err()?)))
+    };
+    if errors().any(|(_, error)| error.is_unsupported()) {
+        return Hold::Unsupported;
+    }
+    if let Some((_, error)) = errors().find(|(answer, _)| answer.may_serve) {
+        return Hold::Failed(format!(
+            "an etcd that may accept writes can't be stopped: {}",
+            error_chain(error)
+        ));
+    }
+    let responses = || {
+        answers
+            .iter()
+            .filter_map(|answer| Some((answer.ordinal, answer.response.as_ref().ok()?)))
+    };
+    if responses().any(|(_, response)| !response.stopped) {
+        return Hold::Running;
+    }
+    let databases = || responses().filter_map(|(ordinal, response)| Some((ordinal, response.database?)));
+    // A member that is down may have the data of another cluster.
+    let has_majority = |database: &ClosedDatabase| {
+        let of_cluster = databases().filter(|(_, other)| other.cluster_id == database.cluster_id);
+        2 * of_cluster.count() > databases().count()
+    };
+    let of_cluster = || databases().filter(|(_, database)| has_majority(database));
+    match of_cluster().max_by_key(|(ordinal, database)| (database.applied_index, *ordinal)) {
+        Some((ordinal, newest)) if of_cluster().count() >= majority(newest.voters as usize) => {
+            Hold::Stopped {
+                ordinal,
+                applied_index: newest.applied_index,
+            }
+        }
+        _ => Hold::Failed(
+            "no majority of the members has stopped cleanly: see the logs of their etcd".to_owned(),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    fn stopped(cluster_id: u64, applied_index: u64) -> Answer {
+        let database = (applied_index > 0).then_some(ClosedDatabase {
+            cluster_id,
+            applied_index,
+            voters: 3,
+        });
+        Answer {
+            ordinal: 0,
+            may_serve: true,
+            response: Ok(HoldEtcdResponse {
+                stopped: true,
+                database,
+            }),
+        }
+    }
+
+    fn silent(may_serve: bool) -> Answer {
+        let status = Box::new(Status::unavailable("no route"));
+        Answer {
+            ordinal: 0,
+            may_serve,
+            response: Err(StewardError::Call {
+                address: String::new(),
+                status,
+            }),
+        }
+    }
+
+    #[test]
+    fn the_newest_database_counts_only_if_no_other_member_can_have_more() {
+        for (case, answers, expected) in [
+            ("all", [stopped(1, 8), stopped(1, 9), stopped(1, 7)], Some(9)),
+            (
+                "one is down",
+                [stopped(1, 8), silent(false), stopped(1, 7)],
+                Some(8),
+            ),
+            (
+                "one may serve",
+                [stopped(1, 8), silent(true), stopped(1, 7)],
+                None,
+            ),
+            (
+                "another cluster",
+                [stopped(1, 8), stopped(2, 99), stopped(1, 7)],
+                Some(8),
+            ),
+            (
+                "two were killed",
+                [stopped(1, 8), stopped(1, 0), stopped(1, 0)],
+                None,
+            ),
+        ] {
+            let index = match assess(&answers) {
+                Hold::Stopped { applied_index, .. } => Some(applied_index),
+                _ => None,
+            };
+            assert_eq!(index, expected, "{case}");
+        }
+    }
+}

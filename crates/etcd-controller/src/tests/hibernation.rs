@@ -1,0 +1,237 @@
+//! Hibernation, and to which pods the client Service leads.
+
+use std::{collections::HashSet, sync::Mutex};
+
+use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
+use steward_client::{StewardError, Target};
+use steward_proto::{
+    error_info,
+    v1::{ClosedDatabase, HoldAction, HoldEtcdResponse, OperationState},
+};
+use tonic::Status;
+
+use super::{
+    rollouts::{cluster, roll},
+    scaling::{last_operation, replicas, report_members, step, want},
+    *,
+};
+
+/// The etcds that fake stewards hold. Member 1 has the newest database.
+#[derive(Debug, Default)]
+pub(super) struct Holds {
+    held: Mutex<HashSet<String>>,
+    /// Whether the steward of member 1 is too old to hold its etcd.
+    has_old_steward: bool,
+}
+
+impl Holds {
+    pub(super) fn change(
+        &self,
+        target: &Target,
+        action: HoldAction,
+    ) -> Result<HoldEtcdResponse, StewardError> {
+        let is_second = target.address.starts_with("main-1");
+        if is_second && self.has_old_steward {
+            return Err(StewardError::call(target, Status::permission_denied("")));
+        }
+        let mut held = self.held.lock().unwrap();
+        match action {
+            HoldAction::Hold => held.insert(target.address.clone()),
+            HoldAction::Release => held.remove(&target.address),
+            HoldAction::Unspecified => false,
+        };
+        let stopped = held.contains(&target.address);
+        let database = stopped.then_some(ClosedDatabase {
+            cluster_id: 1,
+            applied_index: 8 + u64::from(is_second),
+            voters: 3,
+        });
+        Ok(HoldEtcdResponse { stopped, database })
+    }
+}
+
+/// Three members with pods of this revision, which are to hibernate.
+async fn hibernating(revision: &str) -> Arc<Server> {
+    let server = cluster([(revision, true); 3]).await;
+    report_members(&server);
+    let store = json!({"provider": "S3", "container": "new", "prefix": "p"});
+    want(&server, 0, |etcd| {
+        etcd["spec"]["backup"] = json!({"store": store, "deltaSnapshotPeriod": "0s"})
+    });
+    server
+}
+
+fn service(server: &Server) -> ServiceSpec {
+    server.get::<Service>("main-client").unwrap().spec.unwrap()
+}
+
+/// One reconcile, with snapshots in this state. Returns whether clients are led to the members, the number of held
+/// etcds, and that of the pods.
+async fn advance(
+    server: &Arc<Server>,
+    stewards: &Arc<FakeStewards>,
+    state: OperationState,
+) -> (bool, usize, i32) {
+    *stewards.snapshot_state.lock().unwrap() = state;
+    step(server, stewards).await;
+    let has_clients = service(server).selector == Some(labels::of_member_pods("main"));
+    (
+        has_clients,
+        stewards.holds.held.lock().unwrap().len(),
+        replicas(server),
+    )
+}
+
+#[tokio::test]
+async fn an_etcd_hibernates_after_a_final_snapshot_and_wakes_up_with_all_members() {
+    let (server, stewards) = (hibernating("new").await, Arc::default());
+    for (snapshot, expected, state) in [
+        (OperationState::Running, (true, 0, 3), "Processing"),
+        (OperationState::Succeeded, (false, 0, 3), "Processing"),
+        (OperationState::Running, (false, 3, 3), "Processing"),
+        (OperationState::Failed, (true, 0, 3), "Error"),
+        (OperationState::Succeeded, (false, 0, 3), "Processing"),
+        (OperationState::Succeeded, (false, 3, 0), "Processing"),
+        (OperationState::Succeeded, (false, 3, 0), "Succeeded"),
+    ] {
+        assert_eq!(advance(&server, &stewards, snapshot).await, expected);
+        assert_eq!(last_operation(&server).0, state);
+    }
+    let last = stewards.snapshots.lock().unwrap().pop().unwrap();
+    assert!(
+        last.r#final && last.request_id.starts_with("hibernation-1-9-"),
+        "{last:?}"
+    );
+    assert!((0..3).all(|ordinal| server.get::<EtcdMember>(&format!("main-{ordinal}")).is_some()));
+
+    // One of three members would never have a quorum.
+    want(&server, 1, |_| ());
+    assert_eq!(
+        advance(&server, &stewards, OperationState::Running).await,
+        (true, 0, 3)
+    );
+    assert_eq!(*stewards.removed.lock().unwrap(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_hibernation_is_taken_back_during_the_final_snapshot() {
+    let (server, stewards) = (hibernating("new").await, Arc::default());
+    advance(&server, &stewards, OperationState::Succeeded).await;
+    assert_eq!(
+        advance(&server, &stewards, OperationState::Running).await,
+        (false, 3, 3)
+    );
+    want(&server, 3, |_| ());
+    assert_eq!(
+        advance(&server, &stewards, OperationState::Running).await,
+        (true, 0, 3)
+    );
+}
+
+#[tokio::test]
+async fn an_etcd_with_old_stewards_hibernates_with_a_warning() {
+    for refusal in [None, Some("PermissionDenied")] {
+        let server = hibernating("new").await;
+        let holds = Holds {
+            has_old_steward: true,
+            ..Holds::default()
+        };
+        let stewards = Arc::new(FakeStewards {
+            refusal,
+            holds,
+            ..FakeStewards::default()
+        });
+        advance(&server, &stewards, OperationState::Succeeded).await;
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await,
+            (false, 0, 0)
+        );
+        let requests = server.requests();
+        assert!(
+            requests
+                .iter()
+                .any(|request| request.body["reason"] == "FinalSnapshotUnproven")
+        );
+    }
+}
+
+/// One edit has the Etcd hibernate, and names another store. Some of the members may need new pods to have it, so those
+/// don't wait for the snapshot.
+#[tokio::test]
+async fn the_final_snapshot_is_taken_in_the_store_that_the_spec_names() {
+    let server = hibernating("old").await;
+    let outdated = Arc::new(FakeStewards {
+        refusal: Some(error_info::OTHER_STORE),
+        ..FakeStewards::default()
+    });
+    let replaced = [roll(&server, &outdated).await, roll(&server, &outdated).await];
+    assert_eq!(replaced.concat(), ["main-1"]);
+    assert_eq!(replicas(&server), 3);
+    let (state, description) = last_operation(&server);
+    assert_eq!(state, "Processing");
+    assert!(description.contains("have the store"), "{description}");
+
+    let updated = Arc::default();
+    for _ in 0..2 {
+        advance(&server, &updated, OperationState::Succeeded).await;
+    }
+    assert_eq!(replicas(&server), 0);
+    assert_eq!(updated.snapshots.lock().unwrap()[1].store, "S3: new/p");
+}
+
+#[tokio::test]
+async fn an_etcd_whose_store_can_not_be_used_keeps_its_clients() {
+    let server = hibernating("new").await;
+    let stewards = Arc::new(FakeStewards {
+        refusal: Some("CredentialsUnavailable"),
+        ..FakeStewards::default()
+    });
+    for _ in 0..2 {
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await,
+            (true, 0, 3)
+        );
+    }
+    let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+    assert_eq!(status.last_errors[0].code, "FinalSnapshotFailed");
+}
+
+/// Somebody has deleted the StatefulSet without its pods, or it is about to be created again for larger volumes.
+#[tokio::test]
+async fn members_without_a_stateful_set_hibernate_after_a_final_snapshot_too() {
+    let (server, stewards) = (hibernating("new").await, Arc::default());
+    server.remove::<StatefulSet>("main");
+    for pods in [3, 0, 0] {
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await.2,
+            pods
+        );
+    }
+    // An Etcd that hibernates stays without pods.
+    server.remove::<StatefulSet>("main");
+    step(&server, &stewards).await;
+    let snapshots = stewards.snapshots.lock().unwrap();
+    let finals = snapshots.iter().filter(|request| request.r#final).count();
+    assert_eq!((replicas(&server), finals), (0, 1));
+}
+
+#[tokio::test]
+async fn clients_reach_an_etcd_whose_steward_is_down() {
+    let (single, stewards) = (Server::new(), Arc::default());
+    single.put::<Etcd>(etcd("main", 1));
+    step(&single, &stewards).await;
+    assert_eq!(service(&single).publish_not_ready_addresses, Some(true));
+
+    for (etcd_serves, expected) in [(true, Some(true)), (false, None)] {
+        let server = cluster([("new", etcd_serves); 3]).await;
+        report_members(&server);
+        for name in ["main-0", "main-1", "main-2"] {
+            let mut pod = serde_json::to_value(server.get::<Pod>(name).unwrap()).unwrap();
+            pod["status"]["initContainerStatuses"][0]["state"] =
+                json!({"waiting": {"reason": "CrashLoopBackOff"}});
+            server.put::<Pod>(pod);
+        }
+        step(&server, &stewards).await;
+        assert_eq!(service(&server).publish_not_ready_addresses, expected);
+    }
+}

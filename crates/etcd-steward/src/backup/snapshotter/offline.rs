@@ -1,0 +1,262 @@
+//! Snapshots from the database of an etcd that has stopped. As long as etcd runs, a client with an open connection can
+//! write after any snapshot.
+
+use std::{io, sync::Arc, time::Duration};
+
+use etcd_backup::{
+    delta::{MAX_EVENT_KEY_BYTES, last_event, manifest_event},
+    full::{self, FullError, StoreAhead},
+};
+use etcd_storage::{auth::AuthState, delta::Event, validate::StoredDatabase};
+use futures::future::join_all;
+use jiff::Timestamp;
+use service::error_chain;
+use snapstore::{
+    Body, SnapshotKind, SnapshotName, StoredSnapshot,
+    manifest::{LastEvent, SnapshotMetadata},
+    name::next_time,
+};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
+use tracing::{info, warn};
+
+use super::{next_delta::NextDelta, own_chain::without_unrestorable, status::snapshot_info, written_after};
+use crate::{
+    backup::{
+        context::BackupContext,
+        delta::Delta,
+        fence::Fence,
+        prefix::PrefixClusters,
+        scratch,
+        settings::BackupSettings,
+        upload::{ReadBack, Upload, upload},
+    },
+    backup_handle::{BackupError, NewestChain, SnapshotMarks},
+    etcd::hex_id,
+    member::MemberContext,
+};
+
+/// A store that doesn't answer delays the next pod by this time.
+const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Takes snapshots without a running etcd, whether this member has led or not.
+#[derive(Debug, Clone)]
+pub struct OfflineSnapshots {
+    context: Arc<BackupContext>,
+    member: Arc<MemberContext>,
+}
+
+impl OfflineSnapshots {
+    pub(in crate::backup) fn new(context: BackupContext, member: MemberContext) -> Self {
+        Self {
+            context: Arc::new(context),
+            member: Arc::new(member),
+        }
+    }
+
+    /// Takes the final snapshot while etcd is held. The caller has made sure that no other member has newer data.
+    pub async fn take_final(&self, marks: SnapshotMarks) -> Result<StoredSnapshot, BackupError> {
+        let take = async {
+            let database = self.database()?;
+            let chain = self.newest_chain().await?;
+            let (stored, cluster) = (chain.last_revision(), database.revision);
+            if stored > cluster {
+                return Err(StoreAhead { stored, cluster }.into());
+            }
+            self.store_full(database, &chain, marks).await
+        };
+        let backups = self.context.handle();
+        tokio::select! {
+            taken = Box::pin(take) => taken,
+            error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
+            () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),
+        }
+    }
+
+    /// Stores what the backups lack when the pod ends, unless another member still runs. The kubelet stops the steward
+    /// after etcd.
+    pub async fn store_last_writes(&self) {
+        let Ok(database) = self.database() else { return };
+        let urls = self.member.other_members().flat_map(|other| &other.client_urls);
+        let others = join_all(urls.map(|url| self.member.connector.is_listening(url))).await;
+        if others.contains(&true) {
+            return;
+        }
+        let stored = timeout(LAST_WRITES_TIMEOUT, Box::pin(self.continue_chain(database))).await;
+        if let Err(error) = stored.unwrap_or(Err(BackupError::Timeout(LAST_WRITES_TIMEOUT))) {
+            warn!(
+                error = error_chain(&error),
+                "the last writes may be only on the volume"
+            );
+        }
+    }
+
+    fn database(&self) -> Result<Arc<StoredDatabase>, BackupError> {
+        let database = self.member.closed_database().map_err(FullError::Database)?;
+        let database = database.ok_or(BackupError::Abandoned("etcd hasn't closed its database cleanly"))?;
+        if database.cluster_id.map(|id| hex_id(id.0)) != self.context.cluster_id() {
+            return Err(BackupError::Abandoned("the database is of another cluster"));
+        }
+        Ok(Arc::new(database))
+    }
+
+    /// Fails if the prefix is another cluster's.
+    async fn newest_chain(&self) -> Result<NewestChain, BackupError> {
+        let context = &self.context;
+        let listing = context
+            .store
+            .list()
+            .await
+            .map_err(|error| context.store_error(error))?;
+        let clusters = PrefixClusters::read(context, &listing).await?;
+        clusters.check_precedence(context)?;
+        let own = clusters.own_snapshots(context, listing);
+        Ok(without_unrestorable(NewestChain::new(&own)))
+    }
+
+    async fn continue_chain(&self, database: Arc<StoredDatabase>) -> Result<(), BackupError> {
+        const NO_CHAIN: &str = "the store has no full snapshot of this cluster";
+        let context = &self.context;
+        let chain = self.newest_chain().await?;
+        let full = chain.full.as_ref().ok_or(BackupError::Abandoned(NO_CHAIN))?;
+        let base = context
+            .store
+            .metadata(full)
+            .await
+            .map_err(|error| context.store_error(error))?;
+        let base = base.filter(|base| base.cluster_id == context.cluster_id());
+        let base = base.ok_or(BackupError::Abandoned(NO_CHAIN))?;
+        if database.revision > chain.last_revision() {
+            let end = match chain.deltas.last() {
+                Some(delta) => {
+                    let event = last_event(&context.store, delta).await;
+                    event
+                        .map_err(|error| context.store_error(error))?
+                        .as_ref()
+                        .map(manifest_event)
+                }
+                None => base.last_event.clone(),
+            };
+            self.store_delta(&database, chain.newest().unwrap_or(full), end)
+                .await?;
+        }
+        let stored_auth = base.stored_auth().unwrap_or(AuthState::INITIAL);
+        if database.revision >= chain.last_revision() && context.auth_state() > Some(stored_auth) {
+            self.store_full(database, &chain, SnapshotMarks::default())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn store_delta(
+        &self,
+        database: &Arc<StoredDatabase>,
+        newest: &StoredSnapshot,
+        end: Option<LastEvent>,
+    ) -> Result<(), BackupError> {
+        let context = &self.context;
+        let (source, newest, settings) = (Arc::clone(database), newest.clone(), context.settings.clone());
+        let read = spawn_blocking(move || read_delta(&source, &newest, end.as_ref(), &settings));
+        let Some(delta) = read.await.map_err(io::Error::other)?? else {
+            return Ok(());
+        };
+        let last = delta.summary.last_revision;
+        let object = Upload {
+            name: SnapshotName::delta(delta.start, last, delta.closed_at, context.settings.compression),
+            metadata: context.metadata(),
+            content: delta.content.body(),
+            read_back: ReadBack::Always,
+        };
+        let fence = Fence::Stopped(Arc::clone(database));
+        let stored = Box::pin(upload(context, &fence, object, || async {
+            Ok(delta.content.body())
+        }))
+        .await?;
+        info!(name = %stored.name, "stored the last writes");
+        Ok(())
+    }
+
+    async fn store_full(
+        &self,
+        database: Arc<StoredDatabase>,
+        chain: &NewestChain,
+        marks: SnapshotMarks,
+    ) -> Result<StoredSnapshot, BackupError> {
+        let (context, settings) = (&self.context, &self.context.settings);
+        let limit = scratch::limit(settings);
+        let spooled = full::read(Arc::clone(&database), settings.compression, &settings.temp, limit).await?;
+        let newest = chain.full.as_ref().map(|full| full.name.created_on);
+        let time = newest.map_or_else(Timestamp::now, next_time);
+        let name = SnapshotName::full(spooled.summary.revision, time, settings.compression);
+        let path = spooled.file.path();
+        let object = Upload {
+            name: name.with_final(marks.is_final),
+            metadata: SnapshotMetadata {
+                keys: spooled.summary.keys,
+                fewer_keys_accepted: marks.accepts_fewer_keys,
+                database_sha256: Some(spooled.summary.sha256.to_string()),
+                last_event: last_event_in(&database).map_err(FullError::Database)?,
+                ..context.metadata()
+            },
+            content: Body::from_file(path).await?,
+            read_back: ReadBack::Always,
+        };
+        let body = || async { Ok(Body::from_file(path).await?) };
+        let stored = Box::pin(upload(context, &Fence::Stopped(database), object, body)).await?;
+        info!(name = %stored.name, "stored a snapshot of the stopped etcd");
+        context
+            .status
+            .update(|status| status.snapshots.last_full = Some(snapshot_info(&stored)));
+        Ok(stored)
+    }
+}
+
+fn last_event_in(database: &StoredDatabase) -> io::Result<Option<LastEvent>> {
+    let mut last = None;
+    database.for_each_event(database.revision, |event| {
+        if event.key.len() <= MAX_EVENT_KEY_BYTES {
+            last = Some(event);
+        }
+        io::Result::Ok(())
+    })?;
+    Ok(last.as_ref().map(manifest_event))
+}
+
+/// The events after the snapshot `newest`. Fails unless the database has the event `end`, with which that snapshot ends:
+/// a volume that was put back may have another history with the same revisions.
+fn read_delta(
+    database: &StoredDatabase,
+    newest: &StoredSnapshot,
+    end: Option<&LastEvent>,
+    settings: &BackupSettings,
+) -> Result<Option<Delta>, BackupError> {
+    let (base, now) = (newest.name.last_revision, Timestamp::now());
+    let compacted = database.info().map_err(FullError::Database)?.compact_revision();
+    if compacted > base {
+        return Err(BackupError::Compacted(compacted));
+    }
+    let mut delta = NextDelta::new(base, settings.compression);
+    let mut is_same_history = end.is_none();
+    database.for_each_event(base, |event| {
+        if event.mod_revision == base {
+            is_same_history |= end == Some(&manifest_event(&event));
+            Ok(())
+        } else if !is_same_history {
+            Err(BackupError::Abandoned(
+                "the newest backups are of another history",
+            ))
+        } else if delta.compressed_len() > settings.memory_limit {
+            Err(BackupError::Abandoned("the backups lack more than a delta holds"))
+        } else {
+            delta.add(Event {
+                time: Some(now),
+                not_before: Some(written_after(newest, settings)),
+                ..event
+            })
+        }
+    })?;
+    delta.close_revision()?;
+    delta.finish(now)
+}

@@ -1,0 +1,29 @@
+//! Keeps data that authentication has protected from coming back open to all.
+
+use std::path::Path;
+
+use etcd_backup::auth::RestoredAuth;
+use etcd_storage::auth::AuthState;
+
+use super::RestoreError;
+use crate::{bootstrap::backup_source::BackupSource, member::MemberContext, volume};
+
+/// Removes the restored data directory if it has lost its protection. Returns what users have to know otherwise.
+pub(super) fn check(
+    context: &MemberContext,
+    source: &BackupSource,
+    data_dir: &Path,
+    newest: Option<AuthState>,
+) -> Result<Option<&'static str>, RestoreError> {
+    let restored = AuthState::of_data_dir(data_dir)
+        .map_err(|error| RestoreError::Aborted(format!("read the restored database: {error}")))?;
+    let auth = RestoredAuth::of(restored, newest);
+    let cause = match auth {
+        _ if restored.enabled || source.may_lose_auth => return Ok(auth.warning()),
+        RestoredAuth::Lost => "the cluster enabled it later",
+        RestoredAuth::Unproven if context.connector.authenticates() => "the Etcd has spec.etcd.authSecretRef",
+        _ => return Ok(auth.warning()),
+    };
+    volume::remove(data_dir)?;
+    Err(RestoreError::AuthenticationLost(cause))
+}
