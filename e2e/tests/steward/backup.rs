@@ -1,9 +1,12 @@
 //! Snapshots, their chains and their stores.
 
+mod authentication;
 mod chains;
 mod compaction_jobs;
 mod deltas;
+mod final_snapshots;
 mod history_mismatch;
+mod isolation;
 mod key_counts;
 mod missing_full;
 mod partial_uploads;

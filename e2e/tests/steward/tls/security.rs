@@ -11,8 +11,8 @@ use rustls::{
 use steward_proto::v1::{
     CancelDowngradeRequest, CancelOperationRequest, CompactRequest, CreateSnapshotRequest, DefragmentRequest,
     EnableDowngradeRequest, GetBackupStatusRequest, GetLatestSnapshotsRequest, GetMemberRequest,
-    GetOperationRequest, ListMembersRequest, ListOperationsRequest, ListSnapshotsRequest, MoveLeaderRequest,
-    RemoveMemberRequest, SnapshotType, WaitOperationRequest, WatchOperationRequest,
+    GetOperationRequest, HoldEtcdRequest, ListMembersRequest, ListOperationsRequest, ListSnapshotsRequest,
+    MoveLeaderRequest, RemoveMemberRequest, SnapshotType, WaitOperationRequest, WatchOperationRequest,
     maintenance_service_client::MaintenanceServiceClient, members_service_client::MembersServiceClient,
     operations_service_client::OperationsServiceClient, snapshots_service_client::SnapshotsServiceClient,
 };
@@ -146,6 +146,8 @@ async fn all_calls(channel: &Channel) -> Vec<CallResult> {
     };
     let removed = members.remove_member(request).await;
     answers.push(result_of("RemoveMember", removed));
+    let held = members.hold_etcd(HoldEtcdRequest::default()).await;
+    answers.push(result_of("HoldEtcd", held));
     let mut maintenance = MaintenanceServiceClient::new(channel.clone());
     let defragmented = maintenance.defragment(DefragmentRequest::default()).await;
     answers.push(result_of("Defragment", defragmented));
@@ -297,6 +299,7 @@ async fn sec_01_controllers_have_the_rights_that_they_need() -> anyhow::Result<(
             &[
                 "MoveLeader",
                 "RemoveMember",
+                "HoldEtcd",
                 "Defragment",
                 "Compact",
                 "EnableDowngrade",
@@ -311,6 +314,7 @@ async fn sec_01_controllers_have_the_rights_that_they_need() -> anyhow::Result<(
                 "CreateSnapshot",
                 "MoveLeader",
                 "RemoveMember",
+                "HoldEtcd",
                 "Defragment",
                 "Compact",
                 "EnableDowngrade",

@@ -1,0 +1,112 @@
+//! The last snapshot of a cluster has every acknowledged write.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use etcd_client::{DeleteOptions, PutOptions};
+use serde_json::json;
+use steward_proto::v1::HoldAction;
+use testkit::{
+    rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
+    writer::Writer,
+};
+
+const FINAL: &str = "/snapshot/full?final=true";
+
+/// A cluster with a full snapshot, which stores no periodic delta during a test.
+async fn start(size: usize, etcd: &'static str) -> anyhow::Result<Rig> {
+    let mut setup = Setup {
+        size,
+        etcd,
+        ..Setup::default()
+    };
+    setup.backup["deltaSnapshotPeriod"] = json!("1h");
+    let rig = Rig::start(setup).await?;
+    rig.wait_until_stored(1).await?;
+    Ok(rig)
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_held_cluster_has_the_writes_of_open_connections() -> anyhow::Result<()> {
+    for (size, etcd) in [(1, "3.5"), (3, "3.6")] {
+        let rig = start(size, etcd).await?;
+        let writer = Writer::start(&rig, Duration::from_millis(1)).await?;
+        writer.wait_for_writes(&rig, 50).await?;
+        let stopped = rig.wait_until("all members have stopped", async || {
+            let mut indexes = Vec::new();
+            for member in &rig.members {
+                let database = member.hold_etcd(HoldAction::Hold).await?.database;
+                indexes.push(database.map(|database| database.applied_index));
+            }
+            ensure!(!indexes.contains(&None), "{indexes:?}");
+            (0..size)
+                .max_by_key(|member| indexes[*member])
+                .context("a member")
+        });
+        let (status, answer) = rig.members[stopped.await?].call("POST", FINAL).await?;
+        ensure!(status == 200, "{status}: {answer}");
+        let (acknowledged, _) = writer.stop().await?;
+        let last = rig.full_snapshots()?.pop().context("a snapshot")?;
+        ensure!(
+            last.contains(".final") && revisions(&last).1 >= acknowledged,
+            "{last}, {acknowledged}"
+        );
+        ensure!(last_revision(&restore_and_dump(&rig.store())?) == Some(revisions(&last).1));
+
+        for member in &rig.members {
+            member.hold_etcd(HoldAction::Release).await?;
+        }
+        rig.wait_until("an ordinary snapshot follows", async || {
+            ensure!(rig.full_snapshots()?.last() != Some(&last));
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_final_snapshot_is_the_last_one_while_clients_write() -> anyhow::Result<()> {
+    let rig = start(1, "3.6").await?;
+    rig.fill("/large/", 8).await?;
+    let writer = Writer::start(&rig, Duration::ZERO).await?;
+    rig.wait_until("a final snapshot is refused", async || {
+        let (_, answer) = rig.members[0].call("POST", FINAL).await?;
+        ensure!(answer.to_string().contains("StillWritten"), "{answer}");
+        Ok(())
+    })
+    .await?;
+    writer.stop().await?;
+    rig.wait_until_backups_work().await?;
+
+    rig.put("/before/", 1).await?;
+    let (status, answer) = rig.members[0].call("POST", FINAL).await?;
+    ensure!(status == 200, "{status}: {answer}");
+    rig.wait_until_stored(rig.put("/after/", 1).await?).await
+}
+
+#[tokio::test]
+async fn the_last_writes_are_stored_when_the_pod_ends() -> anyhow::Result<()> {
+    let mut rig = start(1, "3.6").await?;
+    // Both parts of the history fill several pages.
+    rig.put("/deleted/", 120).await?;
+    rig.take_full_snapshot().await?;
+    rig.put("/kept/", 120).await?;
+    let mut client = rig.client().await?;
+    let lease = client.lease_grant(3600, None).await?.id();
+    client
+        .put("/leased", "x", Some(PutOptions::new().with_lease(lease)))
+        .await?;
+    client
+        .delete("/deleted/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    let before = rig.hash().await?;
+    rig.members[0].stop_launcher()?;
+    ensure!(rig.members[0].stop_steward()? == Some(0));
+
+    rig.lose_all_volumes_and_keep_revision().await?;
+    ensure!(rig.hash().await? == before, "{:?}", rig.snapshots()?);
+    let restored = rig.client().await?.lease_time_to_live(lease, None).await?;
+    ensure!(restored.granted_ttl() == 3600);
+    Ok(())
+}
