@@ -32,7 +32,8 @@ check:
     cargo deny --locked check bans licenses sources
     cargo clippy --workspace --all-targets -- -D warnings
     cargo test --workspace --doc --quiet
-    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds install memory snapstore usage") }}
+    cargo build --workspace --bins
+    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds install memory releases snapstore usage") }}
 
 # `check`, then tests with etcd, with API servers and stores, and the basic scenarios in the dev cluster. CI runs this
 [group("tests")]
@@ -56,6 +57,8 @@ test-long: down
     just down shake 8 1 4 shake-cluster 4 1 4
     {{ tools }} cert-manager
     {{ scenarios }} --test long --test disruptive
+    e2e/releases/build.sh
+    {{ scenarios }} --test upgrades
     DRUID_KUBERNETES=newest just down install one cluster
     just down
 
@@ -137,6 +140,13 @@ fmt:
 generate:
     cargo run -q --bin crdgen
     DRUID_GENERATE=1 cargo test -q --workspace --lib -- --test-threads 1 metrics
+
+# Record the interface of a released commit and what it stores, for `check`
+[group("code")]
+record-release commit: install
+    e2e/releases/record.sh {{ commit }}
+    e2e/install.sh
+    DRUID_RELEASE={{ commit }} {{ scenarios }} --test releases record_interface
 
 # Start the dev cluster with the CRDs and two S3 servers, or what is missing of it
 [group("dev cluster")]

@@ -12,6 +12,7 @@ mod platforms;
 mod release;
 mod rollouts;
 mod scaling;
+mod upgrades;
 mod versions;
 mod volumes;
 

@@ -1,0 +1,254 @@
+//! One cluster of an upgrade, and what is checked of it.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use api::v1alpha1::{Etcd, TaskState};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use e2e::{
+    TestNamespace, WriteProbe,
+    namespace::{WAIT_TIMEOUT, etcd, has, has_no_errors},
+    probe::{client_address, connect_when_served},
+    store::Store,
+    store_gate::{Gate, State},
+    tasks::snapshot,
+    tls::tls,
+};
+use etcd_client::Client;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+/// How long pods are watched that must not restart.
+const QUIET: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Single,
+    ThreeWithTls,
+    /// Keeps the steward of the release. With TLS too.
+    Pinned,
+    Hibernated,
+    /// A task takes a snapshot during the upgrade.
+    WithTask,
+}
+
+pub(crate) struct Cluster {
+    ns: TestNamespace,
+    kind: Kind,
+    release: &'static str,
+    manifest: Value,
+    store: Gate,
+    probe: Option<WriteProbe>,
+    /// A snapshot of the release that has the key `/before`.
+    old_snapshot: String,
+}
+
+impl Cluster {
+    pub(crate) async fn start(ns: TestNamespace, kind: Kind, release: &'static str) -> Result<Self> {
+        let store = Gate::open(&ns, Store::S3).await?;
+        let backup =
+            json!({"store": store.store, "deltaSnapshotPeriod": "5s", "deltaSnapshotRetentionPeriod": "1h"});
+        let manifest = etcd("t1", kind.replicas(), &backup);
+        let mut cluster = Self {
+            ns,
+            kind,
+            release,
+            manifest,
+            store,
+            probe: None,
+            old_snapshot: String::new(),
+        };
+        let (ns, spec) = (&cluster.ns, &mut cluster.manifest["spec"]);
+        if kind.has_tls() {
+            ns.certificates("own", "t1").await?;
+            spec["etcd"] = json!({"clientUrlTls": tls("own"), "peerUrlTls": tls("own")});
+        }
+        if kind == Kind::Pinned {
+            spec["backup"]["image"] = json!(format!("localhost/released/etcd-steward:{release}"));
+        }
+        ns.start_etcd(&cluster.manifest).await?;
+        cluster.put_and_back_up("/before").await?;
+        let newest = ns.list_store(Store::S3).await?.snapshots.pop();
+        cluster.old_snapshot = newest.context("no snapshot")?.name.to_string();
+
+        if kind == Kind::Hibernated {
+            cluster.manifest["spec"]["replicas"] = json!(0);
+            ns.apply::<Etcd>(&cluster.manifest).await?;
+            ns.wait_until_deleted::<Pod>("t1-0").await?;
+        } else if kind.has_tls() {
+            cluster.probe = Some(WriteProbe::start_with_tls(ns, "t1").await?);
+        } else {
+            cluster.probe = Some(WriteProbe::start(ns, "t1").await?);
+        }
+        eprintln!("{kind:?} runs on {release} in {}", ns.name);
+        Ok(cluster)
+    }
+
+    /// The containers, and the files whose change restarts the processes within them.
+    pub(crate) async fn processes(&self) -> Result<Value> {
+        let pods = self.ns.pods("t1").await?.into_iter().filter_map(|pod| pod.status);
+        let containers = pods.flat_map(|pod| [pod.init_container_statuses, pod.container_statuses]);
+        let ids: Vec<_> = containers
+            .flatten()
+            .flatten()
+            .map(|container| container.container_id)
+            .collect();
+        Ok(json!([
+            ids,
+            self.ns.api::<ConfigMap>().get("t1-config").await?.data
+        ]))
+    }
+
+    pub(crate) async fn begin_task(&self) -> Result<()> {
+        if self.kind == Kind::WithTask {
+            self.store.set(State::HangsAfter(0));
+            self.ns.start_task("under-way", &snapshot("full")).await?;
+            self.ns
+                .wait_for_task("under-way", TaskState::InProgress, "")
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn finish_task(&self) -> Result<()> {
+        if self.kind == Kind::WithTask {
+            self.store.set(State::Open);
+            self.ns.task_result("under-way").await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn check_that_update_waits(&self, before: &Value) -> Result<()> {
+        if self.kind != Kind::Hibernated {
+            self.ns
+                .wait_for_reason("AllMembersUpdated", "UpdatePending")
+                .await?;
+            self.wait_until_healthy(&["AllMembersReady", "BackupReady"])
+                .await?;
+        }
+        sleep(QUIET).await;
+        let now = self.processes().await?;
+        ensure!(
+            now == *before,
+            "restarted outside the window: {before} became {now}"
+        );
+        Ok(())
+    }
+
+    /// Also wakes the cluster up.
+    pub(crate) async fn open_window(&mut self) -> Result<()> {
+        let spec = &mut self.manifest["spec"];
+        spec["maintenance"] = json!({"timeWindow": {"begin": "000000+0000", "end": "235959+0000"}});
+        spec["replicas"] = json!(self.kind.replicas());
+        self.ns.apply::<Etcd>(&self.manifest).await.map(drop)
+    }
+
+    /// Waits until all members serve in pods of the Druid whose images have this tag.
+    pub(crate) async fn wait_for_pods_of(&self, tag: &str) -> Result<()> {
+        let steward = if self.kind == Kind::Pinned {
+            self.release
+        } else {
+            tag
+        };
+        let is_updated = |pod: &Pod| has_tag(pod, "install", tag) && has_tag(pod, "etcd-steward", steward);
+        for ordinal in 0..self.kind.replicas() {
+            let pod = format!("t1-{ordinal}");
+            self.ns.wait_until(&pod, "be updated", is_updated).await?;
+            self.ns.wait_until_replaced(&pod, None).await?;
+        }
+        self.wait_until_healthy(&["AllMembersUpdated", "AllMembersReady", "BackupReady"])
+            .await?;
+        self.put_and_back_up(&format!("/on-{tag}")).await?;
+        eprintln!("{:?} serves and backs up on {tag}", self.kind);
+        Ok(())
+    }
+
+    async fn wait_until_healthy(&self, conditions: &[&str]) -> Result<()> {
+        let is_healthy = |etcd: &Etcd| has_no_errors(etcd) && conditions.iter().all(|type_| has(etcd, type_));
+        self.ns.wait_until("t1", "be healthy", is_healthy).await.map(drop)
+    }
+
+    pub(crate) async fn check_jobs(&self) -> Result<()> {
+        if self.kind == Kind::Pinned {
+            self.ns
+                .run_task("compact", &json!({"onDemandSnapshotCompaction": {}}))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that no write is lost, that three members have kept their quorum, and that old and new backups restore.
+    pub(crate) async fn check_data(mut self) -> Result<()> {
+        let mut client = self.client().await?;
+        match self.probe.take() {
+            Some(probe) if self.kind.replicas() > 1 => probe.stop().await?,
+            Some(probe) => {
+                let acknowledged = i64::from(probe.finish().await?);
+                let kept = client
+                    .get("/probe", None)
+                    .await?
+                    .kvs()
+                    .first()
+                    .context("no writes")?
+                    .version();
+                ensure!(kept >= acknowledged, "{kept} of {acknowledged} writes are left");
+            }
+            None => {}
+        }
+        ensure!(
+            client.get("/before", None).await?.count() == 1,
+            "the first key is lost"
+        );
+        self.wait_until_restorable("/before", Some(&self.old_snapshot))
+            .await?;
+        self.wait_until_restorable("/before", None).await
+    }
+
+    async fn client(&self) -> Result<Client> {
+        if !self.kind.has_tls() {
+            return self.ns.etcd_client().await;
+        }
+        let url = format!("https://{}:2379", client_address(&self.ns, "t1").await?);
+        connect_when_served(&[url], Some(self.ns.client_tls("t1").await?)).await
+    }
+
+    async fn put_and_back_up(&self, key: &str) -> Result<()> {
+        self.client().await?.put(key, "kept", None).await?;
+        self.wait_until_restorable(key, None).await
+    }
+
+    /// A restore fails while an upload is under way, so it is repeated.
+    async fn wait_until_restorable(&self, key: &str, snapshot: Option<&str>) -> Result<()> {
+        let (begun, encoded) = (Instant::now(), STANDARD.encode(key));
+        loop {
+            match self.ns.restored_keys(Store::S3, snapshot).await {
+                Ok(keys) if keys.values().any(|record| record["key"] == encoded) => return Ok(()),
+                other => ensure!(
+                    begun.elapsed() < WAIT_TIMEOUT,
+                    "the backups lack {key}: {other:?}"
+                ),
+            }
+            sleep(Duration::from_secs(2)).await;
+        }
+    }
+}
+
+impl Kind {
+    fn replicas(self) -> u32 {
+        if self == Self::ThreeWithTls { 3 } else { 1 }
+    }
+
+    fn has_tls(self) -> bool {
+        matches!(self, Self::ThreeWithTls | Self::Pinned)
+    }
+}
+
+fn has_tag(pod: &Pod, init_container: &str, tag: &str) -> bool {
+    let containers = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.init_containers.iter().flatten());
+    let mut named = containers.filter(|container| container.name == init_container);
+    named.any(|container| container.image.as_ref().is_some_and(|image| image.ends_with(tag)))
+}

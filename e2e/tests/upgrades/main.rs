@@ -1,0 +1,84 @@
+//! Clusters run side by side on a release, under writers, while Druid is upgraded. Each test replaces the installation, and
+//! needs the dev cluster alone.
+
+mod cluster;
+
+use std::path::Path;
+
+use anyhow::Result;
+use e2e::{TestNamespace, namespace::run};
+use futures::future::try_join_all;
+use testkit::machine::execute;
+use tokio::sync::Barrier;
+
+use self::cluster::{Cluster, Kind};
+
+const KINDS: [Kind; 5] = [
+    Kind::Single,
+    Kind::ThreeWithTls,
+    Kind::Pinned,
+    Kind::Hibernated,
+    Kind::WithTask,
+];
+/// The release to which users can go back.
+const LAST_RELEASE: &str = "539ee5f";
+/// The tag of today's images.
+const TODAY: &str = "dev";
+
+#[tokio::test]
+#[ignore = "replaces Druid in the dev cluster"]
+async fn from_304eeaf() -> Result<()> {
+    upgrade_from("304eeaf").await
+}
+
+#[tokio::test]
+#[ignore = "replaces Druid in the dev cluster"]
+async fn from_the_last_release_and_back() -> Result<()> {
+    upgrade_from(LAST_RELEASE).await
+}
+
+async fn upgrade_from(release: &'static str) -> Result<()> {
+    let all = &Barrier::new(KINDS.len());
+    let result = async {
+        script("releases/install.sh", &[release]).await?;
+        try_join_all(KINDS.map(|kind| run("upgrade", move |ns| scenario(ns, kind, release, all)))).await
+    };
+    let result = result.await;
+    result.and(script("install.sh", &[]).await)
+}
+
+async fn scenario(ns: TestNamespace, kind: Kind, release: &'static str, all: &Barrier) -> Result<()> {
+    let mut cluster = Box::pin(Cluster::start(ns, kind, release)).await?;
+    let before = cluster.processes().await?;
+    all.wait().await;
+    cluster.begin_task().await?;
+
+    once_for(all, script("install.sh", &[])).await?;
+    cluster.finish_task().await?;
+    cluster.check_that_update_waits(&before).await?;
+    cluster.open_window().await?;
+    cluster.wait_for_pods_of(TODAY).await?;
+    cluster.check_jobs().await?;
+
+    if release == LAST_RELEASE {
+        once_for(all, script("releases/install.sh", &[release, "--back"])).await?;
+        cluster.wait_for_pods_of(release).await?;
+    }
+    Box::pin(cluster.check_data()).await
+}
+
+/// Waits for the scenarios of all clusters, and has one of them take a step.
+async fn once_for(all: &Barrier, step: impl Future<Output = Result<()>>) -> Result<()> {
+    if all.wait().await.is_leader() {
+        step.await?;
+    }
+    all.wait().await;
+    Ok(())
+}
+
+async fn script(name: &str, args: &[&str]) -> Result<()> {
+    eprintln!("{name} {}", args.join(" "));
+    execute(Path::new(env!("CARGO_MANIFEST_DIR")).join(name), args)
+        .await
+        .map(drop)
+}
