@@ -154,11 +154,11 @@ pub(super) async fn observe(
                 .observe_with_data(context, backups, data_dir, setbacks)
                 .await;
             if observation.input.data == DataState::Missing {
-                observation.observe_without_data(context, backups).await;
+                observation.observe_without_data(context, backups, setbacks).await;
             }
         }
         (DataState::Missing | DataState::Damaged | DataState::Outdated, _) => {
-            observation.observe_without_data(context, backups).await;
+            observation.observe_without_data(context, backups, setbacks).await;
         }
         _ => {}
     }
@@ -168,7 +168,12 @@ pub(super) async fn observe(
 
 impl Observation {
     /// Asks the records, the store, and the other members with their stewards.
-    async fn observe_without_data(&mut self, context: &MemberContext, backups: Option<&BackupSource>) {
+    async fn observe_without_data(
+        &mut self,
+        context: &MemberContext,
+        backups: Option<&BackupSource>,
+        setbacks: Setbacks,
+    ) {
         let (records, stored, volumes) = tokio::join!(
             MemberRecords::read(context),
             stored_backups(backups, &mut self.notes),
@@ -186,6 +191,18 @@ impl Observation {
             _ => stored,
         };
         self.input.peer_data = peer_volumes::summarize(&volumes);
+        // A new Etcd has no record of the volumes that it has inherited, and that of a silent member may be the newest.
+        if self.input.formation == ClusterFormation::Never
+            && decide(&self.input) == Decision::Restore
+            && volumes
+                .iter()
+                .any(|volume| volume.contents == VolumeContents::Unknown)
+            && setbacks.blocked_for < inherited_data::PEERS_TIMEOUT
+        {
+            self.notes
+                .push("before a restore, all members get two minutes to report".to_owned());
+            self.input.formation = ClusterFormation::Unconfirmed;
+        }
         self.uncovered = records.uncovered;
         if records.is_leaving {
             self.input.position = MemberPosition::Leaving;
@@ -289,7 +306,7 @@ impl Observation {
             DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
         }
         let may_yield =
-            self.is_inherited && !data_cluster_runs && setbacks.blocked_for < inherited_data::YIELD_TIMEOUT;
+            self.is_inherited && !data_cluster_runs && setbacks.blocked_for < inherited_data::PEERS_TIMEOUT;
         if may_yield
             && self.input.data == DataState::Valid
             && inherited_data::yields_election(data_dir, &volumes)

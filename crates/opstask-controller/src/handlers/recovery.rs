@@ -448,3 +448,6 @@ fn wait_for_restore(
         reason => Err(TaskError::transient(ERROR_CODE, reason, message)),
     }
 }
+
+#[cfg(test)]
+mod tests;

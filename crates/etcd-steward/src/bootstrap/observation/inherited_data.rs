@@ -23,8 +23,8 @@ use crate::{
 
 /// Limits how long a member with intact data waits for a listing of the store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Limits how long a member leaves the first election to others. They may never come.
-pub(super) const YIELD_TIMEOUT: Duration = Duration::from_mins(2);
+/// Limits how long a member waits for others that may have inherited newer data. They may never come.
+pub(super) const PEERS_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Whether the volume or the member's record lacks the cluster of the data. The volume alone doesn't show it in a pod
 /// that came back with the configuration of the earlier Etcd.

@@ -2,7 +2,10 @@
 
 use anyhow::ensure;
 use api::v1alpha1::EtcdMember;
-use testkit::rig::{Rig, Setup};
+use testkit::{
+    kube_api::KubeApi,
+    rig::{Rig, Setup},
+};
 
 use super::support::{copy_volume, raft_index, roll_back_volume, wait_until_recorded, with_leases};
 
@@ -61,4 +64,33 @@ async fn without_backups_the_newest_volume_counts() -> anyhow::Result<()> {
         api.create::<EtcdMember>(&member.name);
     }
     come_back(&mut rig, &copies, 30).await
+}
+
+#[tokio::test]
+async fn a_restore_waits_for_the_only_volume_that_has_come_back() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    let revision = rig.put("/kept/", 10).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.members[2].count_keys("/kept/").await?;
+    rig.kill_all();
+    rig.recreate_etcd("u-2")?;
+    let api = KubeApi::start().await?;
+    api.connect(&mut rig)?;
+    for member in &rig.members {
+        api.create::<EtcdMember>(&member.name);
+    }
+    for member in &mut rig.members[..2] {
+        member.wipe_volume()?;
+        member.start()?;
+    }
+    let says = async |rig: &Rig, text: &str| {
+        let (reason, message) = rig.members[0].condition("Initialized").await?;
+        ensure!(message.contains(text), "{reason}: {message}");
+        Ok(())
+    };
+    rig.wait_until("it waits", async || says(&rig, "before a restore").await)
+        .await?;
+    rig.start_all()?;
+    rig.wait_until("it finds the data", async || says(&rig, "t1-2 has data").await)
+        .await
 }
