@@ -2,10 +2,7 @@
 
 use std::path::PathBuf;
 
-use kube::{
-    Client, Config,
-    config::{KubeConfigOptions, Kubeconfig},
-};
+use kube::{Client, Config, config::Kubeconfig};
 
 use crate::CtlError;
 
@@ -36,22 +33,18 @@ impl Connection {
     }
 
     async fn config(&self) -> Result<Config, CtlError> {
-        let options = KubeConfigOptions {
-            context: self.context.clone(),
-            ..KubeConfigOptions::default()
+        let kubeconfig = match (&self.kubeconfig, &self.context) {
+            (Some(file), _) => Kubeconfig::read_from(file),
+            (None, Some(_)) => Kubeconfig::read(),
+            (None, None) => {
+                return kube_config::infer()
+                    .await
+                    .map_err(|error| CtlError::Connection(Box::new(error)));
+            }
         };
-        if let Some(file) = &self.kubeconfig {
-            let kubeconfig =
-                Kubeconfig::read_from(file).map_err(|error| CtlError::Connection(Box::new(error)))?;
-            let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
-            return config.map_err(|error| CtlError::Connection(Box::new(error)));
-        }
-        if self.context.is_some() {
-            let config = Config::from_kubeconfig(&options).await;
-            return config.map_err(|error| CtlError::Connection(Box::new(error)));
-        }
-        Config::infer()
+        let failed = |error| CtlError::Connection(Box::new(error));
+        kube_config::from_kubeconfig(kubeconfig.map_err(failed)?, self.context.clone())
             .await
-            .map_err(|error| CtlError::Connection(Box::new(error)))
+            .map_err(failed)
     }
 }

@@ -200,7 +200,7 @@ struct Clients {
 
 impl Clients {
     async fn infer(fence: &Fence) -> anyhow::Result<Self> {
-        let config = kube::Config::infer()
+        let config = kube_config::infer()
             .await
             .context("find the Kubernetes API server")?;
         Self::new(config, fence).context("make a Kubernetes client")

@@ -17,7 +17,7 @@ use events::Events;
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
-    Api, Client, Config, ResourceExt as _,
+    Api, Client, ResourceExt as _,
     api::{Patch, PatchParams},
     core::{DeserializeGuard, PartialObjectMeta},
 };
@@ -94,7 +94,7 @@ impl Kubernetes {
         volume_contents: OwnVolumeContents,
     ) -> kube::Result<Self> {
         let cluster = &steward.cluster;
-        let mut config = Config::infer().await.map_err(kube::Error::InferConfig)?;
+        let mut config = kube_config::infer().await.map_err(kube::Error::InferConfig)?;
         config.read_timeout = Some(WATCH_TIMEOUT);
         let watch_client = Client::try_from(config.clone())?;
         // Backups must not hang when the API server vanishes without closing its connections.

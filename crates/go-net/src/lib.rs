@@ -1,0 +1,5 @@
+//! Proxy variables and TLS certificates as programs in Go accept them. People bring the ones that work with kubectl,
+//! etcdctl and etcd-backup-restore.
+
+pub mod proxy;
+pub mod tls;
