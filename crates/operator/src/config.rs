@@ -1,7 +1,7 @@
 //! The configuration of a controller: defaults, a YAML file, the environment and flags, each overriding the
 //! one before. Unknown keys are an error in all of them.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use kube::core::Duration;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -132,20 +132,21 @@ pub enum ConfigError {
 }
 
 /// Reads the configuration of this process.
-pub fn load<T: DeserializeOwned + Default>(flags: &Flags) -> Result<Config<T>, ConfigError> {
-    let environment = std::env::vars()
+pub fn load<T: Serialize + DeserializeOwned + Default>(flags: &Flags) -> Result<Config<T>, ConfigError> {
+    let environment = std::env::vars_os()
+        .map(|(name, value)| (name.display().to_string(), value.display().to_string()))
         .filter(|(name, _)| name.starts_with(ENV_PREFIX))
         .collect();
     merge(flags, &environment)
 }
 
-fn merge<T: DeserializeOwned + Default>(
+fn merge<T: Serialize + DeserializeOwned + Default>(
     flags: &Flags,
     environment: &BTreeMap<String, String>,
 ) -> Result<Config<T>, ConfigError> {
     let mut root = match &flags.config {
         Some(path) => {
-            let text = fs::read_to_string(path).map_err(|source| ConfigError::Read {
+            let text = service::text::read(path).map_err(|source| ConfigError::Read {
                 path: path.clone(),
                 source,
             })?;
@@ -188,6 +189,10 @@ fn merge<T: DeserializeOwned + Default>(
             yaml(text, || format!("--feature-gates {name}"))?,
         );
     }
+    normalize(
+        &mut root,
+        &serde_json::to_value(Config::<T>::default()).unwrap_or_default(),
+    );
     let config: Config<T> =
         serde_path_to_error::deserialize(Value::Object(root)).map_err(|e| ConfigError::Key {
             path: e.path().to_string(),
@@ -195,6 +200,28 @@ fn merge<T: DeserializeOwned + Default>(
         })?;
     config.leader_election.check()?;
     Ok(config)
+}
+
+/// Undoes what templates do to values: an empty key gets its default, and a quoted number or boolean loses its quotes.
+/// Keys that `defaults` lacks stay, to be refused by their names.
+fn normalize(section: &mut Map<String, Value>, defaults: &Value) {
+    section.retain(|key, value| {
+        let Some(default) = defaults.get(key) else {
+            return true;
+        };
+        match value {
+            Value::Null => return false,
+            Value::String(text) if text.trim().is_empty() && !default.is_string() => return false,
+            Value::String(text) if default.is_boolean() || default.is_number() => {
+                if let Ok(unquoted) = serde_json::from_str(&text.to_lowercase()) {
+                    *value = unquoted;
+                }
+            }
+            Value::Object(section) => normalize(section, default),
+            _ => {}
+        }
+        true
+    });
 }
 
 /// The configuration as YAML for the log, with the values of secret-looking keys masked.
@@ -280,7 +307,7 @@ mod tests {
     fn read(file: &str, env: &[(&str, &str)], set: &[&str]) -> Result<Config<Own>, ConfigError> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.yaml");
-        fs::write(&path, file).unwrap();
+        std::fs::write(&path, file).unwrap();
         let flags = Flags {
             config: Some(path),
             set: set.iter().map(|s| (*s).to_owned()).collect(),
@@ -297,6 +324,32 @@ mod tests {
     #[test]
     fn is_complete_without_any_source() {
         assert_eq!(read("", &[], &[]).unwrap(), Config::default());
+    }
+
+    #[test]
+    fn reads_values_as_templates_write_them() {
+        for (written, clean) in [
+            ("server:\ncontroller: ~\nfeatureGates:\n", ""),
+            ("server: {port: null}\ntelemetry: {otlpEndpoint: ''}", ""),
+            ("\u{feff}server:\r\n  port: '1'\r\n", "server: {port: 1}"),
+            (
+                "leaderElection: {enabled: 'False'}",
+                "leaderElection: {enabled: false}",
+            ),
+            ("telemetry: {logFormat: TEXT}", "telemetry: {logFormat: text}"),
+        ] {
+            assert_eq!(
+                read(written, &[], &[]).unwrap(),
+                read(clean, &[], &[]).unwrap(),
+                "{written}"
+            );
+        }
+        assert!(
+            read("servr:", &[], &[])
+                .unwrap_err()
+                .to_string()
+                .contains("servr")
+        );
     }
 
     #[test]

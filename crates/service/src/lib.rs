@@ -8,6 +8,7 @@ pub mod job_report;
 pub mod metrics;
 pub mod signal;
 pub mod telemetry;
+pub mod text;
 
 pub use backoff::Backoff;
 pub use error::{Reason, Retry, error_chain};

@@ -38,7 +38,7 @@ pub(crate) fn store_mounts(
 
 fn text(secret: &Secret, key: &str) -> Option<String> {
     let bytes = &secret.data.as_ref()?.get(key)?.0;
-    String::from_utf8(bytes.clone())
+    service::text::decode(bytes)
         .ok()
         .map(|text| text.trim().to_owned())
 }

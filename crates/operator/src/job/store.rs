@@ -60,5 +60,5 @@ pub async fn host_path(
         .await;
     let secret = secret.map_err(request_error(format!("read Secret {name} of the store")))?;
     let path = secret.data.and_then(|mut data| data.remove("hostPath"));
-    Ok(path.and_then(|bytes| String::from_utf8(bytes.0).ok()))
+    Ok(path.and_then(|bytes| Some(service::text::decode(&bytes.0).ok()?.trim().to_owned())))
 }
