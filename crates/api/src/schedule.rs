@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// A schedule as the user wrote it: minute, hour, day of month, month and day of week, each `*`, a number, a
 /// range `a-b`, a step `*/n`, `a-b/n` or `a/n`, or a comma list of these; months and days of the week also by
-/// name. Sunday is `0` or `7`. Times are UTC.
+/// name. Sunday is `0` or `7`. A range may wrap around, like `22-4` or `fri-mon`. Times are UTC.
 ///
 /// The text is kept, so that what is read is written back unchanged; [`CronSchedule::parse`] checks it.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
@@ -47,7 +47,7 @@ impl CronSchedule {
             .year(Year::Disallowed)
             .sloppy_ranges(true)
             .build()
-            .parse(&weekday_steps_end_on_saturday(&self.0))
+            .parse(&weekday_steps_end_on_saturday(&expand_wrapping_ranges(&self.0)))
             .map_err(|error| InvalidSchedule::Malformed {
                 schedule: self.0.clone(),
                 reason: error.to_string(),
@@ -78,6 +78,66 @@ impl Schedule {
             .ok()
             .map(|due| due.timestamp())
     }
+}
+
+/// The values of a field, which repeat in a cycle.
+struct Field {
+    first: usize,
+    count: usize,
+    /// Names of the values in their order, separated by `|`.
+    names: &'static str,
+}
+
+const MONTHS: &str = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec";
+const WEEKDAYS: &str = "sun|mon|tue|wed|thu|fri|sat";
+const FIELDS: [Field; 5] = [
+    Field::new(0, 60, ""),
+    Field::new(0, 24, ""),
+    Field::new(1, 31, ""),
+    Field::new(1, 12, MONTHS),
+    Field::new(0, 7, WEEKDAYS),
+];
+
+impl Field {
+    const fn new(first: usize, count: usize, names: &'static str) -> Self {
+        Self { first, count, names }
+    }
+
+    /// How far a value is from the first one. Sunday as 7 is a whole cycle away.
+    fn position(&self, value: &str) -> Option<usize> {
+        let Ok(number) = value.parse::<usize>() else {
+            return self
+                .names
+                .split_terminator('|')
+                .position(|name| name.eq_ignore_ascii_case(value));
+        };
+        let end = self.count + usize::from(self.names == WEEKDAYS);
+        number.checked_sub(self.first).filter(|position| *position < end)
+    }
+
+    /// The values of `item` as a list, if it is a range that wraps around.
+    fn expand(&self, item: &str) -> Option<String> {
+        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+        let step = step.parse::<usize>().ok().filter(|step| *step > 0)?;
+        let (from, to) = range.split_once('-')?;
+        let (from, to) = (self.position(from)?, self.position(to)?);
+        let values = (from..=to + self.count)
+            .step_by(step)
+            .map(|position| (self.first + position % self.count).to_string());
+        (from > to).then(|| values.collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Writes `22-1` as `22,23,0,1`. The parser refuses such ranges, and the schema's pattern can't tell them from others.
+fn expand_wrapping_ranges(schedule: &str) -> String {
+    let fields = schedule.split_whitespace().enumerate().map(|(index, list)| {
+        let expand = |item: &str| FIELDS.get(index)?.expand(item);
+        let items = list
+            .split(',')
+            .map(|item| expand(item).unwrap_or_else(|| item.to_owned()));
+        items.collect::<Vec<_>>().join(",")
+    });
+    fields.collect::<Vec<_>>().join(" ")
 }
 
 /// Writes `a/n` in the last field as `a-6/n`: the parser has Sunday both as 0 and as 7, and would step onto
@@ -129,8 +189,8 @@ impl JsonSchema for CronSchedule {
 
 /// The pattern of five fields, each `*` or a comma list of values and ranges with optional steps.
 fn schema_pattern() -> String {
-    let months = "1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)";
-    let weekdays = "0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)";
+    let months: &str = &format!("1[0-2]|0?[1-9]|(?i:{MONTHS})");
+    let weekdays: &str = &format!("0?[0-7]|(?i:{WEEKDAYS})");
     let values = [
         "[0-5]?[0-9]",
         "2[0-3]|[01]?[0-9]",
@@ -194,6 +254,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn ranges_wrap_around() {
+        for (wrapping, list) in [
+            ("0 22-1 * * *", "0 0,1,22,23 * * *"),
+            ("50-10/7,30 0 * * *", "4,30,50,57 0 * * *"),
+            ("0 0 30-2 NOV-jan *", "0 0 1,2,30,31 1,11,12 *"),
+            ("0 4 * * fri-mon", "0 4 * * 0,1,5,6"),
+            ("0 4 * * SAT-SUN", "0 4 * * 0,6"),
+            ("0 4 * * 7-1", "0 4 * * 0,1"),
+        ] {
+            assert_eq!(next(wrapping, 20), next(list, 20), "{wrapping}");
+        }
+    }
+
     /// Sunday is both 0 and 7, but a step from another day doesn't reach it as 7: 1/3 is Monday and Thursday.
     #[test]
     fn steps_over_weekdays_end_on_saturday() {
@@ -229,7 +303,7 @@ mod tests {
             "* * * * * *",
             "60 * * * *",
             "*/0 * * * *",
-            "0 0 5-1 * *",
+            "0 0 32-1 * *",
             "@every 5m",
             "a b c d e",
         ] {
@@ -271,7 +345,7 @@ mod tests {
 
     /// A field as etcd-druid takes it (and more), of values between `low` and `high`.
     fn field(low: u32, high: u32) -> impl Strategy<Value = String> {
-        let range = (low..=high, low..=high).prop_map(|(a, b)| format!("{}-{}", a.min(b), a.max(b)));
+        let range = (low..=high, low..=high).prop_map(|(a, b)| format!("{a}-{b}"));
         let value = prop_oneof![(low..=high).prop_map(|n| n.to_string()), range];
         let stepped = |value: String| (1..=60_u32).prop_map(move |step| format!("{value}/{step}"));
         let item = prop_oneof![
@@ -287,7 +361,7 @@ mod tests {
         /// The schema and the parser take the same schedules, up to those that never come due.
         #[test]
         fn schema_and_parser_agree(
-            minute in field(0, 59), hour in field(0, 23), day in field(1, 28), month in field(1, 12), weekday in field(0, 6),
+            minute in field(0, 59), hour in field(0, 23), day in field(1, 28), month in field(1, 12), weekday in field(0, 7),
         ) {
             let text = format!("{minute} {hour} {day} {month} {weekday}");
             prop_assert!(regex::Regex::new(&schema_pattern()).unwrap().is_match(&text), "{}", text);

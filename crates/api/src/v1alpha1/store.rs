@@ -30,9 +30,6 @@ pub struct SecretReference {
     validation = Rule::new("!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')")
         .field_path(".prefix")
         .message("set a prefix: backups of two clusters must not lie in the same place"),
-    validation = Rule::new(
-        "!has(self.provider) || self.provider in ['', 'Local', 'local'] || !has(self.prefix) || !self.prefix.startsWith('/')"
-    ).field_path(".prefix").message("must not start with a slash: the names of objects in a bucket don't"),
     validation = Rule::new("!has(self.provider) || self.provider in ['', 'Local', 'local'] || has(self.container)")
         .field_path(".container")
         .message("set the name of the bucket or container"),
@@ -62,6 +59,7 @@ pub struct StoreSpec {
     ).message("must be a URL, like https://s3.example.org:9000"))]
     pub endpoint_override: Option<String>,
     /// Path in the container below which all snapshots are stored. Two clusters must not have the same one.
+    /// Slashes at its start and end are ignored.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new("!self.matches('(^|/)[.][.]?(/|$)')").message(

@@ -237,11 +237,7 @@ edits:
 - edit: {spec: {backup: {store: {prefix: null}}}}
   field: spec.backup.store.prefix
   advice: backups of two clusters must not lie in the same place
-  instead: [{spec: {backup: {store: {prefix: main/v2}}}}]
-- edit: {spec: {backup: {store: {prefix: /main}}}}
-  field: spec.backup.store.prefix
-  advice: must not start with a slash
-  instead: [{spec: {backup: {store: {prefix: main/}}}}, {spec: {backup: {store: {provider: Local, prefix: /main}}}}]
+  instead: [{spec: {backup: {store: {prefix: main/v2}}}}, {spec: {backup: {store: {prefix: /main/}}}}]
 - edit: {spec: {backup: {store: {prefix: main/../other}}}}
   field: spec.backup.store.prefix
   advice: must not have . or ..

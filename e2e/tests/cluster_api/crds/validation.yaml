@@ -504,7 +504,6 @@ cases:
 - about: a copy below a slash
   kind: EtcdOpsTask
   with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: {provider: Local, prefix: a}, targetStore: {provider: S3, container: abc, prefix: /a}}}}}
-  refused: must not start with a slash
 - about: a copy to a parent folder
   kind: EtcdOpsTask
   with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: {provider: Local, prefix: a}, targetStore: {provider: S3, container: abc, prefix: a/../b}}}}}
@@ -539,7 +538,7 @@ cases:
 - {about: ECS without credentials, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {provider: ecs, secretRef: null}}}, refused: provider ECS needs a Secret}
 - {about: an immutable Swift store, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {provider: openstack, immutability: {retentionType: bucket}}}}, refused: providers Local and Swift can't protect objects}
 - {about: a nameless Secret, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {secretRef: {name: ""}}}}, refused: set the name of the Secret}
-- {about: a prefix with a slash, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {prefix: /a}}}, refused: must not start with a slash}
+- {about: a prefix with a slash, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {prefix: /a}}}}
 - {about: a parent folder, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {prefix: a/../b}}}, refused: must not have . or ..}
 - {about: a Secret elsewhere, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {secretRef: {name: ns/t}}}}, refused: must be the name of an object}
 - {about: a pod label with a space, kind: EtcdCopyBackupsTask, with: {spec: {podLabels: {"my team": a}}}, refused: names must be like team}
