@@ -13,12 +13,14 @@ mod explain;
 mod interrupt;
 mod list;
 mod output;
+mod packing;
 mod progress;
 mod prune;
 mod restore;
 mod retention;
 mod snapshot;
 mod store;
+mod time;
 mod upload;
 mod verify;
 

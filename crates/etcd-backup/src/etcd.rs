@@ -1,9 +1,16 @@
 //! Connections to etcd, and calls with a deadline.
 
-use std::{path::PathBuf, time::Duration};
+mod tls;
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use etcd_client::{Client, ConnectOptions};
 use tokio::time::timeout;
+
+pub use self::tls::Tls;
 
 /// Deadline of a short call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,9 +85,29 @@ pub fn options() -> ConnectOptions {
 }
 
 /// Connects to any of the URLs.
-pub async fn connect(urls: &[impl AsRef<str>], options: ConnectOptions) -> Result<Client, EtcdError> {
-    let connecting = Client::connect(urls, Some(options));
+pub async fn connect(
+    urls: &[impl AsRef<str>],
+    options: ConnectOptions,
+    tls: Option<&Tls>,
+) -> Result<Client, EtcdError> {
+    let connecting = async {
+        match tls {
+            Some(tls) => tls.connect(urls, options).await,
+            None => Client::connect(urls, Some(options)).await,
+        }
+    };
     call("connect to etcd", CALL_TIMEOUT, connecting).await
+}
+
+/// Reads a file with a certificate, a key or a password.
+pub async fn read_credential(path: &Path) -> Result<String, EtcdError> {
+    let text = tokio::fs::read(path)
+        .await
+        .and_then(|bytes| service::text::decode(&bytes));
+    text.map_err(|source| EtcdError::Credentials {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Runs one call with a deadline. `name` is what errors call it.

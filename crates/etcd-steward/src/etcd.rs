@@ -11,9 +11,9 @@ use api::{
     v1alpha1::Alarm,
 };
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
-use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse, TlsOptions};
-use tokio::{fs, net::TcpStream, time::timeout};
-use tonic::transport::{Certificate, Identity};
+use etcd_backup::etcd::{Tls, read_credential};
+use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse};
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::etcd_config::{running::RunningConfig, with_scheme};
 
@@ -124,37 +124,31 @@ impl Connector {
     }
 
     async fn connect(&self, urls: &[&str], name: Option<&str>) -> Result<Client, EtcdError> {
-        let mut options = options();
-        if urls.iter().any(|url| url.starts_with("https://")) {
-            options = options.with_tls(self.tls_options(name).await?);
-        }
+        let options = options();
+        let tls = if urls.iter().any(|url| url.starts_with("https://")) {
+            Some(self.read_tls().await?.with_server_name(name))
+        } else {
+            None
+        };
         let Some((user, password)) = self.credentials().await? else {
-            return connect(urls, options).await;
+            return connect(urls, options, tls.as_ref()).await;
         };
         let authenticated = options
             .clone()
             .with_user(user, password)
             .with_auto_token_refresh(true);
-        match connect(urls, authenticated).await {
+        match connect(urls, authenticated, tls.as_ref()).await {
             // The files are there before authentication is enabled.
             Err(error) if error.message().contains("authentication is not enabled") => {
-                connect(urls, options).await
+                connect(urls, options, tls.as_ref()).await
             }
             connected => connected,
         }
     }
 
-    async fn tls_options(&self, name: Option<&str>) -> Result<TlsOptions, EtcdError> {
-        let client = |file: &str| read(self.client_tls.join(file));
-        let identity = Identity::from_pem(client(tls::CLIENT_CERT).await?, client(tls::CLIENT_KEY).await?);
-        let ca = read(self.tls.join(tls::CLIENT_CA)).await?;
-        let options = TlsOptions::new()
-            .ca_certificate(Certificate::from_pem(ca))
-            .identity(identity);
-        Ok(match name {
-            Some(name) => options.domain_name(name),
-            None => options,
-        })
+    async fn read_tls(&self) -> Result<Tls, EtcdError> {
+        let [certificate, key] = [tls::CLIENT_CERT, tls::CLIENT_KEY].map(|file| self.client_tls.join(file));
+        Tls::read(&self.tls.join(tls::CLIENT_CA), Some((&certificate, &key))).await
     }
 
     async fn credentials(&self) -> Result<Option<(String, String)>, EtcdError> {
@@ -165,20 +159,11 @@ impl Connector {
         if !user.exists() {
             return Ok(None);
         }
-        let text = |bytes: Vec<u8>| {
-            String::from_utf8_lossy(&bytes)
-                .trim_end_matches(['\r', '\n'])
-                .to_owned()
-        };
-        let password = read(folder.join(auth::PASSWORD)).await?;
-        Ok(Some((text(read(user).await?), text(password))))
+        let user = service::text::trim(&read_credential(&user).await?).to_owned();
+        // Spaces may be part of a password.
+        let password = read_credential(&folder.join(auth::PASSWORD)).await?;
+        Ok(Some((user, password.trim_matches(['\r', '\n']).to_owned())))
     }
-}
-
-async fn read(path: PathBuf) -> Result<Vec<u8>, EtcdError> {
-    fs::read(&path)
-        .await
-        .map_err(|source| EtcdError::Credentials { path, source })
 }
 
 /// `None` if the configuration can't be read.

@@ -11,6 +11,7 @@ use super::{
     error::{CliError, open_database},
     exit::Exit,
     output::Format,
+    packing,
 };
 
 #[derive(Debug, clap::Args)]
@@ -42,6 +43,7 @@ impl DatabaseArgs {
 
 pub(super) fn run(args: Args) -> Result<Exit, CliError> {
     let path = args.database.path();
+    packing::require_unpacked(&path)?;
     let db = match Db::from_file(open_database(&path)?) {
         Ok(db) => db,
         Err(error) => {

@@ -9,7 +9,6 @@ use std::{fs::File, path::Path, sync::Arc};
 use etcd_storage::{
     auth::AuthState,
     cluster::NewCluster,
-    compression::Compression,
     object::{Chain, Object, RestoreTarget},
     restore::{Options, Restored},
 };
@@ -22,6 +21,7 @@ use super::{
     error::{CliError, open_database},
     exit::Exit,
     interrupt::Interrupt,
+    packing,
     progress::ProgressBar,
 };
 use crate::{
@@ -98,13 +98,13 @@ fn options(args: &Args, cluster: &NewCluster, target: RestoreTarget) -> Options 
     }
 }
 
-/// Restores a database, or an uncompressed full snapshot, from a file.
+/// Restores a database, or a full snapshot, from a file.
 async fn restore_file(path: &Path, options: Options) -> Result<Restored, CliError> {
     let locked = open_database(path)?;
     let source = path.to_owned();
     let base = Object {
         name: path.display().to_string(),
-        compression: Compression::None,
+        compression: packing::compression_of(path)?,
         start: 0,
         last: 0,
         open: Box::new(move || Ok(Box::new(File::open(&source)?))),

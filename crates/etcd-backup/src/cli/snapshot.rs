@@ -1,18 +1,20 @@
 //! `snapshot --once`: stores a full snapshot of a running etcd.
 
 use std::{
+    cmp::Reverse,
     env,
     io::{self, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
-use etcd_client::{Client, ConnectOptions, TlsOptions};
+use etcd_client::Client;
 use etcd_storage::compression::Compression;
+use futures::future::join_all;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
 use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata, name::next_time};
-use tonic::transport::{Certificate, Identity};
+use tracing::warn;
 
 use super::{
     error::CliError,
@@ -23,8 +25,8 @@ use super::{
 };
 use crate::{
     catalog::Catalog,
-    etcd,
-    full::{self, FullError, StoreAhead},
+    etcd::{self, CALL_TIMEOUT, EtcdError, Tls},
+    full::{self, FullError, SpooledSnapshot, StoreAhead},
 };
 
 #[derive(Debug, clap::Args)]
@@ -51,7 +53,7 @@ pub struct Args {
 /// set.
 #[derive(Debug, clap::Args)]
 struct EtcdArgs {
-    /// Client URLs.
+    /// Client URLs of members. The snapshot comes from the most current one that answers.
     #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
     endpoints: Vec<String>,
     /// Certificate of the authority that has signed etcd's certificate.
@@ -66,29 +68,68 @@ struct EtcdArgs {
 }
 
 impl EtcdArgs {
-    async fn connect(&self) -> Result<Client, CliError> {
-        let mut options = etcd::options();
-        if let Some((user, password)) = user() {
-            options = options.with_user(user, password);
+    /// Takes the snapshot from the first member that delivers one.
+    async fn fetch(&self, compression: Compression, temp: &Path) -> Result<SpooledSnapshot, CliError> {
+        let tls = self.tls().await?;
+        let mut failure = CliError::Usage("--endpoints names no URL".to_owned());
+        for url in self.most_current_first(tls.as_ref()).await {
+            let fetch =
+                async { full::fetch(connect(url, tls.as_ref()).await?, compression, temp, None).await };
+            match fetch.await {
+                Err(error @ (FullError::Etcd(_) | FullError::Damaged(_))) => {
+                    warn!(url, %error, "this member gave no snapshot");
+                    failure = error.into();
+                }
+                result => return Ok(result?),
+            }
         }
-        let options = self.with_tls(options).await?;
-        let client = etcd::connect(&self.endpoints, options).await;
-        Ok(client.map_err(FullError::Etcd)?)
+        Err(failure)
     }
 
-    async fn with_tls(&self, options: ConnectOptions) -> Result<ConnectOptions, CliError> {
+    /// The endpoints by their revisions: a member that is cut off from its peers still serves snapshots, of an old state.
+    async fn most_current_first(&self, tls: Option<&Tls>) -> Vec<&str> {
+        let urls: Vec<_> = self
+            .endpoints
+            .iter()
+            .map(|url| url.trim())
+            .filter(|url| !url.is_empty())
+            .collect();
+        if urls.len() < 2 {
+            return urls;
+        }
+        let revisions = join_all(urls.iter().map(|url| revision(url, tls))).await;
+        let mut members: Vec<_> = urls.into_iter().zip(revisions).collect();
+        members.sort_by_key(|(_, revision)| Reverse(*revision));
+        members.into_iter().map(|(url, _)| url).collect()
+    }
+
+    async fn tls(&self) -> Result<Option<Tls>, CliError> {
         let Some(ca) = &self.cacert else {
             if self.cert.is_some() || self.endpoints.iter().any(|url| url.starts_with("https:")) {
                 return Err(CliError::Usage("https needs --cacert".to_owned()));
             }
-            return Ok(options);
+            return Ok(None);
         };
-        let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read(ca).await?));
-        if let (Some(cert), Some(key)) = (&self.cert, &self.key) {
-            tls = tls.identity(Identity::from_pem(read(cert).await?, read(key).await?));
-        }
-        Ok(options.with_tls(tls))
+        let tls = Tls::read(ca, self.cert.as_deref().zip(self.key.as_deref())).await;
+        Ok(Some(tls.map_err(FullError::Etcd)?))
     }
+}
+
+async fn connect(url: &str, tls: Option<&Tls>) -> Result<Client, EtcdError> {
+    let mut options = etcd::options();
+    if let Some((user, password)) = user() {
+        options = options.with_user(user, password);
+    }
+    etcd::connect(&[url], options, tls).await
+}
+
+/// The revision of a member, if it answers.
+async fn revision(url: &str, tls: Option<&Tls>) -> Option<i64> {
+    let mut client = connect(url, tls).await.ok()?;
+    let status = etcd::call("read the status", CALL_TIMEOUT, client.status())
+        .await
+        .ok()?;
+    Some(status.header()?.revision())
 }
 
 /// As etcdctl reads them: `$ETCDCTL_USER` may be `name:password`.
@@ -102,17 +143,11 @@ fn user() -> Option<(String, String)> {
     }
 }
 
-async fn read(path: &PathBuf) -> Result<Vec<u8>, CliError> {
-    let action = format!("read {}", path.display());
-    tokio::fs::read(path).await.map_err(CliError::io(action))
-}
-
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
     let catalog = Catalog::new(store.list().await?);
-    let client = args.etcd.connect().await?;
     let bar = ProgressBar::spinner("reading the snapshot");
-    let spooled = full::fetch(client, args.compression, &args.temp_dir, None).await?;
+    let spooled = args.etcd.fetch(args.compression, &args.temp_dir).await?;
     let revision = spooled.summary.revision;
     // A restore would never choose this snapshot while the store has newer ones of another history.
     let newest = catalog.last_revision();

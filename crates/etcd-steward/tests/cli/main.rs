@@ -16,6 +16,7 @@ mod fixtures;
 mod format;
 mod ids;
 mod image;
+mod input;
 mod kill;
 mod live;
 mod manifests;

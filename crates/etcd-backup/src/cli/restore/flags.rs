@@ -19,7 +19,7 @@ pub struct Args {
     pub(super) store: StoreArgs,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
-    /// Restore an uncompressed full snapshot from this file instead of a store. With --skip-hash-check also
+    /// Restore a full snapshot, compressed or not, from this file instead of a store. With --skip-hash-check also
     /// the database of a data directory whose etcd doesn't run.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "RestorePointArgs", "fallback"])]
     pub(super) db: Option<PathBuf>,
@@ -100,7 +100,7 @@ pub(super) struct RestorePointArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
     /// Restore the state at this time, for example 2026-05-01T08:00:00Z.
-    #[arg(long)]
+    #[arg(long, value_parser = crate::cli::time::parse)]
     time: Option<Timestamp>,
     /// Restore the state at the end of this snapshot.
     #[arg(long, value_name = "NAME")]

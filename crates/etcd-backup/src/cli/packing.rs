@@ -1,0 +1,67 @@
+//! Recognizes snapshot files that are compressed or in an archive, which would otherwise look damaged.
+
+use std::{fs::File, io::Read as _, path::Path};
+
+use etcd_storage::compression::{Compression, Decoder};
+
+use super::error::CliError;
+
+/// Formats by the offset and the bytes of their signature. A database has zeros at these offsets.
+const SIGNATURES: [(&str, usize, &[u8]); 7] = [
+    ("gzip", 0, b"\x1f\x8b"),
+    ("zip", 0, b"PK\x03\x04"),
+    ("xz", 0, b"\xfd7zXZ\0"),
+    ("bzip2", 0, b"BZh"),
+    ("lz4", 0, b"\x04\x22\x4d\x18"),
+    ("7z", 0, b"7z\xbc\xaf"),
+    ("tar", 257, b"ustar"),
+];
+
+/// The compression of a file. Fails if something is left to unpack after it.
+pub(super) fn compression_of(path: &Path) -> Result<Compression, CliError> {
+    // What is read from a pipe would be missing later.
+    if !path.is_file() {
+        return Ok(Compression::None);
+    }
+    let named_lzw = path
+        .to_string_lossy()
+        .trim_end_matches(".final")
+        .ends_with(Compression::Lzw.suffix());
+    let compression = match head(path, Compression::None)[..] {
+        [0x1f, 0x8b, ..] => Compression::Gzip,
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Compression::Zstd,
+        [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] => Compression::Zlib,
+        [0, 0, 0, 0, ..] => Compression::None,
+        // LZW has no signature.
+        _ if named_lzw => Compression::Lzw,
+        _ => Compression::None,
+    };
+    let content = head(path, compression);
+    let found = SIGNATURES
+        .iter()
+        .find(|(_, at, bytes)| content.get(*at..).is_some_and(|rest| rest.starts_with(bytes)));
+    found.map_or(Ok(compression), |(format, ..)| Err(packed(path, format)))
+}
+
+/// Fails for a file that is packed in any way.
+pub(super) fn require_unpacked(path: &Path) -> Result<(), CliError> {
+    match compression_of(path)? {
+        Compression::None => Ok(()),
+        compression => Err(packed(path, compression.name())),
+    }
+}
+
+fn packed(path: &Path, format: &str) -> CliError {
+    CliError::Usage(format!(
+        "{} is packed with {format}: unpack it, and name the snapshot in it",
+        path.display()
+    ))
+}
+
+/// The first bytes of the content. Errors are left to the command, which reads all of it.
+fn head(path: &Path, compression: Compression) -> Vec<u8> {
+    let mut head = Vec::new();
+    let _ =
+        File::open(path).and_then(|file| Decoder::new(compression, file)?.take(512).read_to_end(&mut head));
+    head
+}

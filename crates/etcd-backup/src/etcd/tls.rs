@@ -1,0 +1,127 @@
+//! TLS to etcd. tonic's own takes no configuration of rustls, and refuses certificates that etcd and etcdctl accept.
+
+use std::{io, path::Path, sync::Arc};
+
+use etcd_client::{BalancedChannelBuilder, Channel, Client, ConnectOptions, Error};
+use futures::{TryFutureExt as _, future::select_ok};
+use go_net::tls::{self, Certificates, Identity};
+use hyper_rustls::{DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName};
+use hyper_util::client::legacy::connect::HttpConnector;
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::sync::mpsc;
+use tonic::transport::{Endpoint, Uri, channel::Change};
+use tower::{ServiceExt as _, service_fn};
+
+use super::{CONNECT_TIMEOUT, EtcdError, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, read_credential};
+
+/// The certificates of a connection to etcd.
+#[derive(Debug, Clone)]
+pub struct Tls {
+    config: Arc<ClientConfig>,
+    server_name: Option<String>,
+}
+
+impl Tls {
+    /// Reads etcd's CA, and the client's certificate and key.
+    pub async fn read(ca: &Path, client: Option<(&Path, &Path)>) -> Result<Self, EtcdError> {
+        let identity = match client {
+            Some((certificate, key)) => {
+                let chain = parse(certificate, Certificates::from_pem).await?;
+                Some(parse(key, |pem| Identity::new(chain, pem)).await?)
+            }
+            None => None,
+        };
+        let mut config = parse(ca, |pem| {
+            tls::client_config(Certificates::from_pem(pem)?, identity)
+        })
+        .await?;
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Self {
+            config: Arc::new(config),
+            server_name: None,
+        })
+    }
+
+    /// Expects this name in etcd's certificate instead of the host of its URL.
+    pub fn with_server_name(self, name: Option<&str>) -> Self {
+        Self {
+            server_name: name.map(str::to_owned),
+            ..self
+        }
+    }
+
+    /// A client that uses whichever URL completes a handshake first.
+    pub(super) async fn connect(
+        &self,
+        urls: &[impl AsRef<str>],
+        options: ConnectOptions,
+    ) -> Result<Client, Error> {
+        let urls = parse_urls(urls)?;
+        let Some(authority) = urls.first().and_then(Uri::authority) else {
+            return Err(Error::InvalidArgs("no endpoint".to_owned()));
+        };
+        // With https in its URL, tonic would add its own TLS.
+        let plain = format!("http://{authority}");
+        let endpoint = Endpoint::from(plain.parse::<Uri>()?)
+            .origin(urls[0].clone())
+            .keep_alive_while_idle(true)
+            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+        let channel = self.channel(&endpoint, urls)?;
+        let (changes, _ignored) = mpsc::channel(1);
+        Client::connect_with_balanced_channel([plain], Some(options), FixedChannel { channel, changes }).await
+    }
+
+    fn channel(&self, endpoint: &Endpoint, urls: Vec<Uri>) -> Result<Channel, Error> {
+        let names: Arc<dyn ResolveServerName + Send + Sync> = match self.server_name.clone() {
+            Some(name) => {
+                let name =
+                    ServerName::try_from(name).map_err(|error| Error::InvalidArgs(error.to_string()))?;
+                Arc::new(FixedServerNameResolver::new(name))
+            }
+            None => Arc::new(DefaultServerNameResolver::default()),
+        };
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let https = HttpsConnector::new(tcp, Arc::clone(&self.config), true, names);
+        let connector = service_fn(move |_: Uri| {
+            let attempts = urls
+                .iter()
+                .map(|url| Box::pin(https.clone().oneshot(url.clone())));
+            select_ok(attempts).map_ok(|(stream, _)| stream)
+        });
+        Ok(Channel::Tonic(endpoint.connect_with_connector_lazy(connector)))
+    }
+}
+
+/// The scheme may be left out, as with etcdctl.
+fn parse_urls(urls: &[impl AsRef<str>]) -> Result<Vec<Uri>, Error> {
+    let parse = |url: &str| {
+        let scheme = if url.contains("://") { "" } else { "https://" };
+        Ok(format!("{scheme}{url}").parse()?)
+    };
+    urls.iter().map(|url| parse(url.as_ref())).collect()
+}
+
+async fn parse<T>(path: &Path, from_pem: impl FnOnce(&str) -> Result<T, tls::Error>) -> Result<T, EtcdError> {
+    from_pem(&read_credential(path).await?).map_err(|error| EtcdError::Credentials {
+        path: path.to_owned(),
+        source: io::Error::new(io::ErrorKind::InvalidData, error),
+    })
+}
+
+/// Gives the client a channel that knows its endpoints already.
+struct FixedChannel {
+    channel: Channel,
+    changes: mpsc::Sender<Change<Uri, Endpoint>>,
+}
+
+impl BalancedChannelBuilder for FixedChannel {
+    type Error = Error;
+
+    fn balanced_channel(self, _: usize) -> Result<(Channel, mpsc::Sender<Change<Uri, Endpoint>>), Error> {
+        Ok((self.channel, self.changes))
+    }
+}
