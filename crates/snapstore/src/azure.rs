@@ -21,9 +21,12 @@ use crate::{
     xml_document::{self, Tags},
 };
 
-/// What a listing includes besides names. Reading tags needs a permission of its own.
-const DETAILS: &str = "immutabilitypolicy,legalhold";
-const DETAILS_AND_TAGS: &str = "immutabilitypolicy,legalhold,tags";
+/// What a listing includes besides names, from the most to the least. Reading tags needs a permission of its own, and
+/// accounts with a hierarchical namespace have none.
+const DETAILS: &[&str] = &[
+    "immutabilitypolicy,legalhold,tags",
+    "immutabilitypolicy,legalhold",
+];
 
 /// The account's settings aren't visible to users of its data: listings say which objects are protected.
 /// Blocks that were never committed can't be listed, and expire after a week.
@@ -56,17 +59,21 @@ impl BucketClient for Client {
 
 impl Client {
     async fn list_folder(&self, prefix: &str, action: &str) -> Result<Vec<xml::Blob>> {
-        let mut details = DETAILS_AND_TAGS;
+        let mut details = DETAILS;
         let (mut blobs, mut pages) = (Vec::new(), Pages::new(action, prefix));
         let mut marker: Option<String> = None;
         loop {
             let mut query = vec![("restype", "container"), ("comp", "list"), ("prefix", prefix)];
-            query.push(("include", details));
+            query.extend(details.first().map(|details| ("include", *details)));
             query.extend(marker.as_deref().map(|marker| ("marker", marker)));
             let page = match self.list_page(query, action).await {
-                Err(error) if error.kind() == ErrorKind::AccessDenied && details == DETAILS_AND_TAGS => {
-                    warn!(%error, "can't read tags: snapshots that are marked as excluded aren't recognized");
-                    details = DETAILS;
+                Err(error)
+                    if !details.is_empty()
+                        && (error.is_refusal()
+                            || error.kind() == ErrorKind::AccessDenied && details == DETAILS) =>
+                {
+                    warn!(%error, details = details[0], "can't list details: snapshots that are marked as excluded aren't recognized");
+                    details = &details[1..];
                     continue;
                 }
                 page => page?,

@@ -52,6 +52,7 @@ impl Body {
             stream: stream.boxed(),
             pending: Bytes::new(),
             returned: None,
+            length,
         };
         Self {
             content,
@@ -157,6 +158,8 @@ pub(crate) struct Content {
     pending: Bytes,
     /// A part that was [put back](Self::put_back).
     returned: Option<Bytes>,
+    /// The number of all bytes, if it was announced.
+    pub length: Option<u64>,
 }
 
 impl Content {
@@ -188,11 +191,15 @@ impl Content {
         self.returned = Some(part);
     }
 
-    /// The content in parts of `size`, numbered from 1. There is at least one part, and only a single one may
+    /// The content in parts of `size(number)`, numbered from 1. There is at least one part, and only a single one may
     /// be empty.
-    pub(crate) fn into_parts(self, size: usize, action: &str) -> BoxStream<'_, Result<(usize, Bytes)>> {
+    pub(crate) fn into_parts<'a>(
+        self,
+        size: impl Fn(usize) -> usize + Copy + Send + Sync + 'a,
+        action: &'a str,
+    ) -> BoxStream<'a, Result<(usize, Bytes)>> {
         stream::try_unfold((1, self), move |(number, mut content)| async move {
-            let part = content.next_part(size, action).await?;
+            let part = content.next_part(size(number), action).await?;
             let is_end = part.is_empty() && number > 1;
             Ok((!is_end).then_some(((number, part), (number + 1, content))))
         })

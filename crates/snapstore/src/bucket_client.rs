@@ -29,6 +29,13 @@ pub(crate) trait BucketClient: UploadClient + fmt::Debug + 'static {
     /// See [`ObjectStore::delete`](crate::ObjectStore::delete).
     async fn delete(&self, object: &Object) -> Result<()>;
 
+    /// Whether a retention period or a hold prevents the deletion of an object.
+    async fn is_locked(&self, object: &Object) -> bool {
+        object
+            .immutable_until
+            .is_some_and(|until| until > Timestamp::now())
+    }
+
     /// What the bucket promises about new objects; nothing where the API doesn't tell.
     async fn immutability(&self, _location: &Location) -> Result<Immutability> {
         Ok(Immutability::default())

@@ -9,7 +9,7 @@ use crate::{
     body::Body,
     bucket_client::{BucketClient, Location, UploadContext},
     config::StoreConfig,
-    error::Result,
+    error::{Error, ErrorKind, Result},
     reload::Reloading,
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
     upload::upload,
@@ -19,6 +19,8 @@ use crate::{
 pub(crate) struct BucketStore<C> {
     clients: Reloading<C>,
     location: Location,
+    /// Whether the configured prefix begins with a slash, which keys here never do.
+    has_leading_slash: bool,
 }
 
 impl<C: BucketClient> BucketStore<C> {
@@ -37,7 +39,33 @@ impl<C: BucketClient> BucketStore<C> {
         Ok(Self {
             clients: Reloading::new(credential_files, move || connect(&owned))?,
             location,
+            has_leading_slash: config.prefix.starts_with('/'),
         })
+    }
+
+    /// Fails if there are backups whose keys begin with the prefix's slash, as etcd-backup-restore writes them.
+    /// `object_store` can't read such keys, and a cluster must not start empty beside its backups.
+    async fn check_keys_with_slash(&self, client: &C) -> Result<()> {
+        let Location { url, prefix } = &self.location;
+        let with_slash = Location {
+            url: url.clone(),
+            prefix: format!("/{prefix}"),
+        };
+        match client.list(&with_slash).await {
+            Ok(objects) if !objects.is_empty() => {
+                let detail = format!(
+                    "the keys of the backups begin with a slash: move them from \"/{prefix}\" to \"{prefix}\""
+                );
+                Err(Error::new(
+                    ErrorKind::InvalidConfig,
+                    self.location.action("list"),
+                    detail,
+                ))
+            }
+            Err(error) if error.is_retryable() => Err(error),
+            // Stores that can't have such keys refuse the request.
+            _ => Ok(()),
+        }
     }
 }
 
@@ -53,7 +81,11 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
 
     async fn list(&self) -> Result<Vec<ListedObject>> {
         let client = self.clients.get()?;
-        client.list(&self.location).await
+        let objects = client.list(&self.location).await?;
+        if objects.is_empty() && self.has_leading_slash {
+            self.check_keys_with_slash(&client).await?;
+        }
+        Ok(objects)
     }
 
     async fn put(&self, path: &str, body: Body) -> Result<Object> {
@@ -68,7 +100,17 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
 
     async fn delete(&self, object: &Object) -> Result<()> {
         let client = self.clients.get()?;
-        client.delete(object).await
+        match client.delete(object).await {
+            // Most stores have no code of its own for a locked object.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::AccessDenied | ErrorKind::Other)
+                    && client.is_locked(object).await =>
+            {
+                let action = format!("delete {}", object.key);
+                Err(Error::new(ErrorKind::Locked, action, "retention or legal hold").with_source(error))
+            }
+            deleted => deleted,
+        }
     }
 
     async fn immutability(&self) -> Result<Immutability> {

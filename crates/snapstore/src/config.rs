@@ -49,15 +49,15 @@ impl FromStr for Provider {
 
     /// Accepts the names of etcd-backup-restore and the infrastructure names of `spec.backup.store.provider`.
     fn from_str(text: &str) -> Result<Self> {
-        Ok(match text {
-            "Local" | "local" => Self::Local,
-            "S3" | "s3" | "aws" | "stackit" => Self::S3,
-            "GCS" | "gcs" | "gcp" => Self::Gcs,
-            "ABS" | "abs" | "azure" => Self::Azure,
-            "Swift" | "swift" | "openstack" => Self::Swift,
-            "OSS" | "oss" | "alicloud" => Self::Oss,
-            "ECS" | "ecs" | "dell" => Self::Ecs,
-            "OCS" | "ocs" | "openshift" => Self::Ocs,
+        Ok(match text.to_lowercase().as_str() {
+            "local" => Self::Local,
+            "s3" | "aws" | "stackit" => Self::S3,
+            "gcs" | "gcp" => Self::Gcs,
+            "abs" | "azure" => Self::Azure,
+            "swift" | "openstack" => Self::Swift,
+            "oss" | "alicloud" => Self::Oss,
+            "ecs" | "dell" => Self::Ecs,
+            "ocs" | "openshift" => Self::Ocs,
             _ => return Err(invalid(format!("unsupported storage provider {text:?}"))),
         })
     }
@@ -104,6 +104,34 @@ impl Environment {
             .get(name)
             .map(String::as_str)
             .filter(|value| !value.is_empty())
+    }
+
+    /// The value of a variable that goes into requests: one line, without the spaces around it.
+    pub(crate) fn line(&self, name: &str) -> Result<Option<&str>> {
+        let value = service::text::trim(self.get(name).unwrap_or_default());
+        if value.contains(char::is_control) {
+            return Err(invalid(format!(
+                "variable {name} has a line break or a control character in it"
+            )));
+        }
+        Ok(Some(value).filter(|value| !value.is_empty()))
+    }
+
+    /// Whether a variable is set to true.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool> {
+        let value = self.line(name)?.map_or(Some(false), parse_bool);
+        value.ok_or_else(|| invalid(format!("variable {name} is neither true nor false")))
+    }
+
+    /// The variables with a prefix that are options of `object_store`.
+    pub(crate) fn options<K: FromStr>(&self, prefix: &str) -> Result<Vec<(K, &str)>> {
+        let mut options = Vec::new();
+        for name in self.0.keys().filter(|name| name.starts_with(prefix)) {
+            if let Ok(key) = name.to_lowercase().parse() {
+                options.extend(self.line(name)?.map(|value| (key, value)));
+            }
+        }
+        Ok(options)
     }
 }
 
@@ -174,13 +202,6 @@ impl StoreConfig {
 
     /// The prefix of keys: empty, or with one slash at its end and none at its start.
     pub(crate) fn key_prefix(&self) -> Result<String> {
-        if self.prefix.starts_with('/') {
-            // Its keys would start with a slash; without it they would be in another folder.
-            return Err(invalid(format!(
-                "store prefix {:?} begins with a slash",
-                self.prefix
-            )));
-        }
         let parts: Vec<_> = self.prefix.split('/').filter(|part| !part.is_empty()).collect();
         if parts.iter().any(|part| matches!(*part, "." | "..")) {
             return Err(invalid(format!(
@@ -194,13 +215,27 @@ impl StoreConfig {
 
 /// Fails for plain http unless it is allowed.
 pub(crate) fn check_scheme(endpoint: &str, allow_http: bool) -> Result<()> {
-    match endpoint.split_once("://") {
-        Some(("http", _)) if !allow_http => Err(invalid(
+    // Signers parse the URL in both ways, and panic if they can't.
+    let url = endpoint
+        .parse::<reqwest::Url>()
+        .ok()
+        .filter(|_| endpoint.parse::<http::Uri>().is_ok());
+    match url.as_ref().map(reqwest::Url::scheme) {
+        Some("http") if !allow_http => Err(invalid(
             "the endpoint is plain http, which needs to be allowed explicitly: --allow-http, or in an Etcd an \
              endpointOverride that begins with http://",
         )),
-        Some(("http" | "https", _)) => Ok(()),
+        Some("http" | "https") => Ok(()),
         _ => Err(invalid("the endpoint is no http or https URL")),
+    }
+}
+
+/// The booleans of Go and of YAML 1.1, in any letter case.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    match text.to_lowercase().as_str() {
+        "true" | "t" | "1" | "yes" | "y" | "on" => Some(true),
+        "false" | "f" | "0" | "no" | "n" | "off" => Some(false),
+        _ => None,
     }
 }
 

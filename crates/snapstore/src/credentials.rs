@@ -1,16 +1,27 @@
 //! Credential files as etcd-backup-restore reads them: a folder with one file per field, or one JSON file
 //! with the same fields.
 
+mod fields;
+
 use std::{
     collections::BTreeMap,
-    fmt, fs,
+    fs,
     path::{Path, PathBuf},
 };
 
+use serde_json::Value;
+use tracing::warn;
+
+pub(crate) use self::fields::CredentialFields;
 use crate::{
     config::StoreConfig,
     error::{Error, ErrorKind, Result},
 };
+
+/// Files that count beside a JSON file that lacks them. Others could lead to another account or store.
+const BESIDE_JSON: [&str; 4] = ["sseCustomerKey", "sseKmsKeyID", "trustedCaCert", "token"];
+
+type Values = BTreeMap<String, Vec<u8>>;
 
 /// Where the credentials of a store are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,68 +71,10 @@ impl CredentialSource {
         };
         let fields = match self {
             Self::Json(file) => read_json(file).map_err(failed)?,
-            Self::Folder(folder) => {
-                let files = files(folder).map_err(|e| failed(e.to_string()))?;
-                match files
-                    .iter()
-                    .find(|file| file.extension().is_some_and(|e| e == "json"))
-                {
-                    Some(json) => read_json(json).map_err(failed)?,
-                    None => read_each(&files).map_err(failed)?,
-                }
-            }
+            Self::Folder(folder) => read_folder(folder).map_err(failed)?,
         };
-        Ok(CredentialFields {
-            fields,
-            path: path.to_owned(),
-        })
+        Ok(CredentialFields::new(path, fields))
     }
-}
-
-/// Secret texts by their names.
-pub(crate) struct CredentialFields {
-    fields: BTreeMap<String, String>,
-    path: PathBuf,
-}
-
-impl CredentialFields {
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.fields
-            .get(name)
-            .map(String::as_str)
-            .filter(|value| !value.is_empty())
-    }
-
-    pub(crate) fn require(&self, name: &str) -> Result<&str> {
-        self.get(name).ok_or_else(|| {
-            let action = format!("read store credentials at {}", self.path.display());
-            Error::new(
-                ErrorKind::CredentialsUnavailable,
-                action,
-                format!("field {name} is missing"),
-            )
-        })
-    }
-
-    pub(crate) fn flag(&self, name: &str) -> bool {
-        is_true(self.get(name))
-    }
-
-    /// The file that holds a field, if the fields come from a folder.
-    pub(crate) fn file(&self, name: &str) -> Option<PathBuf> {
-        Some(self.path.join(name)).filter(|path| path.is_file())
-    }
-}
-
-impl fmt::Debug for CredentialFields {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.fields.keys()).finish()
-    }
-}
-
-/// Like Go's `strconv.ParseBool`.
-pub(crate) fn is_true(value: Option<&str>) -> bool {
-    matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
 }
 
 /// Regular files of a folder. Names with two leading dots belong to the kubelet, which replaces a volume's
@@ -138,34 +91,46 @@ fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn read_each(files: &[PathBuf]) -> Result<BTreeMap<String, String>, String> {
-    let mut fields = BTreeMap::new();
-    for file in files {
-        let Some(name) = file.file_name().and_then(|name| name.to_str()) else {
-            continue;
-        };
-        // No field that a store needs is binary.
-        let Ok(value) = String::from_utf8(fs::read(file).map_err(|e| format!("{name}: {e}"))?) else {
-            continue;
-        };
-        fields.insert(name.to_owned(), value.trim_end().to_owned());
+fn read_folder(folder: &Path) -> Result<Values, String> {
+    let files = files(folder).map_err(|e| e.to_string())?;
+    let json = files
+        .iter()
+        .find(|file| file.extension().is_some_and(|e| e.eq_ignore_ascii_case("json")));
+    let mut values = json.map(|file| read_json(file)).transpose()?.unwrap_or_default();
+    for file in files.iter().filter(|file| Some(*file) != json) {
+        let key = file.file_name().unwrap_or_default().display().to_string();
+        let adds =
+            BESIDE_JSON.iter().any(|name| name.eq_ignore_ascii_case(&key)) && !values.contains_key(&key);
+        if json.is_none() || adds {
+            let value = fs::read(file).map_err(|e| format!("{key}: {e}"))?;
+            values.insert(key, value);
+        } else {
+            warn!(
+                key,
+                "this key of the store's credentials is ignored: the JSON file beside it takes precedence"
+            );
+        }
     }
-    Ok(fields)
+    Ok(values)
 }
 
 /// Errors only have the position: serde's messages may quote the content.
-fn read_json(file: &Path) -> Result<BTreeMap<String, String>, String> {
-    let text = fs::read(file).map_err(|e| e.to_string())?;
-    let json: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&text)
-        .map_err(|e| format!("not a JSON object, see line {} column {}", e.line(), e.column()))?;
-    let text = |value: serde_json::Value| match value {
-        serde_json::Value::String(text) => text.trim_end().to_owned(),
-        other => other.to_string(),
-    };
-    Ok(json
-        .into_iter()
-        .map(|(name, value)| (name, text(value)))
-        .collect())
+fn read_json(file: &Path) -> Result<Values, String> {
+    let name = file.file_name().unwrap_or_default().display();
+    let text = service::text::read(file).map_err(|e| format!("{name}: {e}"))?;
+    let json: serde_json::Map<String, Value> = serde_json::from_str(&text).map_err(|e| {
+        format!(
+            "{name} is not a JSON object, see line {} column {}",
+            e.line(),
+            e.column()
+        )
+    })?;
+    let values = json.into_iter().filter_map(|(key, value)| match value {
+        Value::Null => None,
+        Value::String(text) => Some((key, text.into_bytes())),
+        other => Some((key, other.to_string().into_bytes())),
+    });
+    Ok(values.collect())
 }
 
 /// The error for a store that can't be opened without credentials.

@@ -126,6 +126,14 @@ pub(crate) fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+/// `None` if the store doesn't offer the operation.
+pub(crate) fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// A failed store operation.
 #[derive(Debug)]
 pub struct Error(Box<Inner>);
@@ -162,6 +170,11 @@ impl Error {
             self.0.kind = ErrorKind::BucketNotFound;
         }
         self
+    }
+
+    /// Whether the store may have refused a feature that it lacks. Many call such a request invalid, not unsupported.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.0.kind, ErrorKind::Unsupported | ErrorKind::Other)
     }
 
     /// The cause, if there is one of type `E`, else the error as it is.

@@ -108,7 +108,7 @@ impl BucketClient for Client {
                     retention: seconds.map(SignedDuration::from_secs),
                 })
             }
-            Err(error) if error.kind() == ErrorKind::AccessDenied => {
+            Err(error) if error.kind() == ErrorKind::AccessDenied || error.is_refusal() => {
                 warn!(%error, "can't read the retention policy of the bucket");
                 Ok(Immutability::default())
             }

@@ -55,11 +55,7 @@ impl LocalStore {
             })?;
             Path::new(home).join(container)
         };
-        let prefix = StoreConfig {
-            prefix: config.prefix.trim_start_matches('/').to_owned(),
-            ..config.clone()
-        };
-        let prefix = prefix.key_prefix()?;
+        let prefix = config.key_prefix()?;
         // Collecting the components removes a slash at the end.
         let root: PathBuf = container.join(prefix).components().collect();
         Ok(Self {

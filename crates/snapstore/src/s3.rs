@@ -4,6 +4,8 @@
 //! versions can only be mistakes or attacks.
 
 mod client;
+mod features;
+mod identity;
 mod listing;
 mod partition;
 mod settings;
@@ -20,7 +22,7 @@ use tracing::{debug, warn};
 pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location},
-    error::{Error, ErrorKind, Result, if_found},
+    error::{ErrorKind, Result, if_found, if_supported},
     store::{ByteStream, Immutability, ListedObject, Object},
     transport::{download, headers::text, request::Request},
 };
@@ -44,7 +46,18 @@ impl BucketClient for Client {
     }
 
     async fn get(self: Arc<Self>, object: &Object, range: Option<Range<u64>>) -> Result<ByteStream> {
-        download::read(&self.store, object, range, self.rate).await
+        match (
+            download::read(&self.store, object, range.clone(), self.rate).await,
+            &self.without_key,
+        ) {
+            // S3 refuses a key for an object that was stored without one.
+            (Err(error), Some(store)) if error.is_refusal() => {
+                download::read(store, object, range, self.rate)
+                    .await
+                    .map_err(|second| if second.is_retryable() { second } else { error })
+            }
+            (read, _) => read,
+        }
     }
 
     async fn delete(&self, object: &Object) -> Result<()> {
@@ -53,19 +66,30 @@ impl BucketClient for Client {
             query: version_query(object.version.as_deref()),
             ..Request::new(Method::DELETE, &object.key)
         };
-        match if_found(self.send(request, &action).await) {
-            // Some stores say only "access denied" of a locked object.
-            Err(e) if e.kind() == ErrorKind::AccessDenied && self.is_locked(object).await => {
-                Err(Error::new(ErrorKind::Locked, action, "retention or legal hold").with_source(e))
-            }
-            deleted => deleted.map(drop),
+        if_found(self.send(request, &action).await).map(drop)
+    }
+
+    /// The object's headers show its lock only to those who may read that, so the bucket's default counts too.
+    async fn is_locked(&self, object: &Object) -> bool {
+        if self.has_lock(object).await {
+            return true;
         }
+        let retention = self
+            .retention("read the object lock of the bucket")
+            .await
+            .ok()
+            .flatten();
+        let age = object
+            .last_modified
+            .map(|stored| Timestamp::now().duration_since(stored));
+        age.zip(retention).is_some_and(|(age, retention)| age < retention)
     }
 
     async fn immutability(&self, location: &Location) -> Result<Immutability> {
         let versioned = self.is_versioned(location).await?;
         let retention = if versioned {
-            self.retention(location).await?
+            self.retention(&location.action("read the object lock of"))
+                .await?
         } else {
             None
         };
@@ -76,7 +100,7 @@ impl BucketClient for Client {
         let action = location.action("abort unfinished uploads to");
         let [_, folder] = location.folders();
         let is_stale = |upload: &xml::Upload| upload.initiated.is_some_and(|time| time < started_before);
-        let mut stale = self.list_uploads(&folder, &action).await?;
+        let mut stale = if_supported(self.list_uploads(&folder, &action).await)?.unwrap_or_default();
         stale.retain(is_stale);
         for upload in &stale {
             debug!(key = upload.key, "aborting an unfinished upload");
@@ -108,13 +132,12 @@ impl Client {
     }
 
     /// How long the bucket protects a new object.
-    async fn retention(&self, location: &Location) -> Result<Option<SignedDuration>> {
-        let action = location.action("read the object lock of");
+    async fn retention(&self, action: &str) -> Result<Option<SignedDuration>> {
         let lock = match self
-            .fetch(Request::query(vec![("object-lock", "")]), &action)
+            .fetch(Request::query(vec![("object-lock", "")]), action)
             .await
         {
-            Ok(body) => xml::parse::<xml::ObjectLock>(&body, &action)?,
+            Ok(body) => xml::parse::<xml::ObjectLock>(&body, action)?,
             Err(e)
                 if matches!(
                     e.kind(),
@@ -137,7 +160,7 @@ impl Client {
     }
 
     /// Whether the object's own retention or a legal hold prevents its deletion.
-    async fn is_locked(&self, object: &Object) -> bool {
+    async fn has_lock(&self, object: &Object) -> bool {
         let action = format!("read the lock of s3 object {}", object.key);
         let headers = self.head_version(&object.key, object.version.as_deref(), &action);
         let Ok(Some(headers)) = headers.await else {
@@ -158,10 +181,18 @@ impl Client {
     ) -> Result<Option<HeaderMap>> {
         let request = Request {
             query: version_query(version),
-            headers: self.customer_key.clone(),
             ..Request::new(Method::HEAD, key)
         };
-        let response = if_found(self.send(request, action).await)?;
+        let with_key = Request {
+            headers: self.customer_key.clone(),
+            ..request.clone()
+        };
+        let response = if_found(match self.send(with_key, action).await {
+            Err(error) if error.is_refusal() && self.without_key.is_some() => {
+                self.send(request, action).await
+            }
+            response => response,
+        })?;
         Ok(response.map(|response| response.into_parts().0.headers))
     }
 }

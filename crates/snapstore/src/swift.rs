@@ -18,7 +18,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::Method;
+use http::{Method, StatusCode};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use serde::Deserialize;
 
@@ -28,7 +28,7 @@ use crate::{
     error::{Error, ErrorKind, Result, if_found},
     pages::Pages,
     store::{ByteStream, ListedObject, Object},
-    transport::request::Request,
+    transport::request::{self, Request},
 };
 
 /// Objects on a page of a listing.
@@ -105,7 +105,11 @@ impl Client {
                 ("prefix", prefix),
                 ("marker", &marker),
             ]);
-            let page = self.fetch(request, action).await.map_err(Error::for_bucket)?;
+            let response = self.send(request, action).await.map_err(Error::for_bucket)?;
+            if response.status() == StatusCode::NO_CONTENT {
+                return Ok(listed);
+            }
+            let page = request::read(response, action).await?;
             let page: Vec<Entry> = serde_json::from_slice(&page)
                 .map_err(|e| Error::new(ErrorKind::BadResponse, action, format!("invalid response: {e}")))?;
             pages.check(page.iter().map(|entry| entry.name.as_str()))?;

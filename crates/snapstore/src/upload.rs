@@ -2,16 +2,16 @@
 //! object, and succeeds only when the store shows the object as it was sent.
 
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use futures::{TryStreamExt as _, future};
 
 use crate::{
     body::{Body, Content},
     bucket_client::{ObjectHead, UploadClient, UploadContext},
-    error::{ErrorKind, Result},
+    error::{Error, ErrorKind, Result},
     store::{Object, ObjectStore},
 };
 
-/// Smaller content is sent in one request, larger content in parts of this size.
+/// Smaller content is sent in one request, larger content in parts of at least this size.
 pub(crate) const PART_SIZE: usize = 8 * 1024 * 1024;
 
 const MAX_PARALLEL_PARTS: usize = 4;
@@ -124,22 +124,44 @@ async fn has_content(store: &dyn ObjectStore, object: &Object, content: &[u8]) -
     Ok(rest.is_empty())
 }
 
+/// Bytes of part `number`, counted from 1, so that the content fits into `max_parts`. The first part is read before the
+/// limit is known. If the length is unknown, the size doubles with each quarter of the limit.
+fn part_size(number: usize, length: Option<u64>, max_parts: usize) -> usize {
+    match length.and_then(|length| usize::try_from(length).ok()) {
+        _ if number == 1 => PART_SIZE,
+        Some(length) => length.div_ceil(max_parts.max(2) - 1).max(PART_SIZE),
+        None => PART_SIZE << (4 * (number - 1) / max_parts.max(1)),
+    }
+}
+
 /// Sends the content in numbered parts, several in parallel. Returns the results of `send_one` in
 /// order, and the number of bytes.
 pub(crate) async fn send_parts<P, F>(
     content: Content,
+    max_parts: usize,
     action: &str,
     send_one: impl Fn(usize, Bytes) -> F,
 ) -> Result<(Vec<P>, u64)>
 where
     F: Future<Output = Result<P>>,
 {
-    let mut sent = 0;
+    let (length, mut sent) = (content.length, 0);
+    let size = move |number| part_size(number, length, max_parts);
+    // Larger parts must not take more memory.
+    let parallel = (MAX_PARALLEL_PARTS * PART_SIZE / size(2)).max(1);
+    let too_large = || {
+        Error::new(
+            ErrorKind::PayloadRejected,
+            action,
+            format!("the store takes at most {max_parts} parts"),
+        )
+    };
     let parts = content
-        .into_parts(PART_SIZE, action)
+        .into_parts(size, action)
+        .and_then(|part| future::ready((part.0 <= max_parts).then_some(part).ok_or_else(too_large)))
         .inspect_ok(|(_, part)| sent += part.len() as u64)
         .map_ok(|(number, part)| send_one(number, part))
-        .try_buffered(MAX_PARALLEL_PARTS)
+        .try_buffered(parallel)
         .try_collect()
         .await?;
     Ok((parts, sent))
@@ -228,6 +250,22 @@ mod tests {
             token: Some(token.to_owned()),
             checksum,
         }
+    }
+
+    #[test]
+    fn parts_fit_the_limit_of_the_store() {
+        let capacity = |length, parts: usize| {
+            (1..=parts)
+                .map(|number| part_size(number, length, parts) as u64)
+                .sum::<u64>()
+        };
+        for length in [9 << 20, 8 << 30, (100 << 30) + 1] {
+            for parts in [2, 1000, 10_000] {
+                assert!(capacity(Some(length), parts) >= length, "{length} in {parts}");
+            }
+        }
+        assert_eq!(part_size(2, Some(1 << 30), 1000), PART_SIZE);
+        assert_eq!(capacity(None, 1000) >> 30, 29);
     }
 
     const SENT: &[u8] = b"all of it";

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use object_store::{
-    azure::{AzureAuthorizer, AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder},
+    azure::{AzureAccessKey, AzureAuthorizer, AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder},
     client::{HttpClient, HttpResponse},
 };
 
 use crate::{
-    config::StoreConfig,
+    config::{Environment, StoreConfig},
     credentials::{CredentialFields, CredentialSource, unavailable},
     error::{Error, ErrorKind, Result},
     rate::MinimumRate,
@@ -40,18 +40,24 @@ impl Client {
     /// Uses the account's key if there is one, else the identity in the environment: workload identity, a
     /// service principal or a managed identity.
     pub(crate) fn new(config: &StoreConfig) -> Result<Self> {
-        let fields = CredentialSource::read_if_set(config, VARIABLE)?;
-        let field = |name: &str| fields.as_ref().and_then(|fields| fields.get(name));
-        let mut builder = match field("storageKey") {
+        let fields = CredentialSource::read_if_set(config, VARIABLE)?.unwrap_or_default();
+        let mut builder = match fields.get("storageKey")? {
+            Some(key) if AzureAccessKey::try_new(&key).is_err() => {
+                return Err(fields.error("storageKey", "is not base64"));
+            }
             Some(key) => MicrosoftAzureBuilder::new().with_access_key(key),
-            None => MicrosoftAzureBuilder::from_env(),
+            None => ambient(&config.environment)?,
         };
-        let account = field("storageAccount").map(str::to_owned);
-        let account = account.or_else(|| builder.get_config_value(&AzureConfigKey::AccountName));
-        let account = account.ok_or_else(|| unavailable("no storageAccount is given"))?;
+        let account = fields
+            .get("storageAccount")?
+            .or_else(|| builder.get_config_value(&AzureConfigKey::AccountName))
+            .or_else(|| account_in(config.endpoint.as_deref()?));
+        let missing = "no storageAccount is given: set it in the Secret, or the endpoint https://ACCOUNT.blob.core.windows.net";
+        let account = account.ok_or_else(|| unavailable(missing))?.to_lowercase();
         let container = config.container()?;
-        let endpoint = endpoint(config, fields.as_ref(), &account)?;
-        let connector = Connector::new(config);
+        let endpoint = endpoint(config, &fields, &account)?;
+        let connector = Connector::new(config).with_trust(fields.trusted()?, false);
+        fields.warn_of_unused();
         let http = connector.client()?;
         builder = builder
             .with_account(&account)
@@ -85,11 +91,35 @@ impl Client {
     }
 }
 
+/// The identity that the variables of Azure's SDKs describe.
+fn ambient(environment: &Environment) -> Result<MicrosoftAzureBuilder> {
+    let mut builder = MicrosoftAzureBuilder::new();
+    for (key, value) in environment.options("AZURE_")? {
+        builder = match key {
+            // `object_store` adds a slash of its own.
+            AzureConfigKey::AuthorityHost => builder.with_config(key, value.trim_end_matches('/')),
+            _ => builder.with_config(key, value),
+        };
+    }
+    if let Some(endpoint) = environment.line("IDENTITY_ENDPOINT")? {
+        builder = builder.with_msi_endpoint(endpoint);
+    }
+    Ok(builder)
+}
+
+/// The account that an endpoint names: in its path, as with emulators, or else as the first label of its host.
+fn account_in(endpoint: &str) -> Option<String> {
+    let url: reqwest::Url = endpoint.parse().ok()?;
+    let in_path = url.path_segments()?.find(|segment| !segment.is_empty());
+    in_path
+        .or_else(|| Some(url.domain()?.split_once('.')?.0))
+        .map(str::to_owned)
+}
+
 /// The configured endpoint, or the account's in Azure's public cloud or the one that `domain` names.
-fn endpoint(config: &StoreConfig, fields: Option<&CredentialFields>, account: &str) -> Result<String> {
-    let domain = fields
-        .and_then(|fields| fields.get("domain"))
-        .unwrap_or("blob.core.windows.net");
+fn endpoint(config: &StoreConfig, fields: &CredentialFields, account: &str) -> Result<String> {
+    let domain = fields.get("domain")?;
+    let domain = domain.as_deref().unwrap_or("blob.core.windows.net");
     let endpoint = config
         .endpoint
         .clone()

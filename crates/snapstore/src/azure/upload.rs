@@ -19,6 +19,8 @@ use crate::{
     upload::{allow_existing, send_parts},
 };
 
+const MAX_BLOCKS: usize = 50_000;
+
 /// Names of metadata are C# identifiers, which have no dashes.
 const TOKEN: HeaderName = HeaderName::from_static("x-ms-meta-uploadtoken");
 const BLOB_TYPE: HeaderName = HeaderName::from_static("x-ms-blob-type");
@@ -39,7 +41,7 @@ impl UploadClient for Client {
 
     async fn put_parts(&self, upload: &UploadContext, content: Content, commit: CommitCheck) -> Result<u64> {
         let send_one = |number, part| self.put_block(upload, number, part);
-        let (blocks, sent) = send_parts(content, &upload.action, send_one).await?;
+        let (blocks, sent) = send_parts(content, MAX_BLOCKS, &upload.action, send_one).await?;
         commit.check(sent, &upload.action).await?;
         let list = quick_xml::se::to_string(&xml::BlockList { blocks: &blocks });
         let list = list.map_err(|e| upload.error(ErrorKind::Other, e.to_string()))?;

@@ -1,7 +1,11 @@
 //! A client for one bucket. `object_store` reads objects and gets credentials. It doesn't support metadata,
 //! retention or conditional completion of large uploads, for which the JSON API is used.
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use http::{Method, header};
@@ -10,11 +14,12 @@ use object_store::{
     gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder},
 };
 use serde::Deserialize;
+use service::text;
 
 use super::identity::{ExternalAccount, bearer};
 use crate::{
     config::StoreConfig,
-    credentials::unavailable,
+    credentials::{CredentialFields, unavailable},
     error::{Error, ErrorKind, Result},
     rate::MinimumRate,
     transport::{
@@ -49,9 +54,16 @@ impl Client {
     pub(crate) fn new(config: &StoreConfig) -> Result<Self> {
         let bucket = config.container()?;
         let file = config.env(VARIABLE).map(PathBuf::from);
-        let endpoint = endpoint(config, file.as_ref())?;
+        let beside = file
+            .as_deref()
+            .map(settings_beside)
+            .transpose()?
+            .unwrap_or_default();
+        let endpoint = endpoint(config, &beside)?;
         let is_anonymous = endpoint.starts_with("http://");
-        let connector = Connector::new(config).with_allow_http(is_anonymous);
+        let connector = Connector::new(config)
+            .with_allow_http(is_anonymous)
+            .with_trust(beside.trusted()?, false);
         let http = connector.client()?;
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_bucket_name(bucket)
@@ -131,22 +143,37 @@ pub(super) fn parse<T: for<'de> Deserialize<'de>>(body: &Bytes, action: &str) ->
 
 /// The configured endpoint, the one in a file beside the credentials (deprecated), or Google's. May have the
 /// path of the API, which Go's client needs.
-fn endpoint(config: &StoreConfig, file: Option<&PathBuf>) -> Result<String> {
-    let beside = || fs::read_to_string(file?.with_file_name("storageAPIEndpoint")).ok();
-    let endpoint = config
-        .endpoint
-        .clone()
-        .or_else(beside)
-        .unwrap_or_else(|| ENDPOINT.to_owned());
+fn endpoint(config: &StoreConfig, beside: &CredentialFields) -> Result<String> {
+    let endpoint = match &config.endpoint {
+        Some(endpoint) => endpoint.clone(),
+        None => beside
+            .get("storageAPIEndpoint")?
+            .unwrap_or_else(|| ENDPOINT.to_owned()),
+    };
     let endpoint = endpoint.trim().trim_end_matches('/');
-    let endpoint = endpoint.strip_suffix("/storage/v1").unwrap_or(endpoint);
+    let endpoint = endpoint
+        .trim_end_matches("/storage/v1/b")
+        .trim_end_matches("/storage/v1");
     config.check_scheme(endpoint)?;
     Ok(endpoint.to_owned())
 }
 
+/// The optional keys of the Secret. Other files aren't read: outside a pod the folder may hold anything.
+fn settings_beside(file: &Path) -> Result<CredentialFields> {
+    let mut values = Vec::new();
+    for name in ["storageAPIEndpoint", "trustedCaCert"] {
+        match std::fs::read(file.with_file_name(name)) {
+            Ok(value) => values.push((name.to_owned(), value)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(unavailable(format!("{name}: {error}"))),
+        }
+    }
+    Ok(CredentialFields::new(file.parent().unwrap_or(file), values))
+}
+
 fn with_file(
     builder: GoogleCloudStorageBuilder,
-    file: &PathBuf,
+    file: &Path,
     http: HttpClient,
 ) -> Result<GoogleCloudStorageBuilder> {
     #[derive(Deserialize)]
@@ -157,18 +184,16 @@ fn with_file(
         let action = format!("read store credentials at {}", file.display());
         Error::new(ErrorKind::CredentialsUnavailable, action, detail)
     };
-    let json = fs::read(file).map_err(|e| failed(e.to_string()))?;
+    let json = text::read(file).map_err(|e| failed(e.to_string()))?;
     let credentials: Credentials =
-        serde_json::from_slice(&json).map_err(|_| failed("no JSON object with a type".to_owned()))?;
+        serde_json::from_str(&json).map_err(|_| failed("no JSON object with a type".to_owned()))?;
     match credentials.r#type.as_str() {
         "external_account" => {
-            let account = ExternalAccount::read(&json, file, http)?;
+            let account = ExternalAccount::read(json.as_bytes(), file, http)?;
             Ok(builder.with_credentials(Arc::new(account)))
         }
-        "service_account" => {
-            let json = String::from_utf8(json).map_err(|_| failed("not text".to_owned()))?;
-            Ok(builder.with_service_account_key(json))
-        }
+        "service_account" => Ok(builder.with_service_account_key(json)),
+        "authorized_user" => Ok(builder.with_application_credentials(file.to_string_lossy())),
         other => Err(failed(format!("credentials of type {other:?} are not supported"))),
     }
 }

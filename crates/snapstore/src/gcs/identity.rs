@@ -2,7 +2,7 @@
 //! service account if the configuration names one. <https://google.aip.dev/auth/4117>
 
 use std::{
-    fmt, fs,
+    fmt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -99,7 +99,7 @@ impl ExternalAccount {
 
     fn subject_token(&self) -> Result<String> {
         let Source { file, format } = &self.configuration.credential_source;
-        let text = fs::read_to_string(file).map_err(|e| failed(format!("{}: {e}", file.display())))?;
+        let text = service::text::read(file).map_err(|e| failed(format!("{}: {e}", file.display())))?;
         match format {
             Format::Text => Ok(text.trim().to_owned()),
             Format::Json {

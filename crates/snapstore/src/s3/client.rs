@@ -2,24 +2,29 @@
 //! support versions, object lock, tags, conditional completion of multipart uploads or listing unfinished
 //! ones.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{
+    net::IpAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use md5::{Digest as _, Md5};
 use object_store::{
-    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer},
+    aws::{AmazonS3, AmazonS3ConfigKey, AwsAuthorizer},
     client::{HttpClient, HttpResponse},
 };
 use sha2::Sha256;
 
 use super::{
-    partition,
-    settings::{Encryption, Keys, Settings},
+    features::Features,
+    identity, partition,
+    settings::{Encryption, Settings},
 };
 use crate::{
-    config::{StoreConfig, invalid},
+    config::{Provider, StoreConfig, invalid},
     error::{Error, ErrorKind, Result},
     rate::MinimumRate,
     transport::{
@@ -34,6 +39,8 @@ const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) store: AmazonS3,
+    /// The same without the customer's key, if there is one: for objects that were stored before it was used.
+    pub(super) without_key: Option<AmazonS3>,
     http: HttpClient,
     region: String,
     /// Without a slash at its end.
@@ -42,8 +49,9 @@ pub(crate) struct Client {
     pub(super) customer_key: HeaderMap,
     /// Headers for requests that create an object: the same, or the ID of a managed key.
     pub(super) encryption: HeaderMap,
-    /// Whether uploads have a SHA-256 checksum, which the store verifies and keeps.
-    pub(super) checksums: bool,
+    features: Mutex<Features>,
+    /// Whether the provider isn't known to enforce `If-None-Match` when it accepts it.
+    pub(super) may_ignore_conditions: bool,
     pub(super) rate: MinimumRate,
 }
 
@@ -55,61 +63,55 @@ impl Client {
     pub(crate) fn new(config: &StoreConfig) -> Result<Self> {
         let settings = Settings::read(config)?;
         let bucket = config.container()?;
-        let mut builder = match &settings.keys {
-            Keys::Ambient => AmazonS3Builder::from_env(),
-            Keys::Static { id, secret } => AmazonS3Builder::new()
-                .with_access_key_id(id)
-                .with_secret_access_key(secret),
-            Keys::Role { arn, token_file } => AmazonS3Builder::new()
-                .with_config(AmazonS3ConfigKey::RoleArn, arn)
-                .with_config(
-                    AmazonS3ConfigKey::WebIdentityTokenFile,
-                    token_file.to_string_lossy(),
-                ),
-        };
-        let ambient = |key| builder.get_config_value(&key);
-        let region = settings
-            .region
-            .clone()
-            .or_else(|| ambient(AmazonS3ConfigKey::Region));
-        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
-        let endpoint = settings
-            .endpoint
-            .clone()
-            .or_else(|| ambient(AmazonS3ConfigKey::Endpoint));
-        let address = Address::new(endpoint.as_deref(), &region, bucket, settings.path_style)?;
+        let mut region = settings.region.unwrap_or_else(|| "us-east-1".to_owned());
+        if settings.endpoint.is_none() {
+            // Only other servers than AWS have regions with capitals.
+            region.make_ascii_lowercase();
+        }
+        let address = Address::new(settings.endpoint.as_deref(), &region, bucket, settings.path_style)?;
         let connector = Connector::new(config)
             .with_region(&region)
             .with_allow_http(settings.allow_http)
-            .with_trust(settings.ca.clone(), settings.skip_verify);
-        builder = builder
+            .with_trust(settings.ca, settings.skip_verify);
+        let builder = identity::builder(&settings.keys, &region, &config.environment, &connector)?
             .with_bucket_name(bucket)
             .with_region(&region)
-            .with_endpoint(&address.endpoint)
+            .with_config(AmazonS3ConfigKey::S3Endpoint, &address.endpoint)
             .with_virtual_hosted_style_request(address.virtual_hosted)
             .with_http_connector(connector.clone())
             .with_retry(resume_config())
             .with_client_options(client_options());
-        if let Some(domain) = partition::domain(&region) {
-            let sts = format!("https://sts.{region}.{domain}");
-            builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
-        }
-        if let Encryption::CustomerKey(key) = &settings.encryption {
-            builder = builder.with_ssec_encryption(key);
-        }
-        let store = builder.build().map_err(|e| invalid(e.to_string()))?;
+        let plain = builder.clone().build().map_err(|e| invalid(e.to_string()))?;
+        let (store, without_key) = if let Encryption::CustomerKey(key) = &settings.encryption {
+            let builder = builder
+                .with_credentials(Arc::clone(plain.credentials()))
+                .with_ssec_encryption(key);
+            (builder.build().map_err(|e| invalid(e.to_string()))?, Some(plain))
+        } else {
+            (plain, None)
+        };
         let http = connector.client()?;
         let (customer_key, encryption) = encryption_headers(&settings.encryption)?;
         Ok(Self {
             store,
+            without_key,
             http,
             region,
             bucket_url: address.bucket_url,
             customer_key,
             encryption,
-            checksums: settings.checksums,
+            features: Mutex::new(Features {
+                sha256: settings.checksums,
+                conditional: true,
+            }),
+            may_ignore_conditions: config.provider != Provider::S3,
             rate: config.retry.rate,
         })
+    }
+
+    /// The features that the store hasn't refused so far.
+    pub(super) fn features(&self) -> MutexGuard<'_, Features> {
+        self.features.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a signed request about the bucket (`path` empty) or an object.
@@ -122,9 +124,10 @@ impl Client {
         &self,
         mut request: Request<'_>,
         digest: Digest,
+        features: Features,
         action: &str,
     ) -> Result<HttpResponse> {
-        let (name, value) = if self.checksums {
+        let (name, value) = if features.sha256 {
             (CHECKSUM, digest.base64())
         } else {
             // All servers support it, and buckets with a default retention require one of the two.
@@ -144,6 +147,16 @@ impl Client {
         let mut request = request.build(&self.bucket_url, action)?;
         let credential = self.store.credentials().get_credential().await;
         let credential = credential.map_err(|e| credentials_failed(&e, action))?;
+        // The signer panics on values that no header can hold.
+        if credential
+            .token
+            .iter()
+            .chain([&credential.key_id])
+            .any(|value| value.contains(char::is_control))
+        {
+            let detail = "the identity service gave a key or token with a control character in it";
+            return Err(Error::new(ErrorKind::CredentialsUnavailable, action, detail));
+        }
         AwsAuthorizer::new(&credential, "s3", &self.region)
             .try_authorize(&mut request, digest.as_ref().map(|digest| &digest.0[..]))
             .map_err(|e| Error::new(ErrorKind::CredentialsUnavailable, action, e.to_string()))?;

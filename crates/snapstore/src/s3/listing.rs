@@ -7,7 +7,7 @@ use http::Method;
 
 use super::{client::Client, version_query, xml};
 use crate::{
-    error::{ErrorKind, Result},
+    error::{ErrorKind, Result, if_supported},
     pages::Pages,
     store::Object,
     transport::request::Request,
@@ -25,11 +25,18 @@ impl Client {
         versioned: bool,
         action: &str,
     ) -> Result<Vec<(Object, bool)>> {
-        if !versioned {
-            let objects = self.list_objects(prefix, action).await?;
+        let versions = if versioned {
+            if_supported(self.list_versions(prefix, action).await)?
+        } else {
+            None
+        };
+        let Some((objects, deleted)) = versions else {
+            let objects = match if_supported(self.list_objects(prefix, action).await)? {
+                Some(objects) => objects,
+                None => self.list_objects_v1(prefix, action).await?,
+            };
             return Ok(objects.into_iter().map(|object| (object, false)).collect());
-        }
-        let (objects, deleted) = self.list_versions(prefix, action).await?;
+        };
         futures::stream::iter(objects)
             .map(|object| async {
                 let excluded = deleted.contains(&object.key) && self.has_exclude_tag(&object).await?;
@@ -52,6 +59,27 @@ impl Client {
             objects.extend(page.contents.into_iter().map(Object::from));
             token = pages.next(page.is_truncated, page.next_continuation_token)?;
             if token.is_none() {
+                return Ok(objects);
+            }
+        }
+    }
+
+    /// For servers without `ListObjectsV2`: a page begins after the last key of the one before.
+    async fn list_objects_v1(&self, prefix: &str, action: &str) -> Result<Vec<Object>> {
+        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix));
+        let mut marker: Option<String> = None;
+        loop {
+            let mut query = vec![("prefix", prefix)];
+            query.extend(marker.as_deref().map(|marker| ("marker", marker)));
+            let page: xml::ListObjects =
+                xml::parse(&self.fetch(Request::query(query), action).await?, action)?;
+            pages.check(page.contents.iter().map(|contents| contents.key.as_str()))?;
+            marker = pages.next(
+                page.is_truncated,
+                page.contents.last().map(|last| last.key.clone()),
+            )?;
+            objects.extend(page.contents.into_iter().map(Object::from));
+            if marker.is_none() {
                 return Ok(objects);
             }
         }

@@ -3,10 +3,12 @@
 use std::{fmt, path::PathBuf};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use go_net::tls::Certificates;
+use tracing::warn;
 
 use crate::{
-    config::{Provider, StoreConfig, check_scheme, invalid},
-    credentials::{CredentialFields, CredentialSource, is_true, unavailable},
+    config::{Environment, Provider, StoreConfig, check_scheme, invalid},
+    credentials::{CredentialFields, CredentialSource, unavailable},
     error::Result,
 };
 
@@ -15,14 +17,24 @@ pub(super) enum Keys {
     Static {
         id: String,
         secret: String,
+        /// Only temporary keys have one.
+        session_token: Option<String>,
     },
     /// Workload identity: a role that is assumed with a token from a file.
-    Role {
-        arn: String,
-        token_file: PathBuf,
-    },
+    Role { arn: String, token_file: PathBuf },
     /// The identity in the environment: variables, web identity, container or instance metadata.
     Ambient,
+}
+
+impl Keys {
+    /// `secret`: the provider's name for the field with the secret key.
+    fn read(fields: &CredentialFields, secret: &str) -> Result<Self> {
+        Ok(Self::Static {
+            id: fields.require("accessKeyID")?,
+            secret: fields.require(secret)?,
+            session_token: fields.get("sessionToken")?,
+        })
+    }
 }
 
 /// Encryption of objects by the server.
@@ -42,7 +54,7 @@ pub(super) struct Settings {
     pub path_style: bool,
     pub allow_http: bool,
     pub skip_verify: bool,
-    pub ca: Option<String>,
+    pub ca: Certificates,
     pub encryption: Encryption,
     /// Whether uploads have a SHA-256 checksum besides their signature.
     pub checksums: bool,
@@ -69,18 +81,19 @@ impl Settings {
             Some(variable) => CredentialSource::read_if_set(config, variable)?,
             None => None,
         };
-        let mut settings = match (config.provider, fields) {
+        let mut settings = match (config.provider, &fields) {
             (Provider::Ecs, _) => Self::ecs(config)?,
-            (Provider::Oss, Some(fields)) => Self::oss(&fields)?,
-            (Provider::Ocs, Some(fields)) => Self::ocs(&fields)?,
+            (Provider::Oss, Some(fields)) => Self::oss(fields)?,
+            (Provider::Ocs, Some(fields)) => Self::ocs(fields)?,
             (Provider::Oss | Provider::Ocs, None) => {
                 let variable = variable(config.provider).unwrap_or_default();
                 let prefix = config.role.env_prefix();
                 return Err(unavailable(format!("variable {prefix}{variable} is not set")));
             }
-            (_, Some(fields)) => Self::aws(&fields)?,
-            (_, None) => Self::with_defaults(Keys::Ambient),
+            (_, Some(fields)) => Self::aws(fields)?,
+            (_, None) => Self::ambient(&config.environment)?,
         };
+        fields.unwrap_or_default().warn_of_unused();
         if let Some(endpoint) = &config.endpoint {
             settings.endpoint = Some(endpoint.clone());
         }
@@ -100,85 +113,124 @@ impl Settings {
             path_style: false,
             allow_http: false,
             skip_verify: false,
-            ca: None,
+            ca: Certificates::default(),
             encryption: Encryption::None,
             checksums: true,
         }
     }
 
+    /// The variables of AWS' SDKs.
+    fn ambient(environment: &Environment) -> Result<Self> {
+        let first = |names: &[&str]| {
+            let value = names.iter().find_map(|name| environment.line(name).transpose());
+            value.transpose().map(|value| value.map(str::to_owned))
+        };
+        let read_ca = |path: &str| {
+            let failed = |error: String| invalid(format!("AWS_CA_BUNDLE names {path}: {error}"));
+            let pem = service::text::read(path).map_err(|e| failed(e.to_string()))?;
+            Certificates::from_pem(&pem).map_err(|e| failed(e.to_string()))
+        };
+        let checksums = environment.line("AWS_REQUEST_CHECKSUM_CALCULATION")?;
+        Ok(Self {
+            region: first(&["AWS_REGION", "AWS_DEFAULT_REGION"])?,
+            endpoint: first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])?,
+            ca: environment
+                .get("AWS_CA_BUNDLE")
+                .map(read_ca)
+                .transpose()?
+                .unwrap_or_default(),
+            checksums: checksums.and_then(wants_checksums).unwrap_or(true),
+            ..Self::with_defaults(Keys::Ambient)
+        })
+    }
+
+    /// The optional fields of all providers. `checksums`: the provider's default.
+    fn with_options(keys: Keys, fields: &CredentialFields, checksums: bool) -> Result<Self> {
+        let name = "requestChecksumCalculation";
+        let checksums = fields
+            .get(name)?
+            .as_deref()
+            .map_or(Some(checksums), wants_checksums);
+        Ok(Self {
+            skip_verify: fields.flag("insecureSkipVerify")?,
+            ca: fields.trusted()?,
+            checksums: checksums
+                .ok_or_else(|| fields.error(name, "is neither when_supported nor when_required"))?,
+            ..Self::with_defaults(keys)
+        })
+    }
+
     fn aws(fields: &CredentialFields) -> Result<Self> {
-        let text = |name: &str| fields.get(name).map(str::to_owned);
-        let keys = if let Some(arn) = text("roleARN") {
-            let token_file = text("tokenPath")
+        let keys = if let Some(arn) = fields.get("roleARN")? {
+            let token_file = fields
+                .get("tokenPath")?
                 .map(PathBuf::from)
                 .or_else(|| fields.file("token"));
             let token_file = token_file.map_or_else(|| fields.require("token").map(PathBuf::from), Ok)?;
             Keys::Role { arn, token_file }
         } else {
-            Keys::Static {
-                id: fields.require("accessKeyID")?.to_owned(),
-                secret: fields.require("secretAccessKey")?.to_owned(),
-            }
+            Keys::read(fields, "secretAccessKey")?
         };
         Ok(Self {
-            region: Some(fields.require("region")?.to_owned()),
-            endpoint: text("endpoint").map(with_scheme),
-            path_style: fields.flag("s3ForcePathStyle"),
-            skip_verify: fields.flag("insecureSkipVerify"),
-            ca: text("trustedCaCert"),
-            encryption: encryption(fields.get("sseCustomerKey"), fields.get("sseKmsKeyID"))?,
-            checksums: fields.get("requestChecksumCalculation") != Some("when_required"),
-            ..Self::with_defaults(keys)
+            region: Some(fields.require("region")?),
+            endpoint: fields.get("endpoint")?.map(|endpoint| scheme(&endpoint, false)),
+            path_style: fields.flag("s3ForcePathStyle")?,
+            encryption: encryption(fields)?,
+            ..Self::with_options(keys, fields, true)?
         })
     }
 
     fn oss(fields: &CredentialFields) -> Result<Self> {
-        let endpoint = with_scheme(fields.require("storageEndpoint")?.to_owned());
+        let endpoint = scheme(&fields.require("storageEndpoint")?, false);
         Ok(Self {
             region: oss_region(&endpoint),
             endpoint: Some(endpoint),
-            // OSS supports neither path style nor the newer checksum headers.
-            checksums: false,
-            ..Self::with_defaults(Keys::Static {
-                id: fields.require("accessKeyID")?.to_owned(),
-                secret: fields.require("accessKeySecret")?.to_owned(),
-            })
+            ..Self::with_options(Keys::read(fields, "accessKeySecret")?, fields, false)?
         })
     }
 
     fn ocs(fields: &CredentialFields) -> Result<Self> {
-        let plain = fields.flag("disableSSL");
+        let plain = fields.flag("disableSSL")?;
         Ok(Self {
-            region: Some(fields.require("region")?.to_owned()),
-            endpoint: Some(scheme(fields.require("endpoint")?, plain)),
+            region: Some(fields.require("region")?),
+            endpoint: Some(scheme(&fields.require("endpoint")?, plain)),
             path_style: true,
             allow_http: plain,
-            skip_verify: fields.flag("insecureSkipVerify"),
-            ..Self::with_defaults(Keys::Static {
-                id: fields.require("accessKeyID")?.to_owned(),
-                secret: fields.require("secretAccessKey")?.to_owned(),
-            })
+            encryption: encryption(fields)?,
+            ..Self::with_options(Keys::read(fields, "secretAccessKey")?, fields, false)?
         })
     }
 
     /// ECS has only environment variables. Those with the role's prefix take precedence over those without,
     /// which etcd-backup-restore uses for all roles.
     fn ecs(config: &StoreConfig) -> Result<Self> {
-        let get = |name: &str| config.env(name).or_else(|| config.environment.get(name));
+        let of_role = |name: &str| {
+            format!(
+                "{}{name}",
+                config.env(name).map_or("", |_| config.role.env_prefix())
+            )
+        };
+        let flag = |name: &str| config.environment.flag(&of_role(name));
         let require = |name: &str| {
             let missing = || unavailable(format!("variable {name} is not set"));
-            get(name).map(str::to_owned).ok_or_else(missing)
+            config
+                .environment
+                .line(&of_role(name))?
+                .map(str::to_owned)
+                .ok_or_else(missing)
         };
-        let plain = is_true(get("ECS_DISABLE_SSL"));
+        let plain = flag("ECS_DISABLE_SSL")?;
         Ok(Self {
             region: Some("US-Standard".to_owned()),
             endpoint: Some(scheme(&require("ECS_ENDPOINT")?, plain)),
             path_style: true,
             allow_http: plain,
-            skip_verify: is_true(get("ECS_INSECURE_SKIP_VERIFY")),
+            skip_verify: flag("ECS_INSECURE_SKIP_VERIFY")?,
+            checksums: false,
             ..Self::with_defaults(Keys::Static {
                 id: require("ECS_ACCESS_KEY_ID")?,
                 secret: require("ECS_SECRET_ACCESS_KEY")?,
+                session_token: None,
             })
         })
     }
@@ -194,11 +246,11 @@ fn variable(provider: Provider) -> Option<&'static str> {
     }
 }
 
-fn with_scheme(endpoint: String) -> String {
-    if endpoint.contains("://") {
-        endpoint
-    } else {
-        format!("https://{endpoint}")
+fn wants_checksums(calculation: &str) -> Option<bool> {
+    match calculation.to_lowercase().as_str() {
+        "when_supported" => Some(true),
+        "when_required" => Some(false),
+        _ => None,
     }
 }
 
@@ -218,17 +270,49 @@ fn oss_region(endpoint: &str) -> Option<String> {
         .then(|| host.trim_end_matches("-internal").to_owned())
 }
 
-/// `customer_key` has 32 bytes, or is their base64 encoding.
-fn encryption(customer_key: Option<&str>, kms_key: Option<&str>) -> Result<Encryption> {
-    match (customer_key, kms_key) {
-        (Some(key), _) if BASE64_STANDARD.decode(key).is_ok_and(|bytes| bytes.len() == 32) => {
-            Ok(Encryption::CustomerKey(key.to_owned()))
+/// A word like `null` in place of a key is an error: a template that lacks a value must not switch encryption off.
+fn encryption(fields: &CredentialFields) -> Result<Encryption> {
+    let (algorithm, kms_key) = (fields.get("sseCustomerAlgorithm")?, fields.get("sseKmsKeyID")?);
+    let Some(key) = customer_key(fields)? else {
+        if algorithm.is_some() {
+            warn!("sseCustomerAlgorithm has no effect without sseCustomerKey");
         }
-        (Some(key), _) if key.len() == 32 => Ok(Encryption::CustomerKey(BASE64_STANDARD.encode(key))),
-        (Some(_), _) => Err(invalid(
-            "sseCustomerKey is not 32 bytes, neither as such nor in base64",
-        )),
-        (None, Some(id)) => Ok(Encryption::Kms(id.to_owned())),
-        (None, None) => Ok(Encryption::None),
+        if kms_key != fields.line("sseKmsKeyID")? {
+            return Err(fields.invalid(
+                "sseKmsKeyID",
+                "is a placeholder: set the ID of a key, or leave it empty",
+            ));
+        }
+        return Ok(kms_key.map_or(Encryption::None, Encryption::Kms));
+    };
+    if algorithm.is_some_and(|algorithm| !algorithm.eq_ignore_ascii_case("AES256")) {
+        warn!("sseCustomerAlgorithm has no effect: S3 has only AES256");
     }
+    if kms_key.is_some() {
+        warn!("sseKmsKeyID has no effect beside sseCustomerKey");
+    }
+    Ok(Encryption::CustomerKey(BASE64_STANDARD.encode(key)))
+}
+
+/// The 32 bytes of the key, which are given as they are or in base64.
+fn customer_key(fields: &CredentialFields) -> Result<Option<[u8; 32]>> {
+    let name = "sseCustomerKey";
+    // Before any trimming: each of the bytes may happen to be a space.
+    if let Some((key, rest)) = fields.bytes(name).split_first_chunk::<32>()
+        && str::from_utf8(rest).is_ok_and(|rest| rest.trim().is_empty())
+    {
+        return Ok(Some(*key));
+    }
+    let invalid = || fields.invalid(name, "is not 32 bytes, neither as such nor in base64");
+    let Some(text) = fields.line(name).map_err(|_| invalid())? else {
+        return Ok(None);
+    };
+    let forms = [
+        BASE64_STANDARD.decode(&text).unwrap_or_default(),
+        text.into_bytes(),
+    ];
+    let key = forms
+        .into_iter()
+        .find_map(|bytes| <[u8; 32]>::try_from(bytes).ok());
+    key.map(Some).ok_or_else(invalid)
 }

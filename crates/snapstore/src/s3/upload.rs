@@ -1,14 +1,15 @@
-//! Uploads to S3: in one request, or in up to 10 000 parts, which limits objects to 80 GiB.
+//! Uploads to S3: in one request, or in parts.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{
     client::{Client, Digest},
+    features::Features,
     xml,
 };
 use crate::{
@@ -26,6 +27,8 @@ use crate::{
 const TOKEN: HeaderName = HeaderName::from_static("x-amz-meta-upload-token");
 const ALGORITHM: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
 
+const MAX_PARTS: usize = 10_000;
+
 /// Waits before the attempts to complete an upload.
 const COMPLETION_WAITS: [Duration; 4] = [
     Duration::ZERO,
@@ -42,29 +45,30 @@ impl UploadClient for Client {
     }
 
     async fn put(&self, upload: &UploadContext, content: Bytes) -> Result<()> {
-        let mut headers = self.creation_headers(upload);
-        headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
-        match self.put_with(upload, headers, content.clone()).await {
-            // The store doesn't support conditional requests.
-            Err(e) if e.kind() == ErrorKind::Unsupported => {
-                match self.head(&upload.key, &upload.action).await? {
-                    Some(_) => Err(upload.error(ErrorKind::AlreadyExists, "")),
-                    None => {
-                        self.put_with(upload, self.creation_headers(upload), content)
-                            .await
-                    }
-                }
-            }
-            result => result,
+        let features = *self.features();
+        let ((), accepted) = features
+            .negotiate(|features| self.put_with(upload, features, content.clone()))
+            .await?;
+        if accepted != features {
+            info!(
+                sha256 = accepted.sha256,
+                conditional = accepted.conditional,
+                "the store lacks a feature of uploads, continuing without it"
+            );
+            *self.features() = accepted;
         }
+        Ok(())
     }
 
     async fn put_parts(&self, upload: &UploadContext, content: Content, commit: CommitCheck) -> Result<u64> {
         let UploadContext { key, action, .. } = upload;
-        let id = self.create_upload(upload).await?;
+        let features = self.features().unconditional();
+        let (id, features) = features
+            .negotiate(|features| self.create_upload(upload, features))
+            .await?;
         let sent = async {
-            let send_one = |number, part| self.send_part(upload, &id, number, part);
-            let (parts, sent) = send_parts(content, action, send_one).await?;
+            let send_one = |number, part| self.send_part(upload, &id, features, number, part);
+            let (parts, sent) = send_parts(content, MAX_PARTS, action, send_one).await?;
             commit.check(sent, action).await?;
             self.complete_upload(upload, &id, &parts).await?;
             Ok(sent)
@@ -88,19 +92,33 @@ impl Client {
         headers
     }
 
-    async fn put_with(&self, upload: &UploadContext, headers: HeaderMap, content: Bytes) -> Result<()> {
+    /// Keeps a request from replacing an object: by the headers that it returns, or by failing if the object exists.
+    async fn unless_exists(&self, upload: &UploadContext, features: Features) -> Result<HeaderMap> {
+        let looks_first = !features.conditional || self.may_ignore_conditions;
+        if looks_first && self.head(&upload.key, &upload.action).await?.is_some() {
+            return Err(upload.error(ErrorKind::AlreadyExists, ""));
+        }
+        let condition = (header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        Ok(features.conditional.then_some(condition).into_iter().collect())
+    }
+
+    async fn put_with(&self, upload: &UploadContext, features: Features, content: Bytes) -> Result<()> {
+        let mut headers = self.unless_exists(upload, features).await?;
+        headers.extend(self.creation_headers(upload));
         let digest = Digest::of(&content);
         let request = Request {
             headers,
             body: content,
             ..Request::new(Method::PUT, &upload.key)
         };
-        self.send_content(request, digest, &upload.action).await.map(drop)
+        self.send_content(request, digest, features, &upload.action)
+            .await
+            .map(drop)
     }
 
-    async fn create_upload(&self, upload: &UploadContext) -> Result<String> {
+    async fn create_upload(&self, upload: &UploadContext, features: Features) -> Result<String> {
         let mut headers = self.creation_headers(upload);
-        if self.checksums {
+        if features.sha256 {
             headers.insert(ALGORITHM, HeaderValue::from_static("SHA256"));
         }
         let request = Request {
@@ -116,6 +134,7 @@ impl Client {
         &self,
         upload: &UploadContext,
         id: &str,
+        features: Features,
         number: usize,
         content: Bytes,
     ) -> Result<xml::Part> {
@@ -127,12 +146,13 @@ impl Client {
             body: content,
             ..Request::new(Method::PUT, &upload.key)
         };
-        let response = self.send_content(request, digest, &upload.action).await?;
+        let send = |features| self.send_content(request.clone(), digest, features, &upload.action);
+        let (response, features) = features.negotiate(send).await?;
         let etag = text(response.headers(), "etag").ok_or_else(|| {
             let detail = format!("the store gave no etag for part {number}");
             upload.error(ErrorKind::Other, detail)
         })?;
-        let checksum = self.checksums.then(|| digest.base64());
+        let checksum = features.sha256.then(|| digest.base64());
         Ok(xml::Part {
             number,
             etag: etag.to_owned(),
@@ -141,11 +161,17 @@ impl Client {
     }
 
     async fn complete_upload(&self, upload: &UploadContext, id: &str, parts: &[xml::Part]) -> Result<()> {
-        let document = xml::CompleteUpload::document(parts, &upload.action)?;
+        let features = Features {
+            sha256: parts.iter().all(|part| part.checksum.is_some()),
+            ..*self.features()
+        };
         let mut message = String::new();
         for wait in COMPLETION_WAITS {
             tokio::time::sleep(wait).await;
-            match self.try_complete(upload, id, document.clone()).await {
+            let completed = features
+                .negotiate(|features| self.try_complete(upload, id, features, parts))
+                .await;
+            match allow_existing(completed.map(|(error, _)| error)) {
                 // The upload has ended: a request whose response was lost has completed it.
                 Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
                 Err(e) => return Err(e),
@@ -167,17 +193,23 @@ impl Client {
         &self,
         upload: &UploadContext,
         id: &str,
-        document: String,
+        features: Features,
+        parts: &[xml::Part],
     ) -> Result<Option<String>> {
-        let mut headers = self.customer_key.clone();
-        headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        let mut parts = parts.to_vec();
+        for part in &mut parts {
+            part.checksum.take_if(|_| !features.sha256);
+        }
+        let document = xml::CompleteUpload::document(&parts, &upload.action)?;
+        let mut headers = self.unless_exists(upload, features).await?;
+        headers.extend(self.customer_key.clone());
         let request = Request {
             query: vec![("uploadId", id)],
             headers,
             body: document.into(),
             ..Request::new(Method::POST, &upload.key)
         };
-        let response = allow_existing(self.fetch(request, &upload.action).await)?;
+        let response = self.fetch(request, &upload.action).await?;
         if response.is_empty() {
             return Ok(None);
         }

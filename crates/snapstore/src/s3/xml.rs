@@ -151,7 +151,7 @@ pub(super) struct CompleteUpload<'a> {
 }
 
 /// An uploaded part.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Part {
     #[serde(rename = "PartNumber")]
     pub number: usize,

@@ -57,13 +57,17 @@ impl Client {
     }
 
     pub(crate) fn new(config: &StoreConfig) -> Result<Self> {
-        let identity = Identity::read(config)?;
+        let fields = CredentialSource::read_if_set(config, VARIABLE)?;
+        let identity = Identity::read(config, fields.as_ref())?;
+        let fields = fields.unwrap_or_default();
+        let connector = Connector::new(config).with_trust(fields.trusted()?, false);
+        fields.warn_of_unused();
         if let Some(endpoint) = &config.endpoint {
             config.check_scheme(endpoint)?;
         }
         Ok(Self {
             identity,
-            http: Connector::new(config).client()?,
+            http: connector.client()?,
             rate: config.retry.rate,
             storage_url: config
                 .endpoint
@@ -110,8 +114,19 @@ impl Client {
         Ok(current.insert(session).clone())
     }
 
-    pub(super) async fn fetch(&self, request: Request<'_>, action: &str) -> Result<Bytes> {
-        request::read(self.send(request, action).await?, action).await
+    /// The document in which the cluster describes its middlewares and limits, unless it hides it.
+    pub(super) async fn info(&self) -> Option<Bytes> {
+        let action = "read the capabilities of Swift";
+        let session = self.session(None).await.ok()?;
+        let (root, _) = self
+            .storage_url
+            .as_ref()
+            .unwrap_or(&session.storage_url)
+            .rsplit_once("/v1")?;
+        let request = Request::new(http::Method::GET, "info").build(root, action).ok()?;
+        request::read(self.http.execute(request).await.ok()?, action)
+            .await
+            .ok()
     }
 }
 

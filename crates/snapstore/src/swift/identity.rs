@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     config::StoreConfig,
-    credentials::{CredentialFields, CredentialSource},
+    credentials::CredentialFields,
     error::{Error, ErrorKind, Result},
     transport::{
         headers::text,
@@ -60,18 +60,17 @@ impl Session {
 
 impl Identity {
     /// Reads the credential files, or the environment variables of OpenStack's own tools if there are none.
-    pub(super) fn read(config: &StoreConfig) -> Result<Self> {
-        let fields = CredentialSource::read_if_set(config, VARIABLE)?;
-        let source = Source {
-            config,
-            fields: fields.as_ref(),
-        };
-        let region = source.get("region", &["OS_REGION_NAME"]);
+    pub(super) fn read(config: &StoreConfig, fields: Option<&CredentialFields>) -> Result<Self> {
+        let source = Source { config, fields };
+        let region = source.get("region", &["OS_REGION_NAME"])?;
         let login = match source.application_credential()? {
             Some(credential) => Login::ApplicationCredential(credential),
             None => Login::Password {
                 user: source.require("username", &["OS_USERNAME"])?,
-                password: source.require("password", &["OS_PASSWORD"])?,
+                password: fields.map_or_else(
+                    || source.require("password", &["OS_PASSWORD"]),
+                    |fields| fields.password("password"),
+                )?,
                 domain: source.domain()?,
                 project: source.require("tenantName", &["OS_TENANT_NAME", "OS_PROJECT_NAME"])?,
             },
@@ -200,30 +199,32 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn get(&self, field: &str, variables: &[&str]) -> Option<String> {
-        let in_file = self.fields.and_then(|fields| fields.get(field));
+    fn get(&self, field: &str, variables: &[&str]) -> Result<Option<String>> {
+        let in_file = self.fields.map_or(Ok(None), |fields| fields.get(field))?;
         let is_region = field == "region";
         let in_variable = || variables.iter().find_map(|variable| self.config.env(variable));
         // The region isn't secret: a variable may set it besides the files.
         let value = in_file.or_else(|| {
             if self.fields.is_none() || is_region {
-                in_variable()
+                in_variable().map(str::to_owned)
             } else {
                 None
             }
         });
-        value.map(str::to_owned)
+        Ok(value)
     }
 
     fn require(&self, field: &str, variables: &[&str]) -> Result<String> {
-        let missing = || match self.fields {
-            Some(_) => failed(format!("field {field} is missing")),
-            None => failed(format!(
+        if let Some(fields) = self.fields {
+            return fields.require(field);
+        }
+        let missing = || {
+            failed(format!(
                 "neither {VARIABLE} nor {} is set",
                 variables.join(" or ")
-            )),
+            ))
         };
-        self.get(field, variables).ok_or_else(missing)
+        self.get(field, variables)?.ok_or_else(missing)
     }
 
     fn domain(&self) -> Result<String> {
@@ -236,10 +237,10 @@ impl Source<'_> {
     /// An application credential is identified by its ID, or by its name and user.
     fn application_credential(&self) -> Result<Option<Value>> {
         let get = |field, variable| self.get(field, &[variable]);
-        let Some(secret) = get("applicationCredentialSecret", "OS_APPLICATION_CREDENTIAL_SECRET") else {
+        let Some(secret) = get("applicationCredentialSecret", "OS_APPLICATION_CREDENTIAL_SECRET")? else {
             return Ok(None);
         };
-        if let Some(id) = get("applicationCredentialID", "OS_APPLICATION_CREDENTIAL_ID") {
+        if let Some(id) = get("applicationCredentialID", "OS_APPLICATION_CREDENTIAL_ID")? {
             return Ok(Some(json!({ "id": id, "secret": secret })));
         }
         let name = self.require("applicationCredentialName", &["OS_APPLICATION_CREDENTIAL_NAME"])?;

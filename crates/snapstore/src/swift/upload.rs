@@ -1,5 +1,6 @@
 //! Uploads to Swift: in one request, or as segments and a manifest (a static large object). The store checks
-//! the segments against the manifest, with which the object becomes visible.
+//! the segments against the manifest, with which the object becomes visible. Clusters without static large objects get
+//! a dynamic one, whose manifest names only the prefix of its segments.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -7,7 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, header};
 use md5::{Digest as _, Md5};
-use serde::Serialize;
+use percent_encoding::utf8_percent_encode;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use tracing::warn;
 
 use super::client::Client;
@@ -17,12 +19,28 @@ use crate::{
     error::{Error, ErrorKind, Result, if_found},
     transport::{
         headers::{self, text},
-        request::Request,
+        request::{PATH, Request},
     },
     upload::{allow_existing, send_parts},
 };
 
 const TOKEN: HeaderName = HeaderName::from_static("x-object-meta-upload-token");
+
+/// Swift's default of `max_manifest_segments`.
+const DEFAULT_MAX_SEGMENTS: usize = 1000;
+
+/// What a cluster says of itself at `/info`.
+#[derive(Debug, Default, Deserialize)]
+struct Capabilities {
+    /// Every cluster that describes itself has this section.
+    swift: Option<IgnoredAny>,
+    slo: Option<StaticLargeObjects>,
+}
+
+#[derive(Debug, Deserialize)]
+struct StaticLargeObjects {
+    max_manifest_segments: usize,
+}
 
 /// An entry of a manifest, <https://docs.openstack.org/swift/latest/overview_large_objects.html>.
 #[derive(Debug, Serialize)]
@@ -93,17 +111,19 @@ struct SegmentUpload<'a> {
 
 impl SegmentUpload<'_> {
     async fn send_all(&self, content: Content, commit: CommitCheck) -> Result<u64> {
-        let UploadContext { key, action, .. } = self.upload;
+        let action = &self.upload.action;
+        let info = self.client.info().await.unwrap_or_default();
+        let Capabilities { swift, slo } = serde_json::from_slice(&info).unwrap_or_default();
+        let max_segments = slo
+            .as_ref()
+            .map_or(DEFAULT_MAX_SEGMENTS, |slo| slo.max_manifest_segments);
         let send_one = |number, part| self.send_segment(number, part);
-        let (segments, sent) = send_parts(content, action, send_one).await?;
+        let (segments, sent) = send_parts(content, max_segments, action, send_one).await?;
         commit.check(sent, action).await?;
-        let manifest = serde_json::to_vec(&segments);
-        let manifest = manifest.map_err(|e| self.upload.error(ErrorKind::Other, e.to_string()))?;
-        let request = Request {
-            query: vec![("multipart-manifest", "put")],
-            headers: self.upload.creation_headers(TOKEN),
-            body: manifest.into(),
-            ..Request::new(Method::PUT, key)
+        let request = if swift.is_some() && slo.is_none() {
+            self.dynamic_manifest()?
+        } else {
+            self.static_manifest(&segments)?
         };
         let created = self.client.create(request, action).await;
         let exists = |error: &Error| error.kind() == ErrorKind::AlreadyExists;
@@ -114,6 +134,33 @@ impl SegmentUpload<'_> {
         Ok(sent)
     }
 
+    fn static_manifest(&self, segments: &[Segment]) -> Result<Request<'_>> {
+        let manifest = serde_json::to_vec(segments);
+        let manifest = manifest.map_err(|e| self.upload.error(ErrorKind::Other, e.to_string()))?;
+        Ok(Request {
+            query: vec![("multipart-manifest", "put")],
+            headers: self.upload.creation_headers(TOKEN),
+            body: manifest.into(),
+            ..Request::new(Method::PUT, &self.upload.key)
+        })
+    }
+
+    fn dynamic_manifest(&self) -> Result<Request<'_>> {
+        let prefix = format!("{}/{}", self.client.container, self.segment_prefix());
+        let prefix = HeaderValue::try_from(utf8_percent_encode(&prefix, PATH).to_string());
+        let prefix = prefix.map_err(|e| self.upload.error(ErrorKind::Other, e.to_string()))?;
+        let mut headers = self.upload.creation_headers(TOKEN);
+        headers.insert("x-object-manifest", prefix);
+        Ok(Request {
+            headers,
+            ..Request::new(Method::PUT, &self.upload.key)
+        })
+    }
+
+    fn segment_prefix(&self) -> String {
+        format!("{}/{:010}", self.upload.key, self.series)
+    }
+
     /// Whether the existing object is the result of this upload.
     async fn is_created(&self) -> Result<bool> {
         let head = self.client.head(&self.upload.key, &self.upload.action).await?;
@@ -121,7 +168,7 @@ impl SegmentUpload<'_> {
     }
 
     async fn send_segment(&self, number: usize, content: Bytes) -> Result<Segment> {
-        let key = format!("{}/{:010}{number:06}", self.upload.key, self.series);
+        let key = format!("{}{number:06}", self.segment_prefix());
         self.keys
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

@@ -5,42 +5,21 @@ use http::StatusCode;
 use crate::error::ErrorKind;
 
 /// The kind of error. The code decides before the status: providers use the same status for different errors.
-pub(super) fn classify(status: StatusCode, code: &str, message: &str) -> ErrorKind {
-    match code {
-        "NoSuchBucket" | "ContainerNotFound" | "ContainerBeingDeleted" => return ErrorKind::BucketNotFound,
-        "SlowDown" | "SlowDownWrite" | "SlowDownRead" | "ServerBusy" | "TooManyRequests" => {
-            return ErrorKind::Throttled;
-        }
-        "BadDigest"
-        | "XAmzContentSHA256Mismatch"
-        | "XAmzContentChecksumMismatch"
-        | "Md5Mismatch"
-        | "IncompleteBody" => {
-            return ErrorKind::Corrupt;
-        }
-        "EntityTooLarge" | "XMinioStorageFull" | "QuotaExceeded" | "RequestBodyTooLarge" => {
-            return ErrorKind::PayloadRejected;
-        }
-        "ObjectLocked"
-        | "FileImmutable"
-        | "retentionPolicyNotMet"
-        | "BlobImmutableDueToPolicy"
-        | "BlobImmutableDueToLegalHold" => return ErrorKind::Locked,
-        "AuthorizationHeaderMalformed" | "InvalidBucketName" | "PermanentRedirect" | "InvalidRegion" => {
-            return ErrorKind::InvalidConfig;
-        }
-        "RequestTimeTooSkewed" => return ErrorKind::ClockSkewed,
-        "RequestTimeout" => return ErrorKind::Unreachable,
-        _ if mentions_lock(message) => return ErrorKind::Locked,
-        _ => {}
+/// Messages never count, since they differ between servers and repeat the names of buckets and objects.
+pub(super) fn classify(status: StatusCode, code: &str) -> ErrorKind {
+    if let Some((kind, _)) = CODES.iter().find(|(_, codes)| codes.contains(&code)) {
+        return *kind;
     }
     match status.as_u16() {
         401 | 403 => ErrorKind::AccessDenied,
         404 | 410 => ErrorKind::NotFound,
         408 => ErrorKind::Unreachable,
-        409 | 412 => ErrorKind::AlreadyExists,
+        // With a code, a conflict is about something else, like a disabled key or an archived object.
+        409 if code.is_empty() => ErrorKind::AlreadyExists,
+        412 => ErrorKind::AlreadyExists,
         411 | 413 | 415 | 422 | 507 => ErrorKind::PayloadRejected,
-        429 => ErrorKind::Throttled,
+        // Swift's rate limiter answers 498.
+        429 | 498 => ErrorKind::Throttled,
         300..=399 => ErrorKind::InvalidConfig,
         405 | 501 => ErrorKind::Unsupported,
         500..=599 => ErrorKind::Unavailable,
@@ -48,13 +27,109 @@ pub(super) fn classify(status: StatusCode, code: &str, message: &str) -> ErrorKi
     }
 }
 
-/// With S3 and compatible stores only the message distinguishes a locked object from a forbidden one.
-fn mentions_lock(message: &str) -> bool {
-    let message = message.to_ascii_lowercase();
-    ["object lock", "worm protected", "retention"]
-        .iter()
-        .any(|word| message.contains(word))
-}
+/// Codes that say more than their status. Their sources are in `docs/reference/stores.md`.
+const CODES: &[(ErrorKind, &[&str])] = &[
+    (
+        ErrorKind::AccessDenied,
+        &[
+            "ExpiredToken",
+            "InvalidToken",
+            "TokenRefreshRequired",
+            "InvalidAuthenticationInfo",
+            "ContainerDisabled",
+            "KeyDisabled",
+            "KeyPendingDeletion",
+            "orgPolicyConstraintFailed",
+        ],
+    ),
+    (
+        ErrorKind::AlreadyExists,
+        &[
+            "BlobAlreadyExists",
+            "ResourceAlreadyExists",
+            "FileAlreadyExists",
+            "ConditionalRequestConflict",
+        ],
+    ),
+    (
+        ErrorKind::BucketNotFound,
+        &["NoSuchBucket", "ContainerNotFound", "ContainerBeingDeleted"],
+    ),
+    (ErrorKind::ClockSkewed, &["RequestTimeTooSkewed"]),
+    (
+        ErrorKind::Corrupt,
+        &[
+            "BadDigest",
+            "XAmzContentSHA256Mismatch",
+            "XAmzContentChecksumMismatch",
+            "Md5Mismatch",
+            "IncompleteBody",
+        ],
+    ),
+    (
+        ErrorKind::InvalidConfig,
+        &[
+            "AuthorizationHeaderMalformed",
+            "InvalidBucketName",
+            "PermanentRedirect",
+            "InvalidRegion",
+            "InvalidResourceName",
+        ],
+    ),
+    (
+        ErrorKind::Locked,
+        &[
+            "ObjectLocked",
+            "FileImmutable",
+            "retentionPolicyNotMet",
+            "objectUnderActiveHold",
+            "BlobImmutableDueToPolicy",
+            "BlobImmutableDueToLegalHold",
+            "LeaseIdMissing",
+        ],
+    ),
+    (
+        ErrorKind::PayloadRejected,
+        &[
+            "EntityTooLarge",
+            "XMinioStorageFull",
+            "QuotaExceeded",
+            "RequestBodyTooLarge",
+            "BlockCountExceedsLimit",
+            "BlockListTooLong",
+        ],
+    ),
+    (
+        ErrorKind::Throttled,
+        &[
+            "SlowDown",
+            "SlowDownWrite",
+            "SlowDownRead",
+            "Throttling",
+            "ThrottlingException",
+            "RequestThrottled",
+            "RequestLimitExceeded",
+            "BandwidthLimitExceeded",
+            "TooManyRequests",
+            "TooManyRequestsException",
+            "ServerBusy",
+            "rateLimitExceeded",
+            "userRateLimitExceeded",
+            "QpsLimitExceeded",
+            "TotalQpsLimitExceeded",
+            "MetaOperationQpsLimitExceeded",
+            "ActiveRequestLimitExceeded",
+            "DownloadTrafficRateLimitExceeded",
+            "UploadTrafficRateLimitExceeded",
+        ],
+    ),
+    (ErrorKind::Unavailable, &["OperationAborted", "conflict"]),
+    (ErrorKind::Unreachable, &["RequestTimeout"]),
+    (
+        ErrorKind::Unsupported,
+        &["NotImplemented", "UnsupportedHeader", "UnsupportedQueryParameter"],
+    ),
+];
 
 #[cfg(test)]
 mod tests {
@@ -79,14 +154,26 @@ mod tests {
             403,
             "AccessDenied",
             "Access Denied because object protected by object lock.",
-            ErrorKind::Locked,
+            ErrorKind::AccessDenied,
         ),
         (
             400,
             "InvalidRequest",
             "Object is WORM protected and cannot be overwritten",
-            ErrorKind::Locked,
+            ErrorKind::Other,
         ),
+        (
+            404,
+            "ObjectLockConfigurationNotFoundError",
+            "Object Lock configuration does not exist for this bucket.",
+            ErrorKind::NotFound,
+        ),
+        (400, "NotImplemented", "", ErrorKind::Unsupported),
+        (400, "Throttling", "", ErrorKind::Throttled),
+        (400, "ExpiredToken", "", ErrorKind::AccessDenied),
+        (409, "OperationAborted", "", ErrorKind::Unavailable),
+        (409, "BlobArchived", "", ErrorKind::Other),
+        (409, "\n  KeyDisabled\n", "", ErrorKind::AccessDenied),
         (
             409,
             "FileImmutable",
@@ -205,6 +292,7 @@ mod tests {
             "At least one precondition did not hold",
             ErrorKind::AlreadyExists,
         ),
+        (403, "userRateLimitExceeded", "", ErrorKind::Throttled),
         (429, "rateLimitExceeded", "Quota exceeded", ErrorKind::Throttled),
     ];
 
@@ -222,6 +310,7 @@ mod tests {
             "<html><h1>Bad Gateway</h1><hr></html>",
             ErrorKind::Unavailable,
         ),
+        (498, "", "Slow down", ErrorKind::Throttled),
         (404, "", "", ErrorKind::NotFound),
     ];
 
@@ -245,7 +334,7 @@ mod tests {
                 assert!(!shown.contains("AKID") && !shown.contains("secret"), "{shown}");
                 let ErrorDocument { code, message, .. } = document;
                 let status = StatusCode::from_u16(*status).unwrap();
-                let kind = classify(status, &code, &message);
+                let kind = classify(status, &code);
                 assert_eq!(kind, *expected, "{status} {code} {message}");
             }
         };
@@ -261,10 +350,7 @@ mod tests {
             http::HeaderName::from_static("x-ms-error-code"),
             http::HeaderValue::from_static("ContainerNotFound"),
         )]);
-        let ErrorDocument { code, message, .. } = ErrorDocument::parse(&headers, b"");
-        assert_eq!(
-            classify(StatusCode::NOT_FOUND, &code, &message),
-            ErrorKind::BucketNotFound
-        );
+        let ErrorDocument { code, .. } = ErrorDocument::parse(&headers, b"");
+        assert_eq!(classify(StatusCode::NOT_FOUND, &code), ErrorKind::BucketNotFound);
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use go_net::{proxy::Proxies, tls::Certificates};
 use http::{StatusCode, header};
 use object_store::{
     ClientConfigKey, ClientOptions, RetryConfig,
@@ -34,10 +35,14 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(config: &StoreConfig) -> Self {
+        let variable = |name: &str| config.environment.get(name);
+        let proxies = Proxies::new(|name| variable(name).map(str::to_owned))
+            .with_default(variable("ALL_PROXY").or_else(|| variable("all_proxy")));
         Self {
             retry: config.retry,
             options: ConnectionOptions {
                 allow_http: config.allow_http,
+                proxies,
                 rate: config.retry.rate,
                 ..ConnectionOptions::default()
             },
@@ -59,15 +64,26 @@ impl Connector {
         self
     }
 
-    /// Trusts the certificates in `ca` (PEM) too, or any certificate.
+    /// Trusts the certificates in `ca` too, or any certificate.
     #[must_use]
-    pub(crate) fn with_trust(mut self, ca: Option<String>, skip_verify: bool) -> Self {
+    pub(crate) fn with_trust(mut self, ca: Certificates, skip_verify: bool) -> Self {
         (self.options.ca, self.options.skip_verify) = (ca, skip_verify);
         self
     }
 
     pub(crate) fn client(&self) -> Result<HttpClient, Error> {
         self.client_with(&self.options, CONNECT_TIMEOUT)
+    }
+
+    /// A client for the node's metadata service or credentials agent. They speak plain http, and behind a proxy the same
+    /// address is another machine's.
+    pub(crate) fn metadata_client(&self) -> Result<HttpClient, Error> {
+        let options = ConnectionOptions {
+            allow_http: true,
+            proxies: Proxies::default(),
+            ..self.options.clone()
+        };
+        self.client_with(&options, METADATA_CONNECT_TIMEOUT)
     }
 
     fn client_with(
@@ -84,17 +100,11 @@ impl Connector {
 }
 
 impl HttpConnector for Connector {
-    /// For metadata services `object_store` passes other options than [`client_options`]. They use plain
-    /// http, and usually don't exist.
+    /// `object_store` allows plain http for metadata services, which [`client_options`] never does.
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let timeout = |options: &ClientOptions| options.get_config_value(&ClientConfigKey::ConnectTimeout);
-        let is_metadata = timeout(options) != timeout(&client_options());
-        let client = if is_metadata {
-            let options = ConnectionOptions {
-                allow_http: true,
-                ..self.options.clone()
-            };
-            self.client_with(&options, METADATA_CONNECT_TIMEOUT)
+        let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let client = if allow_http.as_deref() == Some("true") {
+            self.metadata_client()
         } else {
             self.client()
         };

@@ -31,7 +31,7 @@ impl ErrorDocument {
     /// terminals.
     fn sanitized(self) -> Self {
         let clean = |text: String| {
-            let line = text.lines().next().unwrap_or_default();
+            let line = text.trim().lines().next().unwrap_or_default();
             let shown = line.chars().filter(|c| !c.is_control());
             shown.take(MAX_MESSAGE_CHARS).collect()
         };

@@ -25,6 +25,8 @@ const MAX_BODY_SIZE: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct RequestFailure {
     pub kind: ErrorKind,
+    /// Whether the store's certificate wasn't accepted.
+    is_untrusted: bool,
     /// 0 if there was no response.
     pub status: u16,
     /// The store's code for the error.
@@ -43,7 +45,8 @@ impl RequestFailure {
         let Explanation { kind, hint } = Explanation::find(request, parts.status, &parts.headers, &document);
         let ErrorDocument { code, message, .. } = document;
         Self {
-            kind: kind.unwrap_or_else(|| classify(parts.status, &code, &message)),
+            kind: kind.unwrap_or_else(|| classify(parts.status, &code)),
+            is_untrusted: false,
             status: parts.status.as_u16(),
             code,
             message,
@@ -58,20 +61,24 @@ impl RequestFailure {
             HttpErrorKind::Decode => ErrorKind::Other,
             _ => ErrorKind::Unreachable,
         };
+        let is_untrusted = go_net::tls::is_certificate_error(error);
+        let hint = "the store's certificate must be valid, have the endpoint's host as a subject alternative name, and \
+                    come from a CA of the system or of `trustedCaCert`";
         Self {
             kind,
+            is_untrusted,
             status: 0,
             code: String::new(),
             message: error.source().map(error_chain).unwrap_or_default(),
-            hint: String::new(),
+            hint: if is_untrusted { hint } else { "" }.to_owned(),
             retry_after: None,
         }
     }
 
     /// Whether to send the request again. A wrong checksum means that bytes changed on the way. A wrong clock
-    /// doesn't change within seconds.
+    /// or certificate doesn't change within seconds.
     pub(crate) fn is_retryable(&self) -> bool {
-        self.kind != ErrorKind::ClockSkewed && self.kind.is_retryable()
+        self.kind != ErrorKind::ClockSkewed && !self.is_untrusted && self.kind.is_retryable()
             || self.kind == ErrorKind::Corrupt
             || self.code == "ConditionalRequestConflict"
     }

@@ -17,7 +17,7 @@ pub(crate) const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-const PATH: &AsciiSet = &QUERY.remove(b'/');
+pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Request<'a> {
@@ -78,6 +78,9 @@ impl<'a> Request<'a> {
     pub(crate) fn build_for(self, url: &str, action: &str) -> Result<HttpRequest> {
         let uri = url.parse::<http::Uri>();
         let uri = uri.map_err(|e| Error::new(ErrorKind::InvalidConfig, action, e.to_string()))?;
+        // Signers panic on what only `Uri` accepts.
+        url.parse::<reqwest::Url>()
+            .map_err(|e| Error::new(ErrorKind::InvalidConfig, action, e.to_string()))?;
         let length = self.body.len();
         let mut request = HttpRequest::new(self.body.into());
         *request.method_mut() = self.method;

@@ -13,12 +13,16 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use go_net::{
+    proxy::Proxies,
+    tls::{self, Certificates},
+};
 use http::Method;
 use http_body::{Body, Frame, SizeHint};
 use object_store::client::{
     HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody, HttpService,
 };
-use reqwest::{Certificate, Client, redirect::Policy};
+use reqwest::{Client, Proxy, redirect::Policy};
 use tracing::warn;
 
 use crate::{
@@ -40,8 +44,9 @@ pub(crate) struct ConnectionOptions {
     pub allow_http: bool,
     /// Accept any certificate.
     pub skip_verify: bool,
-    /// CA certificates to trust besides the system's, PEM.
-    pub ca: Option<String>,
+    /// CA certificates to trust besides the system's.
+    pub ca: Certificates,
+    pub proxies: Proxies,
     pub rate: MinimumRate,
 }
 
@@ -53,20 +58,22 @@ pub(crate) struct ReqwestService {
 
 impl ReqwestService {
     pub(crate) fn new(options: &ConnectionOptions, connect_timeout: Duration) -> Result<Self> {
-        let pem = options.ca.as_deref().unwrap_or_default();
-        let certificates = Certificate::from_pem_bundle(pem.as_bytes());
-        let certificates = certificates.map_err(|e| invalid(format!("trusted CA certificate: {e}")))?;
-        if options.ca.is_some() && certificates.is_empty() {
-            return Err(invalid("trusted CA certificate: there is none in it"));
-        }
-        let client = Client::builder()
+        let builder = if options.skip_verify {
+            Client::builder().tls_danger_accept_invalid_certs(true)
+        } else {
+            let tls = tls::client_config(options.ca.clone().and_system(), None);
+            Client::builder().tls_backend_preconfigured(tls.map_err(|e| invalid(e.to_string()))?)
+        };
+        let proxies = options.proxies.clone();
+        let client = builder
             .user_agent(USER_AGENT)
             .redirect(Policy::none())
             .referer(false)
             .connect_timeout(connect_timeout)
             .https_only(!options.allow_http)
-            .tls_danger_accept_invalid_certs(options.skip_verify)
-            .tls_certs_merge(certificates)
+            .proxy(Proxy::custom(move |url| {
+                proxies.for_url(&url.as_str().parse().ok()?)
+            }))
             .build();
         Ok(Self {
             client: client.map_err(|e| invalid(format!("HTTP client: {e}")))?,

@@ -32,7 +32,8 @@ async fn list(provider: Provider, versioned: bool, pages: Vec<Page>) -> (Result<
             return response(
                 404,
                 &[],
-                "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>",
+                "<Error><Code>ObjectLockConfigurationNotFoundError</Code>\
+                 <Message>Object Lock configuration does not exist for this bucket.</Message></Error>",
             );
         }
         if !of_v2(request) {

@@ -7,9 +7,12 @@
 mod common;
 
 mod copy;
+mod fallbacks;
 mod listings;
 mod local;
 mod redirects;
 mod responses;
+mod secrets;
+mod sign_in;
 mod slow;
 mod stub;

@@ -16,7 +16,7 @@ use crate::{
 const LARGE: usize = (9 << 20) + 5;
 
 /// Responses of S3 to an upload.
-fn s3(request: &RecordedRequest, all: &[RecordedRequest]) -> Response {
+pub(crate) fn s3(request: &RecordedRequest, all: &[RecordedRequest]) -> Response {
     match request.method.as_str() {
         "POST" if request.has_query("uploads") => {
             ok("<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
@@ -106,27 +106,19 @@ fn error_responses() -> Vec<ErrorResponse> {
     let setting = "`requestChecksumCalculation` to `when_required`";
     vec![
         (
+            403,
+            &[],
+            error("SignatureDoesNotMatch", "The signature does not match."),
+            ErrorKind::AccessDenied,
+            setting,
+        ),
+        (
             501,
             &[],
             error("NotImplemented", "A header you provided implies functionality"),
             ErrorKind::Unsupported,
-            setting,
+            "status 501, NotImplemented",
         ),
-        (
-            400,
-            &[],
-            error("InvalidArgument", "unsupported x-amz-checksum-sha256"),
-            ErrorKind::Other,
-            setting,
-        ),
-        (
-            400,
-            &[],
-            error("InvalidRequest", "bad value"),
-            ErrorKind::Other,
-            setting,
-        ),
-        (400, &[], String::new(), ErrorKind::Other, setting),
         (
             400,
             &[],
@@ -220,7 +212,7 @@ async fn errors_name_a_wrong_clock() {
     }
 }
 
-fn object(size: u64) -> Object {
+pub(crate) fn object(size: u64) -> Object {
     Object {
         key: format!("p/v2/{}", full(1, 0)),
         size,

@@ -178,3 +178,23 @@ pub(crate) fn keystone(seen: &RecordedRequest) -> Option<Response> {
     let login = response(201, &[("x-subject-token", "session")], token.to_string());
     seen.uri.path().ends_with("/v3/auth/tokens").then_some(login)
 }
+
+/// An error response of S3 or Azure.
+pub(crate) fn error(status: u16, code: &str, message: &str) -> Response {
+    response(
+        status,
+        &[],
+        format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"),
+    )
+}
+
+/// The response of an empty bucket of S3 or Azure to the requests of a listing.
+pub(crate) fn empty_bucket(request: &RecordedRequest) -> Response {
+    ok(if request.has_query("versioning") {
+        "<VersioningConfiguration/>"
+    } else if request.has_query("restype") {
+        "<EnumerationResults><Blobs/><NextMarker/></EnumerationResults>"
+    } else {
+        "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"
+    })
+}
