@@ -35,6 +35,13 @@ check:
     cargo build --workspace --bins
     {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds install memory releases snapstore usage") }}
 
+# The tests of S3 on a second server. SeaweedFS isn't built from source
+[private]
+test-seaweedfs:
+    if command -v weed || command -v micromamba; then \
+      {{ cluster }}/stores.sh up seaweedfs && {{ scenarios }} --test stores seaweedfs::; \
+    else echo "skipped the tests on SeaweedFS: install micromamba, or put its program weed on the PATH"; fi
+
 # `check`, then tests with etcd, with API servers and stores, and the basic scenarios in the dev cluster. CI runs this
 [group("tests")]
 test: check build
@@ -45,7 +52,8 @@ test: check build
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
-    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores
+    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores -- --skip seaweedfs::
+    just test-seaweedfs
     just install
     {{ scenarios }} --test cluster
     e2e/uninstall.sh

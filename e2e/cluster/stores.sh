@@ -1,7 +1,7 @@
 #!/bin/bash
 # Start and stop object stores for backups, on this machine.
 #
-#   stores.sh up s3|other-s3|gcs|azurite...      stores.sh down [NAME...]    default: all of them
+#   stores.sh up s3|other-s3|seaweedfs|gcs|azurite...      stores.sh down [NAME...]    default: all of them
 #
 # A store listens where the pods of the dev cluster reach it, else on loopback. What to know of it is in
 # $STATE/stores/NAME, one value per file: endpoint, bucket, and in secret/ the keys of a backup secret:
@@ -60,6 +60,23 @@ up_s3() { # up_s3 [NAME PORT]
 
 up_other-s3() { up_s3 other-s3 9001; } # with other credentials
 
+# An S3 server of another make. Only on loopback: its master, volume server and filer have no authentication.
+up_seaweedfs() {
+  local S3_STORE=seaweedfs
+  "$HERE/build.sh" seaweedfs
+  DRUID_STORE_IP=127.0.0.1 prepare seaweedfs 9010 ""
+  secret accessKeyID "$(random 10)"
+  secret secretAccessKey "$(random 20)"
+  secret region us-east-1
+  AWS_ACCESS_KEY_ID=$(cat "$dir/secret/accessKeyID") AWS_SECRET_ACCESS_KEY=$(cat "$dir/secret/secretAccessKey") \
+    start store-seaweedfs "$BIN/weed" -logtostderr server -dir "$dir/data" -ip "$ip" -ip.bind "$ip" \
+    -master.telemetry=false -master.peers none -master.port 9011 -master.port.grpc 9012 \
+    -volume.port 9013 -volume.port.grpc 9014 -volume.max 1000 -volume.preStopSeconds 0 \
+    -filer.port 9015 -filer.port.grpc 9016 -filer.localSocket "$dir/filer.sock" \
+    -s3 -s3.port "$port" -s3.port.grpc 9017 -s3.port.iceberg 0 -s3.localSocket "$dir/s3.sock"
+  retry 120 s3_bucket backups
+}
+
 # --- Google Cloud Storage ---------------------------------------------------------
 up_gcs() {
   "$HERE/build.sh" gcs
@@ -110,11 +127,11 @@ case $action in
   down)
     [[ -f $STATE/.druid-dev ]] || exit 0
     claim_state
-    (($#)) || set -- s3 other-s3 gcs azurite ;;
+    (($#)) || set -- s3 other-s3 seaweedfs gcs azurite ;;
   *) die "usage: stores.sh up|down NAME..." ;;
 esac
 for store; do
-  [[ $store == s3 || $store == other-s3 || $store == gcs || $store == azurite ]] || die "no such store: $store"
+  [[ $store =~ ^(s3|other-s3|seaweedfs|gcs|azurite)$ ]] || die "no such store: $store"
   case $action in
     up) "up_$store" && say "$store: $(cat "$STATE/stores/$store/endpoint")" ;;
     down) down "$store" ;;

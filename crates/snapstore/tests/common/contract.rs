@@ -182,6 +182,22 @@ pub(crate) async fn lists_its_own_prefix_only(config: &StoreConfig) {
     }
 }
 
+pub(crate) async fn ignores_slashes_around_the_prefix(config: &StoreConfig) {
+    let prefix = format!("/{}//", config.prefix);
+    let store = StoreConfig {
+        prefix,
+        ..config.clone()
+    }
+    .open_without_manifests()
+    .unwrap();
+    assert_eq!(store.list().await.unwrap().snapshots, []);
+    put(&store, &full(1, 0), content(10)).await;
+    for store in [store, config.open_without_manifests().unwrap()] {
+        let listing = store.list().await.unwrap();
+        assert_eq!(read(&store, &listing.snapshots[0].object).await, content(10));
+    }
+}
+
 /// A missing container must not look like an empty store.
 pub(crate) async fn reports_a_missing_container(config: &StoreConfig) {
     let container = format!("{}-missing", config.container);

@@ -19,7 +19,8 @@ macro_rules! contract {
             lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
             failed_uploads_leave_nothing);
         contract!(@tests $attributes $open; config =>
-            lists_its_own_prefix_only, reports_a_missing_container, one_of_two_uploads_wins);
+            lists_its_own_prefix_only, ignores_slashes_around_the_prefix,
+            reports_a_missing_container, one_of_two_uploads_wins);
     };
     (@tests $attributes:tt $open:expr; $what:ident => $($name:ident),*) => {
         $(contract!(@test $attributes $open; $what $name);)*

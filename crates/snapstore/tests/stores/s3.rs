@@ -1,6 +1,21 @@
 //! S3, with versions, object lock and unfinished uploads.
 
+/// Runs the contract on each kind of bucket with versions.
+macro_rules! contract_with_versions {
+    ($server:ident) => {
+        contract_with_versions!($server: versioned Versioned, suspended Suspended, locked Locked);
+    };
+    ($server:ident: $($name:ident $kind:ident),*) => {$(
+        mod $name {
+            use crate::{s3::BucketKind, test_server::TestServer};
+
+            contract!("needs an object store"; ((), BucketKind::$kind.create(&TestServer::$server()).await));
+        }
+    )*};
+}
+
 mod failures;
+mod seaweedfs;
 
 use std::{fs, sync::Arc};
 
@@ -23,6 +38,36 @@ use crate::{
 };
 
 contract!("needs an object store"; ((), TestServer::s3().config()));
+contract_with_versions!(s3);
+
+#[derive(Clone, Copy)]
+enum BucketKind {
+    Versioned,
+    Suspended,
+    /// With Object Lock, but no default retention: the contract deletes objects.
+    Locked,
+}
+
+impl BucketKind {
+    /// A store in a new bucket.
+    async fn create(self, server: &TestServer) -> StoreConfig {
+        let container = format!("versions-{:016x}", rand::random::<u64>());
+        let (headers, states): (&[_], &[_]) = match self {
+            Self::Versioned => (&[], &["Enabled"]),
+            Self::Suspended => (&[], &["Enabled", "Suspended"]),
+            Self::Locked => (&[("x-amz-bucket-object-lock-enabled", "true")], &[]),
+        };
+        call(server, "PUT", &container, headers, "").await;
+        for state in states {
+            let body = format!("<VersioningConfiguration><Status>{state}</Status></VersioningConfiguration>");
+            call(server, "PUT", &format!("{container}?versioning="), &[], &body).await;
+        }
+        StoreConfig {
+            container,
+            ..server.config()
+        }
+    }
+}
 
 /// A client of `object_store` for the bucket, for what `snapstore` doesn't support.
 fn raw(server: &TestServer, bucket: &str) -> Arc<AmazonS3> {
@@ -94,7 +139,10 @@ async fn bucket_with_retention(server: &TestServer) -> String {
 #[tokio::test]
 #[ignore = "needs an object store"]
 async fn locked_objects_are_recognized() {
-    let server = TestServer::s3();
+    recognizes_locked_objects(TestServer::s3()).await;
+}
+
+async fn recognizes_locked_objects(server: TestServer) {
     let config = StoreConfig {
         container: bucket_with_retention(&server).await,
         ..server.config()

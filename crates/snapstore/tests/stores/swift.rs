@@ -32,6 +32,60 @@ contract!("needs an object store"; {
     (keystone, config)
 });
 
+/// The real server behind a proxy that describes it in another way.
+#[tokio::test]
+#[ignore = "needs an object store"]
+async fn large_objects_fit_the_capabilities_of_the_cluster() {
+    for (info, expected) in [
+        (r#"{"swift": {}, "slo": {"max_manifest_segments": 2}}"#, (2, 1)),
+        (r#"{"swift": {}}"#, (3, 0)),
+        ("hidden", (3, 1)),
+    ] {
+        let keystone = Keystone::start().await;
+        let (shared, (sender, puts)) = (Arc::clone(&keystone.shared), std::sync::mpsc::channel());
+        let account = shared.login().await.headers()["x-storage-url"]
+            .to_str()
+            .unwrap()
+            .replace(&shared.swift, "");
+        let forward = move |request: axum::extract::Request| async move {
+            let (mut parts, body) = request.into_parts();
+            if parts.method == "PUT" {
+                sender.send(parts.uri.to_string()).unwrap();
+            }
+            parts.uri = format!("{}{}", shared.swift, parts.uri).parse().unwrap();
+            let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+            let response = shared
+                .http
+                .execute(HttpRequest::from_parts(parts, body.into()))
+                .await;
+            response
+                .unwrap()
+                .map(|body| axum::body::Body::from_stream(body.bytes_stream()))
+        };
+        let router = Router::new()
+            .route("/info", axum::routing::get(info))
+            .fallback(forward);
+        let proxy = Server::start(router).await;
+        let config = StoreConfig {
+            endpoint: Some(proxy.url() + &account),
+            ..keystone.config()
+        };
+        let store = config.open_without_manifests().unwrap();
+        put(&store, &full(1, 0), content(17 << 20)).await;
+        let listing = store.list().await.unwrap();
+        assert!(
+            read(&store, &listing.snapshots[0].object).await == content(17 << 20),
+            "{info}"
+        );
+        let puts: Vec<_> = puts.try_iter().collect();
+        let static_manifests = puts
+            .iter()
+            .filter(|url| url.contains("multipart-manifest"))
+            .count();
+        assert_eq!((puts.len() - 1, static_manifests), expected, "{info}");
+    }
+}
+
 struct Keystone {
     server: Server,
     shared: Arc<Shared>,
