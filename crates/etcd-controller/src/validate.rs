@@ -6,7 +6,7 @@ mod steward;
 mod store;
 pub(crate) mod version;
 
-use api::v1alpha1::Etcd;
+use api::{schedule::CronSchedule, v1alpha1::Etcd};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Map, Value};
 
@@ -141,9 +141,13 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
 
 fn steward_options(etcd: &Etcd) -> StewardOptions {
     let config = &etcd.spec.etcd;
+    // Stewards of earlier releases exit on a range that wraps around.
+    let portable = |schedule: Option<&CronSchedule>| schedule.map(CronSchedule::without_wrapping_ranges);
+    let mut backup = etcd.spec.backup.clone();
+    backup.full_snapshot_schedule = portable(backup.full_snapshot_schedule.as_ref());
     StewardOptions {
-        backup: etcd.spec.backup.clone(),
-        defragmentation_schedule: config.defragmentation_schedule.clone(),
+        backup,
+        defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),
         defragmentation_timeout: config.etcd_defrag_timeout.clone(),
         heartbeat: config.heartbeat_duration.clone(),
     }

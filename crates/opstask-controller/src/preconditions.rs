@@ -1,6 +1,7 @@
 //! Preconditions that types of tasks share. Pure.
 
 use api::{
+    capability::Capability,
     conditions::{ready, task as condition},
     v1alpha1::{Etcd, StoreSpec},
 };
@@ -17,6 +18,25 @@ pub(crate) fn of_etcd<const N: usize>(
         Ok(etcd) => checks(etcd).into_iter().filter_map(Result::err).collect(),
         Err(error) => vec![error],
     }
+}
+
+/// Fails if all stewards are known to lack a capability. A member whose node is lost keeps its old report for good.
+pub(crate) fn some_steward_can(
+    context: &TaskContext,
+    capability: Capability,
+    code: &'static str,
+) -> Result<(), TaskError> {
+    let mut reports = context
+        .members
+        .iter()
+        .filter_map(|member| member.status.as_ref())
+        .peekable();
+    if reports.peek().is_some() && reports.all(|report| report.lacks(capability)) {
+        let message = "the stewards are too old for this task: remove spec.backup.image if the Etcd has one, and delete the \
+                       pods that don't serve, so that they get the current steward";
+        return Err(TaskError::permanent(code, "StewardOutdated", message.to_owned()));
+    }
+    Ok(())
 }
 
 /// The Etcd of a task, or an error if it doesn't exist.
@@ -101,4 +121,29 @@ pub(crate) fn unlocked(etcd: &Etcd) -> Result<(), TaskError> {
         condition::PREEMPTED,
         message,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_task_needs_one_capable_steward() {
+        let task = json!({"metadata": {}, "spec": {"config": {"quorumLossRecovery": {}}}});
+        let mut context = TaskContext::without_etcd(serde_json::from_value(task).unwrap());
+        let mut is_met_with = |status: Value| {
+            let member = json!({"metadata": {}, "status": status});
+            context
+                .members
+                .push(Arc::new(serde_json::from_value(member).unwrap()));
+            some_steward_can(&context, Capability::Recover, "").is_ok()
+        };
+        assert!(is_met_with(Value::Null));
+        assert!(!is_met_with(json!({"capabilities": ["ScaleIn"]})));
+        assert!(is_met_with(json!({"capabilities": ["Recover"]})));
+    }
 }

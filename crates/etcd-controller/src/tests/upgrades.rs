@@ -84,6 +84,21 @@ async fn edits_reach_the_files_of_an_earlier_release() {
 }
 
 #[tokio::test]
+async fn stewards_get_schedules_that_every_release_parses() {
+    let server = recorded("539ee5f");
+    edit(&server, |spec| {
+        spec["etcd"]["defragmentationSchedule"] = json!("0 23-1 * * *");
+        spec["backup"]["fullSnapshotSchedule"] = json!("0 4 * * sat-sun");
+    })
+    .await;
+    let text = file(&server, FILE);
+    assert!(
+        text.contains("0 23,0,1 * * *") && text.contains("0 4 * * 6,0"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
 async fn a_pinned_image_needs_no_launcher() {
     let server = recorded("304eeaf");
     edit(&server, |spec| spec["backup"]["image"] = json!("steward:old")).await;

@@ -10,6 +10,7 @@ mod survey;
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
+    capability::Capability,
     conditions::{member as member_condition, ready},
     v1alpha1::{
         Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption,
@@ -71,6 +72,7 @@ impl Handler for QuorumLossRecovery {
         preconditions::of_etcd(context, |etcd| {
             [
                 preconditions::awake(etcd).and_then(|()| not_ready(etcd)),
+                preconditions::some_steward_can(context, Capability::Recover, ERROR_CODE),
                 if needs_store {
                     preconditions::backups_enabled(etcd)
                 } else {

@@ -158,5 +158,5 @@ fn end_of(job: &Job, pod: Option<&Pod>) -> Option<Result<Option<JobReport>, Task
 /// The end of a task whose Job has left no report.
 pub(crate) fn done_without_report(progress: &mut TaskProgress) -> Execution {
     "done".clone_into(&mut progress.message);
-    Execution::Done("the Job has succeeded; its pod, which had the details, is gone".to_owned())
+    Execution::Done("the Job has succeeded; its pod, which had the details, is gone, or its image is too old to report them".to_owned())
 }
