@@ -17,12 +17,13 @@ use kube::{
 use operator::{
     Context, RequestError,
     apply::ApplyError,
+    cache::Cache,
     children::{create, delete},
     job::{
         JobResult, JobStore, STARTUP_TIME, blocked, host_path, is_ready, node_of_leader,
         place_at_local_store, pods_of, stop_sidecars,
     },
-    reconcile::{Guarded, Reconciler},
+    reconcile::Reconciler,
 };
 use service::{Reason, Retry, backoff::until, error_chain};
 use steward_client::{StewardError, backup_owner::SnapshotProgress};
@@ -89,10 +90,10 @@ impl Reason for CompactionError {
 pub struct CompactionController {
     pub context: Context,
     pub config: Config,
-    pub members: Store<Guarded<EtcdMember>>,
+    pub members: Cache<EtcdMember>,
     /// They only exist for members without EtcdMembers.
-    pub snapshot_leases: Store<Guarded<Lease>>,
-    pub jobs: Store<Guarded<Job>>,
+    pub snapshot_leases: Cache<Lease>,
+    pub jobs: Cache<Job>,
     pub disruptions: Disruptions,
     pub full_snapshots: FullSnapshots,
     pub metrics: CompactionMetrics,

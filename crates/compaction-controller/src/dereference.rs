@@ -7,25 +7,27 @@ use api::{
     v1alpha1::{Etcd, EtcdMember},
 };
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
-use kube::{
-    Api, Client, ResourceExt as _,
-    runtime::reflector::{ObjectRef, Store},
+use kube::{Api, Client, ResourceExt as _};
+use operator::{
+    RequestError,
+    cache::{self, Cache},
+    job::pods_of,
+    request_error,
 };
-use operator::{RequestError, cache, job::pods_of, reconcile::Guarded, request_error};
 use steward_client::locator::is_of_replaced_cluster;
 
 use crate::{backlog::Backlog, job::LastRun};
 
 /// The cached members of an Etcd.
-pub fn members(cache: &Store<Guarded<EtcdMember>>, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
+pub fn members(cache: &Cache<EtcdMember>, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
     let namespace = etcd.namespace().unwrap_or_default();
     cache::decoded(cache::members_of(cache, &namespace, &etcd.name_any()))
 }
 
 /// What is stored, by the members and the Leases of the snapshots.
-pub fn backlog(cache: &Store<Guarded<Lease>>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Backlog> {
+pub fn backlog(cache: &Cache<Lease>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Backlog> {
     let lease = |name: String| {
-        let lease = cache.get(&ObjectRef::new(&name).within(&etcd.namespace().unwrap_or_default()))?;
+        let lease = cache.get(&etcd.namespace().unwrap_or_default(), &name)?;
         lease.0.as_ref().ok().cloned()
     };
     let full = lease(names::full_snapshot_lease(&etcd.name_any()));
@@ -36,9 +38,8 @@ pub fn backlog(cache: &Store<Guarded<Lease>>, etcd: &Etcd, members: &[Arc<EtcdMe
 }
 
 /// A cached Job of an Etcd. `name` makes its name of that of the Etcd.
-pub fn job(cache: &Store<Guarded<Job>>, etcd: &Etcd, name: fn(&str) -> String) -> Option<Job> {
-    let job =
-        cache.get(&ObjectRef::new(&name(&etcd.name_any())).within(&etcd.namespace().unwrap_or_default()))?;
+pub fn job(cache: &Cache<Job>, etcd: &Etcd, name: fn(&str) -> String) -> Option<Job> {
+    let job = cache.get(&etcd.namespace().unwrap_or_default(), &name(&etcd.name_any()))?;
     job.0.as_ref().ok().cloned()
 }
 

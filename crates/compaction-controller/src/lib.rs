@@ -25,7 +25,8 @@ use kube::{
     runtime::{Controller, PredicateConfig, WatchStreamExt as _, reflector::ObjectRef},
 };
 use operator::{
-    Context, cache,
+    Context,
+    cache::{self, Cache},
     reconcile::{self, Guarded},
 };
 use steward_client::StewardClient;
@@ -46,11 +47,12 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         watched_part,
     );
     let (members, member_changes) =
-        cache::watch::<EtcdMember>(Api::all(client.clone()), cache::managed(), readiness);
+        cache::watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
     let of_snapshots = cache::managed_component(component::SNAPSHOT_LEASE);
     let (snapshot_leases, lease_changes) =
-        cache::watch::<Lease>(Api::all(client.clone()), of_snapshots, readiness);
-    let (jobs, job_changes) = cache::watch::<Job>(Api::all(client.clone()), cache::managed(), readiness);
+        cache::watch::<Lease, Cache<_>>(Api::all(client.clone()), of_snapshots, readiness);
+    let (jobs, job_changes) =
+        cache::watch::<Job, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
 
     let member_changes = member_changes.predicate_filter(snapshots_hash, PredicateConfig::default());
     let controller = Controller::for_stream(etcd_changes, etcds)

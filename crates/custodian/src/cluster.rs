@@ -12,11 +12,12 @@ use k8s_openapi::api::{
     coordination::v1::Lease,
     core::v1::{PersistentVolumeClaim, Pod, PodStatus, PodTemplateSpec},
 };
-use kube::{
-    Resource, ResourceExt as _,
-    runtime::reflector::{ObjectRef, Store},
+use kube::{ResourceExt as _, runtime::reflector::Store};
+use operator::{
+    cache::{Cache, Cacheable, records_of},
+    children::is_controlled_by,
+    reconcile::Guarded,
 };
-use operator::{cache::records_of, children::is_controlled_by, reconcile::Guarded};
 
 use crate::heartbeats::Heartbeats;
 
@@ -24,11 +25,11 @@ use crate::heartbeats::Heartbeats;
 #[derive(Clone, Debug)]
 pub struct Caches {
     pub etcds: Store<Guarded<Etcd>>,
-    pub members: Store<Guarded<EtcdMember>>,
-    pub pods: Store<Guarded<Pod>>,
-    pub stateful_sets: Store<Guarded<StatefulSet>>,
-    pub leases: Store<Guarded<Lease>>,
-    pub claims: Store<Guarded<PersistentVolumeClaim>>,
+    pub members: Cache<EtcdMember>,
+    pub pods: Cache<Pod>,
+    pub stateful_sets: Cache<StatefulSet>,
+    pub leases: Cache<Lease>,
+    pub claims: Cache<PersistentVolumeClaim>,
     pub heartbeats: Arc<Heartbeats>,
 }
 
@@ -100,11 +101,8 @@ impl Caches {
 }
 
 /// The cached object of a name, if it can be decoded.
-fn cached<K>(store: &Store<Guarded<K>>, namespace: &str, name: &str) -> Option<Arc<K>>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
-    let object = store.get(&ObjectRef::new(name).within(namespace))?;
+fn cached<K: Cacheable>(store: &Cache<K>, namespace: &str, name: &str) -> Option<Arc<K>> {
+    let object = store.get(namespace, name)?;
     object.0.as_ref().ok().cloned().map(Arc::new)
 }
 
@@ -175,19 +173,16 @@ fn to_u32(replicas: i32) -> u32 {
 #[cfg(test)]
 mod tests {
     use api::labels::{OWNED_BY, PART_OF};
-    use kube::runtime::{reflector, watcher::Event};
-    use serde::de::DeserializeOwned;
+    use kube::runtime::watcher::Event;
+    use operator::cache::Storage;
     use serde_json::{Value, json};
 
     use super::*;
 
-    fn store<K>(objects: &[Value]) -> Store<Guarded<K>>
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + 'static,
-    {
-        let (store, mut writer) = reflector::store();
+    fn store<K: Cacheable, S: Storage<K>>(objects: &[Value]) -> S {
+        let (store, mut write) = S::with_writer();
         for object in objects {
-            writer.apply_watcher_event(&Event::Apply(serde_json::from_value(object.clone()).unwrap()));
+            write(&Event::Apply(serde_json::from_value(object.clone()).unwrap()));
         }
         store
     }

@@ -31,7 +31,7 @@ use kube::{
 use operator::{
     Context,
     apply::{ApplyError, Change},
-    cache::{everything, managed, managed_component, watch, watch_changes, watch_trimmed},
+    cache::{Cache, everything, managed, managed_component, watch, watch_changes, watch_trimmed},
     reconcile::{Guarded, Reconciler},
 };
 use service::{Reason, backoff};
@@ -56,17 +56,22 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(1);
 /// Runs the custodian until the process stops.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (client, readiness) = (&context.watch_client, &context.readiness);
-    let (etcds, etcd_stream) = watch(Api::all(client.clone()), everything(), readiness);
-    let (members, member_stream) = watch::<EtcdMember>(Api::all(client.clone()), everything(), readiness);
+    let (etcds, etcd_stream) = watch::<Etcd, Store<_>>(Api::all(client.clone()), everything(), readiness);
+    let (members, member_stream) =
+        watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), everything(), readiness);
     let pods_of_members = managed_component(component::STATEFUL_SET);
     let (pods, pod_stream) =
-        watch_trimmed::<Pod>(Api::all(client.clone()), pods_of_members, readiness, trim_pod);
-    let (stateful_sets, set_stream) =
-        watch_trimmed::<StatefulSet>(Api::all(client.clone()), managed(), readiness, trim_stateful_set);
+        watch_trimmed::<Pod, Cache<_>>(Api::all(client.clone()), pods_of_members, readiness, trim_pod);
+    let (stateful_sets, set_stream) = watch_trimmed::<StatefulSet, Cache<_>>(
+        Api::all(client.clone()),
+        managed(),
+        readiness,
+        trim_stateful_set,
+    );
     let leases_of_members = managed_component(component::MEMBER_LEASE);
     let heartbeats = Arc::new(Heartbeats::new(Timestamp::now()));
     let (leases, lease_stream) =
-        watch_changes::<Lease, _>(Api::all(client.clone()), leases_of_members, readiness, {
+        watch_changes::<Lease, Cache<_>, _>(Api::all(client.clone()), leases_of_members, readiness, {
             let (heartbeats, etcds) = (Arc::clone(&heartbeats), etcds.clone());
             move |lease| {
                 // The stream lacks those of members that are ready.
@@ -77,7 +82,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
             }
         });
     let (claims, claim_stream) =
-        watch::<PersistentVolumeClaim>(Api::all(client.clone()), managed(), readiness);
+        watch::<PersistentVolumeClaim, Cache<_>>(Api::all(client.clone()), managed(), readiness);
 
     context
         .metrics
@@ -128,11 +133,13 @@ fn member_reference(etcd: &Etcd, member: String) -> ObjectReference {
 fn observed_by(
     heartbeats: Arc<Heartbeats>,
     events: impl Stream<Item = Result<Guarded<Lease>, watcher::Error>> + Send + 'static,
-    leases: Store<Guarded<Lease>>,
+    leases: Cache<Lease>,
 ) -> impl Stream<Item = Result<Guarded<Lease>, watcher::Error>> + Send + 'static {
     events.inspect(move |event| match event {
         Ok(guarded) => {
-            let exists = leases.get(&ObjectRef::from_obj(guarded)).is_some();
+            let exists = leases
+                .get(&guarded.namespace().unwrap_or_default(), &guarded.name_any())
+                .is_some();
             match &guarded.0 {
                 Ok(lease) if exists => {
                     heartbeats.observe(lease, Timestamp::now());
@@ -298,9 +305,9 @@ impl Custodian {
         };
         let mut reports = self.last_reports();
         reports.insert(etcd.uid().unwrap_or_default(), report);
-        // Drop the reports of Etcds that are gone.
-        let etcds = self.caches.etcds.state();
-        if reports.len() > etcds.len() {
+        // Finding the reports of deleted Etcds walks all Etcds, so it waits until they are the majority.
+        if reports.len() > 2 * self.caches.etcds.len() {
+            let etcds = self.caches.etcds.state();
             let uids: HashSet<_> = etcds.iter().filter_map(|etcd| etcd.uid()).collect();
             reports.retain(|uid, _| uids.contains(uid));
         }

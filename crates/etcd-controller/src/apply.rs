@@ -14,13 +14,12 @@ use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
 use kube::{
     Api, ResourceExt as _,
     api::{Patch, PatchParams},
-    runtime::reflector::Store,
 };
 use operator::{
     Context, RequestError,
     apply::Change,
+    cache::Cache,
     children::{delete_orphans, is_controlled_by},
-    reconcile::Guarded,
     request_error,
 };
 use serde_json::json;
@@ -35,7 +34,7 @@ use crate::{
     children::{Child, apply_child, existing_or_created, kind_and_name, mounts::refresh_mounts},
     context::StepContext,
     error::{ChildError, ReconcileError},
-    observe::caches::{Caches, cached},
+    observe::caches::Caches,
     plan::Planned,
 };
 
@@ -135,7 +134,7 @@ fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildErro
     for member in caches.members_of(etcd) {
         if let Err(invalid) = &member.0 {
             let namespace = member.namespace().unwrap_or_default();
-            let lease = cached(&caches.leases, &namespace, &member.name_any());
+            let lease = caches.leases.get(&namespace, &member.name_any());
             let is_lease = lease.is_some_and(|lease| lease.0.as_ref().is_ok_and(member_record::has_status));
             let kind = if is_lease { "Lease" } else { "EtcdMember" };
             return Err(ChildError::MemberUndecodable {
@@ -166,7 +165,7 @@ async fn apply_lease(
 async fn apply_record<K: Child>(
     context: &Context,
     caches: &Caches,
-    store: &Store<Guarded<K>>,
+    store: &Cache<K>,
     wanted: &K,
     has_run: bool,
 ) -> Result<(String, Change), ChildError> {
@@ -206,7 +205,9 @@ async fn end_rolling_updates(
     wanted: &StatefulSet,
 ) -> Result<(), RequestError> {
     let (namespace, name) = (wanted.namespace().unwrap_or_default(), wanted.name_any());
-    let is_rolling = cached(&caches.stateful_sets, &namespace, &name)
+    let is_rolling = caches
+        .stateful_sets
+        .get(&namespace, &name)
         .filter(|set| is_controlled_by(&**set, etcd))
         .and_then(|set| set.0.as_ref().ok()?.spec.as_ref()?.update_strategy.clone())
         .is_some_and(|strategy| strategy.rolling_update.is_some());
@@ -226,12 +227,16 @@ async fn end_rolling_updates(
 fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> bool {
     let set = &objects.stateful_set;
     let namespace = set.namespace().unwrap_or_default();
-    let had_pod = cached(&caches.stateful_sets, &namespace, &set.name_any())
+    let had_pod = caches
+        .stateful_sets
+        .get(&namespace, &set.name_any())
         .filter(|set| is_controlled_by(&**set, etcd))
         .and_then(|set| set.0.as_ref().ok()?.spec.as_ref()?.replicas)
         .is_some_and(|replicas| usize::try_from(replicas).is_ok_and(|replicas| ordinal < replicas));
     let has_holder = objects.leases.get(ordinal).is_some_and(|lease| {
-        cached(&caches.leases, &namespace, &lease.name_any())
+        caches
+            .leases
+            .get(&namespace, &lease.name_any())
             .filter(|lease| is_controlled_by(&**lease, etcd))
             .and_then(|lease| lease.0.as_ref().ok()?.spec.as_ref()?.holder_identity.clone())
             .is_some_and(|holder| !holder.is_empty())
@@ -280,7 +285,7 @@ async fn remove_orphans(
 async fn keep_only<'a, K: Child + Send + Sync>(
     context: &Context,
     etcd: &Etcd,
-    cache: &Store<Guarded<K>>,
+    cache: &Cache<K>,
     wanted: impl IntoIterator<Item = &'a K>,
 ) -> Result<(), RequestError> {
     let wanted: Vec<_> = wanted.into_iter().map(kube::ResourceExt::name_any).collect();

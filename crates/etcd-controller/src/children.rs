@@ -10,27 +10,25 @@ use api::{
     v1alpha1::Etcd,
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Secret};
-use kube::{
-    Api, Resource as _, ResourceExt as _, api::ObjectMeta, core::DeserializeGuard, runtime::reflector::Store,
-};
+use kube::{Api, Resource as _, ResourceExt as _, api::ObjectMeta, core::DeserializeGuard};
 use operator::{
     Context,
     apply::{APPLIED_HASH, Applicable, Change},
+    cache::{Cache, Cacheable},
     children::{Deletion, delete},
-    reconcile::Guarded,
     request_error,
 };
 
 use crate::{
     error::ChildError,
-    observe::caches::{Caches, cached},
+    observe::caches::Caches,
     ownership::{Ownership, ownership},
 };
 
 /// An object that an Etcd can control.
-pub(crate) trait Child: Applicable + 'static {}
+pub(crate) trait Child: Applicable + Cacheable {}
 
-impl<K: Applicable + 'static> Child for K {}
+impl<K: Applicable + Cacheable> Child for K {}
 
 /// Metadata of an object that the Etcd controls.
 pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: String) -> ObjectMeta {
@@ -45,7 +43,7 @@ pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: String) -> ObjectMe
 
 pub(crate) async fn apply_child<K: Child>(
     context: &Context,
-    store: &Store<Guarded<K>>,
+    store: &Cache<K>,
     wanted: &K,
 ) -> Result<(String, Change), ChildError> {
     let change = match existing_or_created(context, store, wanted).await? {
@@ -103,7 +101,7 @@ pub(crate) async fn refuse_takeover(
 /// ones may be missing. So it is read if it turns out that it can't be created.
 pub(crate) async fn existing_or_created<K: Child>(
     context: &Context,
-    store: &Store<Guarded<K>>,
+    store: &Cache<K>,
     wanted: &K,
 ) -> Result<Option<K>, ChildError> {
     let mut found = cached_child(store, wanted)?;
@@ -126,8 +124,8 @@ pub(crate) async fn existing_or_created<K: Child>(
 }
 
 /// The cached object of the name of a wanted one.
-pub(crate) fn cached_child<K: Child>(store: &Store<Guarded<K>>, wanted: &K) -> Result<Option<K>, ChildError> {
-    let cached = cached(store, &wanted.namespace().unwrap_or_default(), &wanted.name_any());
+pub(crate) fn cached_child<K: Child>(store: &Cache<K>, wanted: &K) -> Result<Option<K>, ChildError> {
+    let cached = store.get(&wanted.namespace().unwrap_or_default(), &wanted.name_any());
     match cached.as_deref() {
         Some(DeserializeGuard(Ok(existing))) => Ok(Some(existing.clone())),
         Some(DeserializeGuard(Err(invalid))) => Err(ChildError::Undecodable {

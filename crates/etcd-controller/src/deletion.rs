@@ -22,7 +22,7 @@ use crate::{
     config::Config,
     context::StepContext,
     error::ReconcileError,
-    observe::{caches::cached, pods::list_pods},
+    observe::pods::list_pods,
     report::{status::ReconcileOutcome, write_status},
     tls::condition,
 };
@@ -47,7 +47,7 @@ pub(crate) async fn finalize(
 ) -> Result<Action, ReconcileError> {
     let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
 
-    let set = cached(&ctx.caches.stateful_sets, &namespace, &name);
+    let set = ctx.caches.stateful_sets.get(&namespace, &name);
     if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
         release(ctx.client(), etcd).await?;
         info!("deleted; its children stay");

@@ -43,7 +43,7 @@ use crate::{
     context::StepContext,
     error::{ReconcileError, ValidateError},
     observe::{
-        caches::{Caches, cached},
+        caches::Caches,
         member_objects::read_records,
         pods::{is_ready, list_pods, runs_steward, waiting_reason},
     },
@@ -318,7 +318,10 @@ fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
 async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
     let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
     let name = names::stateful_set(&name);
-    let has_work = cached(&ctx.caches.stateful_sets, &namespace, &name)
+    let has_work = ctx
+        .caches
+        .stateful_sets
+        .get(&namespace, &name)
         .is_some_and(|set| set.0.as_ref().is_ok_and(is_rolling));
     if !has_work {
         return Ok(None);

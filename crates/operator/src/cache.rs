@@ -2,7 +2,9 @@
 //! changes trigger reconciles. An object that can't be decoded is cached as such, so that it doesn't break
 //! the watch.
 
-use std::{fmt::Debug, mem, sync::Arc};
+mod storage;
+
+use std::{collections::HashSet, mem, sync::Arc};
 
 use api::{
     labels::{self, COMPONENT, MANAGED_BY, MANAGED_BY_VALUE, PART_OF},
@@ -13,16 +15,12 @@ use futures::{Stream, StreamExt as _, stream};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Resource, ResourceExt as _,
-    runtime::{
-        WatchStreamExt as _,
-        reflector::{self, ObjectRef, Store},
-        watcher,
-    },
+    runtime::{WatchStreamExt as _, reflector::ObjectRef, watcher},
 };
-use serde::de::DeserializeOwned;
 use service::health::Readiness;
 use tracing::warn;
 
+pub use self::storage::{Cache, Cacheable, Storage, Writer};
 use crate::reconcile::Guarded;
 
 /// Objects in one page of the first listing, which is decoded as a whole. That takes 100 KB for a pod, and the
@@ -51,17 +49,6 @@ pub fn everything() -> watcher::Config {
     watcher::Config::default().page_size(PAGE_SIZE)
 }
 
-/// A kind of objects that can be cached.
-pub trait Cacheable:
-    Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static
-{
-}
-
-impl<K> Cacheable for K where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static
-{
-}
-
 /// What a watch reports.
 pub trait Objects<K>: Stream<Item = Result<Guarded<K>, watcher::Error>> + Send + 'static {}
 
@@ -69,32 +56,32 @@ impl<K, S> Objects<K> for S where S: Stream<Item = Result<Guarded<K>, watcher::E
 
 /// Starts a watch. The store fills as the returned stream is polled; readiness waits for its first complete
 /// listing. A broken watch is retried with backoff; the cache keeps its objects meanwhile.
-pub fn watch<K: Cacheable>(
+pub fn watch<K: Cacheable, S: Storage<K>>(
     api: Api<Guarded<K>>,
     config: watcher::Config,
     readiness: &Readiness,
-) -> (Store<Guarded<K>>, impl Objects<K>) {
+) -> (S, impl Objects<K>) {
     watch_trimmed(api, config, readiness, |_| {})
 }
 
 /// As [`watch`], for a controller that reads only a part of each object. `trim` removes the rest before it is cached.
-pub fn watch_trimmed<K: Cacheable>(
+pub fn watch_trimmed<K: Cacheable, S: Storage<K>>(
     api: Api<Guarded<K>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
-) -> (Store<Guarded<K>>, impl Objects<K>) {
+) -> (S, impl Objects<K>) {
     watch_news(api, config, readiness, trim, |_, _| true)
 }
 
 /// As [`watch`], but the stream contains an object only when it is new or deleted, or when the result of `matters`
 /// has changed.
-pub fn watch_changes<K: Cacheable, M: PartialEq>(
+pub fn watch_changes<K: Cacheable, S: Storage<K>, M: PartialEq>(
     api: Api<Guarded<K>>,
     config: watcher::Config,
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
-) -> (Store<Guarded<K>>, impl Objects<K>) {
+) -> (S, impl Objects<K>) {
     watch_news(
         api,
         config,
@@ -110,7 +97,7 @@ pub fn watch_children<K: Cacheable, M: PartialEq>(
     api: Api<Guarded<K>>,
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
-) -> (Store<Guarded<K>>, impl Objects<K>) {
+) -> (Cache<K>, impl Objects<K>) {
     watch_news(
         api,
         managed(),
@@ -124,23 +111,23 @@ pub fn watch_children<K: Cacheable, M: PartialEq>(
 ///
 /// Readiness follows the event that ends the first listing and not `Store::wait_until_ready`, because that wakes only
 /// one of its waiters, and the controller waits for it too.
-fn watch_news<K: Cacheable>(
+fn watch_news<K: Cacheable, S: Storage<K>>(
     api: Api<Guarded<K>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
     is_news: impl Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool + Send + 'static,
-) -> (Store<Guarded<K>>, impl Objects<K>) {
+) -> (S, impl Objects<K>) {
     let kind = K::kind(&()).into_owned();
     let condition = format!("first listing of {kind}");
     readiness.wait_for(&condition);
     let readiness = readiness.clone();
-    let (reader, mut writer) = reflector::store();
-    let cache: Store<Guarded<K>> = reader.clone();
+    let (cache, mut write) = S::with_writer();
+    let reader = cache.clone();
     let events = watcher(api, config)
         .default_backoff()
         .modify(move |object| trim_guarded(object, trim));
-    let mut listing = Listing::default();
+    let mut listing = Listing::<K>::default();
     let news = events.flat_map(move |event| {
         let event = match event {
             Ok(event) => event,
@@ -152,33 +139,47 @@ fn watch_news<K: Cacheable>(
         let old = match &event {
             watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
                 warn_if_undecodable(&kind, object);
-                cache.get(&ObjectRef::from_obj(object))
+                cache.lookup(&ObjectRef::from_obj(object))
             }
             _ => None,
         };
-        let before = matches!(event, watcher::Event::InitDone).then(|| cache.state());
-        writer.apply_watcher_event(&event);
-        let news = match event {
+        // Objects that were deleted while nobody watched have to be read before the listing replaces them.
+        let mut news = Vec::new();
+        if matches!(event, watcher::Event::InitDone) {
+            news.extend(
+                mem::take(&mut listing.missing)
+                    .iter()
+                    .filter_map(|object| cache.lookup(object)),
+            );
+        }
+        write(&event);
+        let mut listed = Vec::new();
+        match event {
             watcher::Event::Init => {
                 listing.news.clear();
-                Vec::new()
+                listing.missing = cache.references().into_iter().collect();
             }
             watcher::Event::InitApply(object) => {
+                let reference = ObjectRef::from_obj(&object);
+                listing.missing.remove(&reference);
                 if is_news(old.as_deref(), &object) || (old.is_none() && listing.is_repeated) {
-                    listing.news.push(ObjectRef::from_obj(&object));
+                    listing.news.push(reference);
                 }
-                Vec::new()
             }
             watcher::Event::InitDone => {
                 readiness.done(&condition);
-                listing.complete(&before.unwrap_or_default(), &cache)
+                listing.is_repeated = true;
+                listed = mem::take(&mut listing.news);
             }
-            watcher::Event::Apply(object) if !is_news(old.as_deref(), &object) => Vec::new(),
-            watcher::Event::Apply(object) | watcher::Event::Delete(object) => vec![Arc::new(object)],
-        };
-        // One copy at a time: a listing may have all objects of the cache.
-        let news = news.into_iter().map(Arc::unwrap_or_clone);
-        stream::iter(news).map(Ok).right_stream()
+            watcher::Event::Apply(object) if !is_news(old.as_deref(), &object) => {}
+            watcher::Event::Apply(object) | watcher::Event::Delete(object) => news.push(Arc::new(object)),
+        }
+        // One object is decoded at a time: a listing may have all objects of the cache.
+        let cache = cache.clone();
+        let listed = listed.into_iter().filter_map(move |object| cache.lookup(&object));
+        stream::iter(listed.chain(news).map(Arc::unwrap_or_clone))
+            .map(Ok)
+            .right_stream()
     });
     (reader, news)
 }
@@ -194,6 +195,8 @@ fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
 /// are passed on only then.
 struct Listing<K: Cacheable> {
     news: Vec<ObjectRef<Guarded<K>>>,
+    /// Cached objects that the listing hasn't had so far.
+    missing: HashSet<ObjectRef<Guarded<K>>>,
     /// The watch was interrupted: an object that appears now may have changed since it was created.
     is_repeated: bool,
 }
@@ -202,20 +205,9 @@ impl<K: Cacheable> Default for Listing<K> {
     fn default() -> Self {
         Self {
             news: Vec::new(),
+            missing: HashSet::new(),
             is_repeated: false,
         }
-    }
-}
-
-impl<K: Cacheable> Listing<K> {
-    /// Returns the news. They include the objects in `before` that were deleted while nobody watched.
-    fn complete(&mut self, before: &[Arc<Guarded<K>>], cache: &Store<Guarded<K>>) -> Vec<Arc<Guarded<K>>> {
-        self.is_repeated = true;
-        let is_gone = |object: &&Arc<Guarded<K>>| cache.get(&ObjectRef::from_obj(&***object)).is_none();
-        let listed = mem::take(&mut self.news)
-            .into_iter()
-            .filter_map(|object| cache.get(&object));
-        listed.chain(before.iter().filter(is_gone).cloned()).collect()
     }
 }
 
@@ -236,26 +228,30 @@ fn warn_if_undecodable<K: Resource>(kind: &str, object: &Guarded<K>) {
 }
 
 /// The members of an Etcd, those that can't be decoded included.
-pub fn members_of(
-    members: &Store<Guarded<EtcdMember>>,
-    namespace: &str,
-    etcd: &str,
-) -> Vec<Arc<Guarded<EtcdMember>>> {
-    members.state_filter(|member| labels::is_member_of(member, namespace, etcd))
+pub fn members_of(members: &Cache<EtcdMember>, namespace: &str, etcd: &str) -> Vec<Arc<Guarded<EtcdMember>>> {
+    let mut members = members.owned_by(namespace, etcd);
+    members.retain(|member| labels::is_member_of(&**member, namespace, etcd));
+    members
+}
+
+/// The Leases in which the members of an Etcd report, or are to.
+pub fn record_leases_of(leases: &Cache<Lease>, namespace: &str, etcd: &str) -> Vec<Arc<Guarded<Lease>>> {
+    let mut leases = leases.owned_by(namespace, etcd);
+    leases.retain(|lease| {
+        lease.labels().get(PART_OF).is_some_and(|owner| owner == etcd)
+            && lease.0.as_ref().is_ok_and(member_record::is_record)
+    });
+    leases
 }
 
 /// What the members of an Etcd have recorded, in EtcdMembers or in Leases: see [`member_record`].
 pub fn records_of(
-    members: &Store<Guarded<EtcdMember>>,
-    leases: &Store<Guarded<Lease>>,
+    members: &Cache<EtcdMember>,
+    leases: &Cache<Lease>,
     namespace: &str,
     etcd: &str,
 ) -> Vec<Arc<Guarded<EtcdMember>>> {
-    let leases = leases.state_filter(|lease| {
-        lease.labels().get(PART_OF).is_some_and(|owner| owner == etcd)
-            && lease.namespace().as_deref() == Some(namespace)
-            && lease.0.as_ref().is_ok_and(member_record::is_record)
-    });
+    let leases = record_leases_of(leases, namespace, etcd);
     let leases = leases.iter().filter_map(|lease| lease.0.as_ref().ok());
     member_record::merge(members_of(members, namespace, etcd), leases)
 }
@@ -274,7 +270,7 @@ mod tests {
 
     use http::{Request, Response};
     use k8s_openapi::api::core::v1::ConfigMap;
-    use kube::{Client, client::Body};
+    use kube::{Client, client::Body, runtime::reflector::Store};
     use serde_json::json;
 
     use super::*;
@@ -289,7 +285,7 @@ mod tests {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let readiness = Readiness::default();
         let api = Api::all(Client::new(service, "default"));
-        let (store, stream) = watch::<ConfigMap>(api, everything(), &readiness);
+        let (store, stream) = watch::<ConfigMap, Store<_>>(api, everything(), &readiness);
         assert_eq!(readiness.pending(), ["first listing of ConfigMap"]);
         poll(stream);
         let controller = tokio::spawn(async move { store.wait_until_ready().await });
@@ -314,7 +310,7 @@ mod tests {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let readiness = Readiness::default();
         let api = Api::all(Client::new(service, "default"));
-        let (store, stream) = watch::<ConfigMap>(api, everything(), &readiness);
+        let (store, stream) = watch::<ConfigMap, Cache<_>>(api, everything(), &readiness);
         poll(stream);
         let (_, send) = server.next_request().await.unwrap();
         send.send_response(list(&json!([
@@ -323,12 +319,12 @@ mod tests {
         ])));
         let _watch = server.next_request().await.unwrap();
         assert_eq!(readiness.pending(), [""; 0]);
-        let names: Vec<_> = decoded(store.state())
+        let names: Vec<_> = decoded(["bad", "good"].map(|name| store.get("ns", name).unwrap()))
             .iter()
             .map(|object| object.name_any())
             .collect();
         assert_eq!(names, ["good"]);
-        let bad = store.get(&ObjectRef::new("bad").within("ns")).unwrap();
+        let bad = store.get("ns", "bad").unwrap();
         assert!(bad.0.as_ref().unwrap_err().error.contains("a text"), "{bad:?}");
     }
 
@@ -341,7 +337,7 @@ mod tests {
         let readiness = Readiness::default();
         let (service, server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let api = Api::all(Client::new(service, "default"));
-        let (_store, stream) = watch_changes(api, everything(), &readiness, data);
+        let (_store, stream): (Cache<_>, _) = watch_changes(api, everything(), &readiness, data);
         assert_eq!(versions(server, stream, 3).await, ["1", "3", "4"]);
 
         let (service, server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();

@@ -8,14 +8,13 @@ use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{DeleteParams, PostParams, Preconditions},
     core::NamespaceResourceScope,
-    runtime::reflector::Store,
 };
 use serde::de::DeserializeOwned;
 use tracing::info;
 
 use crate::{
     apply::Applicable,
-    reconcile::Guarded,
+    cache::{Cache, Cacheable},
     request::{RequestError, request_error},
 };
 
@@ -85,22 +84,17 @@ where
 /// more.
 pub async fn delete_orphans<K>(
     client: &Client,
-    cache: &Store<Guarded<K>>,
+    cache: &Cache<K>,
     owner: &impl Resource,
     labels: &BTreeMap<String, String>,
     wanted: &[String],
 ) -> Result<(), RequestError>
 where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + DeserializeOwned
-        + Clone
-        + Debug
-        + Send
-        + Sync
-        + 'static,
+    K: Cacheable + Resource<Scope = NamespaceResourceScope>,
 {
-    let orphans = cache.state_filter(|object| {
-        is_controlled_by(object, owner)
+    let mut orphans = cache.owned_by(&owner.namespace().unwrap_or_default(), &owner.name_any());
+    orphans.retain(|object| {
+        is_controlled_by(&**object, owner)
             && labels
                 .iter()
                 .all(|(key, value)| object.labels().get(key) == Some(value))
@@ -116,11 +110,7 @@ where
 mod tests {
     use http::{Method, Request, Response};
     use k8s_openapi::api::core::v1::ConfigMap;
-    use kube::{
-        client::Body,
-        core::DeserializeGuard,
-        runtime::{reflector, watcher},
-    };
+    use kube::{client::Body, core::DeserializeGuard};
     use serde_json::{Value, json};
 
     use super::*;
@@ -183,15 +173,13 @@ mod tests {
     #[tokio::test]
     async fn deletes_only_orphans_of_the_owner() {
         let ours = json!({"part-of": "main"});
-        let (cache, mut writer) = reflector::store();
-        for object in [
+        let objects = [
             config_map("wanted", "u1", &ours),
             config_map("orphan", "u1", &ours),
             config_map("of-a-predecessor", "u2", &ours),
             config_map("without-labels", "u1", &json!({})),
-        ] {
-            writer.apply_watcher_event(&watcher::Event::Apply(DeserializeGuard(Ok(object))));
-        }
+        ];
+        let cache = Cache::from_iter(objects.map(|object| DeserializeGuard(Ok(object))));
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let client = Client::new(service, "default");
         let removal = tokio::spawn(async move {

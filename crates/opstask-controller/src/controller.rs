@@ -9,10 +9,11 @@ use api::{
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use kube::runtime::{controller::Action, reflector::Store};
+use kube::runtime::controller::Action;
 use operator::{
     Context, RequestError,
     apply::ApplyError,
+    cache::Cache,
     children, finalizers,
     reconcile::{Guarded, Reconciler},
     request_error,
@@ -21,13 +22,14 @@ use service::{Reason, Retry, backoff::until};
 use tokio::sync::Mutex;
 
 use crate::{
-    dereference::{cached_tasks, live_queue, live_task, task_context},
+    dereference::{live_queue, live_task, task_context},
     handlers::Handlers,
     metrics::TaskMetrics,
     preconditions,
     queue::{blocked_by, is_recovery, is_same_queue},
     status::{intents, lifecycle, report, transition::Transition},
     task::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
+    task_cache::TaskCache,
     work::watch::{OperationWatcher, task_ref},
 };
 
@@ -75,8 +77,8 @@ impl Reason for ReconcileError {
 pub(crate) struct TaskController {
     pub(crate) context: Context,
     pub(crate) handlers: Handlers,
-    pub(crate) tasks: Store<Guarded<EtcdOpsTask>>,
-    pub(crate) members: Store<Guarded<EtcdMember>>,
+    pub(crate) tasks: TaskCache,
+    pub(crate) members: Cache<EtcdMember>,
     pub(crate) operations: OperationWatcher,
     pub(crate) metrics: TaskMetrics,
     /// Held while a task is admitted, so that two tasks of one Etcd never start at the same time.
@@ -170,7 +172,7 @@ impl TaskController {
 
     /// The task that must finish first, as far as the cache knows.
     fn blocked_by_cached(&self, task: &EtcdOpsTask) -> Option<String> {
-        let others = cached_tasks(&self.tasks, |other| is_same_queue(task, other));
+        let others = self.tasks.queue_of(task);
         blocked_by(task, others.iter().map(Arc::as_ref))
     }
 

@@ -25,7 +25,8 @@ use kube::{
     },
 };
 use operator::{
-    Context, RequestError, cache,
+    Context, RequestError,
+    cache::{self, Cache},
     children::{create, delete},
     reconcile::{Guarded, Reconciler},
     request_error,
@@ -43,7 +44,7 @@ pub(crate) type EtcdTrigger = Trigger<ObjectRef<Guarded<Etcd>>>;
 pub(crate) struct DefragmentationController {
     pub(crate) client: Client,
     pub(crate) tasks: Store<Guarded<EtcdOpsTask>>,
-    pub(crate) members: Store<Guarded<EtcdMember>>,
+    pub(crate) members: Cache<EtcdMember>,
 }
 
 #[async_trait]
@@ -111,7 +112,7 @@ impl DefragmentationController {
     }
 
     fn cached_status(&self, namespace: &str, name: &str) -> Option<EtcdMemberStatus> {
-        let member = self.members.get(&ObjectRef::new(name).within(namespace))?;
+        let member = self.members.get(namespace, name)?;
         member.0.as_ref().ok()?.status.clone()
     }
 

@@ -1,10 +1,12 @@
 //! Reads tasks and what they refer to.
 
-use std::sync::Arc;
-
 use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
-use kube::{Api, Client, ResourceExt as _, api::ListParams, runtime::reflector::Store};
-use operator::{RequestError, cache, reconcile::Guarded, request_error};
+use kube::{Api, Client, ResourceExt as _, api::ListParams};
+use operator::{
+    RequestError,
+    cache::{self, Cache},
+    request_error,
+};
 
 use crate::{status::lifecycle::belongs_to, task::TaskContext};
 
@@ -36,18 +38,10 @@ pub(crate) async fn live_queue(
     Ok(tasks.into_iter().filter_map(|task| task.0.ok()).collect())
 }
 
-/// The cached tasks that can be decoded, and that `select` returns true for.
-pub(crate) fn cached_tasks(
-    cache: &Store<Guarded<EtcdOpsTask>>,
-    select: impl Fn(&EtcdOpsTask) -> bool,
-) -> Vec<Arc<EtcdOpsTask>> {
-    cache::decoded(cache.state_filter(|task| task.0.as_ref().is_ok_and(&select)))
-}
-
 /// The task with its Etcd and the cached members of that.
 pub(crate) async fn task_context(
     client: &Client,
-    members: &Store<Guarded<EtcdMember>>,
+    members: &Cache<EtcdMember>,
     task: EtcdOpsTask,
 ) -> Result<TaskContext, RequestError> {
     let Some(name) = task.spec.etcd_name.as_ref().filter(|name| !name.is_empty()) else {

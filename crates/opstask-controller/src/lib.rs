@@ -12,6 +12,7 @@ mod preconditions;
 mod queue;
 mod status;
 mod task;
+mod task_cache;
 mod work;
 
 use std::{
@@ -30,13 +31,11 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::{
     Api, Resource as _, ResourceExt as _,
     core::PartialObjectMeta,
-    runtime::{
-        Controller, PredicateConfig, WatchStreamExt as _, predicates,
-        reflector::{ObjectRef, Store},
-    },
+    runtime::{Controller, PredicateConfig, WatchStreamExt as _, predicates, reflector::ObjectRef},
 };
 use operator::{
-    Context, cache,
+    Context,
+    cache::{self, Cache},
     reconcile::{self, Guarded},
 };
 use steward_client::{StewardClient, locator};
@@ -46,10 +45,10 @@ use crate::{
     controller::TaskController,
     copy_backups_controller::CopyBackupsController,
     defragmentation::{DefragmentationController, EtcdTrigger},
-    dereference::cached_tasks,
     handlers::Handlers,
     metrics::TaskMetrics,
     status::lifecycle,
+    task_cache::TaskCache,
     work::{
         job::TaskJobs,
         watch::{OperationWatcher, TaskRef, Trigger, task_ref},
@@ -69,7 +68,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     };
     let ((trigger, triggered), (copy_trigger, copy_triggered)) = (Trigger::new(), Trigger::new());
     let (etcd_trigger, etcd_triggered) = Trigger::new();
-    let (members, tasks) = watches(&context, trigger.clone(), copy_trigger, etcd_trigger);
+    let (members, task_cache, tasks) = watches(&context, trigger.clone(), copy_trigger, etcd_trigger);
     let etcds = defragmentation::watch(&context).reconcile_on(etcd_triggered);
     let defragmenter = DefragmentationController {
         client: context.client.clone(),
@@ -78,7 +77,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     };
     let reconciler = TaskController {
         handlers: Handlers::new(stewards.clone(), jobs),
-        tasks: tasks.store(),
+        tasks: task_cache,
         members,
         operations: OperationWatcher::new(Arc::new(stewards), trigger),
         metrics: TaskMetrics::new(&context.metrics.registry),
@@ -104,16 +103,16 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Watches tasks, their Jobs and members. Returns the cache of the members, too.
+/// Watches tasks, their Jobs and members. Returns the caches of members and tasks, too.
 fn watches(
     context: &Context,
     trigger: Trigger,
     copies: CopyTrigger,
     etcds: EtcdTrigger,
-) -> (Store<Guarded<EtcdMember>>, Controller<Guarded<EtcdOpsTask>>) {
+) -> (Cache<EtcdMember>, TaskCache, Controller<Guarded<EtcdOpsTask>>) {
     let (client, readiness) = (&context.watch_client, &context.readiness);
     let (tasks, task_changes) =
-        cache::watch::<EtcdOpsTask>(Api::all(client.clone()), cache::everything(), readiness);
+        cache::watch::<EtcdOpsTask, TaskCache>(Api::all(client.clone()), cache::everything(), readiness);
     let task_changes = task_changes
         .inspect_ok({
             let (tasks, etcds) = (tasks.clone(), etcds.clone());
@@ -134,11 +133,12 @@ fn watches(
         .predicate_filter(member_hash, PredicateConfig::default());
     let of_tasks = cache::managed_component(component::TASK_JOB);
     let (_, job_changes) =
-        cache::watch::<PartialObjectMeta<Job>>(Api::all(client.clone()), of_tasks, readiness);
-    let controller = Controller::for_stream(task_changes, tasks.clone())
+        cache::watch::<PartialObjectMeta<Job>, Cache<_>>(Api::all(client.clone()), of_tasks, readiness);
+    let cache = tasks.clone();
+    let controller = Controller::for_stream(task_changes, tasks.store.clone())
         .watches_stream(member_changes, move |member| running_tasks(&tasks, &member))
         .owns_stream(job_changes);
-    (members, controller)
+    (members, cache, controller)
 }
 
 /// Keeps what tasks wait for: who owns the backups, whether members start and serve, and their sizes.
@@ -183,9 +183,9 @@ fn member_hash(member: &Guarded<EtcdMember>) -> Option<u64> {
 }
 
 /// The end of a task triggers a reconcile of the one that can start next, and a recovery triggers those that it ends.
-fn trigger_others(tasks: &Store<Guarded<EtcdOpsTask>>, trigger: &Trigger, task: &Guarded<EtcdOpsTask>) {
+fn trigger_others(tasks: &TaskCache, trigger: &Trigger, task: &Guarded<EtcdOpsTask>) {
     let Ok(task) = &task.0 else { return };
-    let in_queue = || cached_tasks(tasks, |other| queue::is_same_queue(task, other));
+    let in_queue = || tasks.queue_of(task);
     if lifecycle::ended_at(task).is_some() {
         if let Some(next) = queue::next(in_queue().iter().map(Arc::as_ref)) {
             trigger.reconcile(task_ref(next));
@@ -201,11 +201,12 @@ fn trigger_others(tasks: &Store<Guarded<EtcdOpsTask>>, trigger: &Trigger, task: 
 }
 
 /// The running tasks of the Etcd that has this member.
-fn running_tasks(tasks: &Store<Guarded<EtcdOpsTask>>, member: &Guarded<EtcdMember>) -> Vec<TaskRef> {
-    let running = cached_tasks(tasks, |task| {
-        lifecycle::is_running(task)
-            && task.metadata.namespace == member.meta().namespace
-            && task.spec.etcd_name.as_ref() == member.labels().get(labels::OWNED_BY)
-    });
+fn running_tasks(tasks: &TaskCache, member: &Guarded<EtcdMember>) -> Vec<TaskRef> {
+    let (Some(namespace), Some(etcd)) = (&member.meta().namespace, member.labels().get(labels::OWNED_BY))
+    else {
+        return Vec::new();
+    };
+    let mut running = tasks.queue(namespace, etcd);
+    running.retain(|task| lifecycle::is_running(task));
     running.iter().map(|task| task_ref(task)).collect()
 }

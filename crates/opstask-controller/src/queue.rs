@@ -8,12 +8,14 @@ use crate::status::lifecycle::{has_finalizer, is_finished, is_running, state};
 
 /// Whether two tasks copy to the same place, or else are of the same Etcd. A copy may wait for a snapshot of its Etcd.
 pub(crate) fn is_same_queue(task: &EtcdOpsTask, other: &EtcdOpsTask) -> bool {
-    let queue = |task: &EtcdOpsTask| {
-        let target = || store_location(&task.spec.config.etcd_copy_backups.as_ref()?.target_store, None);
-        target().or_else(|| task.spec.etcd_name.clone())
-    };
     task.metadata.namespace == other.metadata.namespace
-        && queue(task).is_some_and(|own| Some(own) == queue(other))
+        && name(task).is_some_and(|own| Some(own) == name(other))
+}
+
+/// The name of a task's queue in its namespace: the target of a copy, or else the Etcd.
+pub(crate) fn name(task: &EtcdOpsTask) -> Option<String> {
+    let target = || store_location(&task.spec.config.etcd_copy_backups.as_ref()?.target_store, None);
+    target().or_else(|| task.spec.etcd_name.clone())
 }
 
 pub(crate) fn is_recovery(task: &EtcdOpsTask) -> bool {

@@ -1,9 +1,9 @@
 //! The caches of the objects that this controller manages. Watches keep them up to date.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    labels, member_record, names,
+    member_record, names,
     v1alpha1::{Etcd, EtcdMember},
 };
 use k8s_openapi::api::{
@@ -13,12 +13,9 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
     rbac::v1::{Role, RoleBinding},
 };
-use kube::{
-    Resource, ResourceExt as _,
-    runtime::reflector::{ObjectRef, Store},
-};
+use kube::ResourceExt as _;
 use operator::{
-    cache::{decoded, members_of, records_of},
+    cache::{Cache, Storage as _, decoded, members_of, record_leases_of, records_of},
     children::is_controlled_by,
     reconcile::Guarded,
 };
@@ -28,15 +25,15 @@ use super::recent_secrets::RecentSecrets;
 /// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
 pub(crate) struct Caches {
-    pub(crate) service_accounts: Store<Guarded<ServiceAccount>>,
-    pub(crate) roles: Store<Guarded<Role>>,
-    pub(crate) role_bindings: Store<Guarded<RoleBinding>>,
-    pub(crate) config_maps: Store<Guarded<ConfigMap>>,
-    pub(crate) services: Store<Guarded<Service>>,
-    pub(crate) disruption_budgets: Store<Guarded<PodDisruptionBudget>>,
-    pub(crate) leases: Store<Guarded<Lease>>,
-    pub(crate) members: Store<Guarded<EtcdMember>>,
-    pub(crate) stateful_sets: Store<Guarded<StatefulSet>>,
+    pub(crate) service_accounts: Cache<ServiceAccount>,
+    pub(crate) roles: Cache<Role>,
+    pub(crate) role_bindings: Cache<RoleBinding>,
+    pub(crate) config_maps: Cache<ConfigMap>,
+    pub(crate) services: Cache<Service>,
+    pub(crate) disruption_budgets: Cache<PodDisruptionBudget>,
+    pub(crate) leases: Cache<Lease>,
+    pub(crate) members: Cache<EtcdMember>,
+    pub(crate) stateful_sets: Cache<StatefulSet>,
     pub(crate) recent_secrets: RecentSecrets,
 }
 
@@ -44,14 +41,6 @@ impl std::fmt::Debug for Caches {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Caches").finish_non_exhaustive()
     }
-}
-
-/// The cached object of a name.
-pub(crate) fn cached<K>(store: &Store<Guarded<K>>, namespace: &str, name: &str) -> Option<Arc<Guarded<K>>>
-where
-    K: Resource<DynamicType = ()> + Clone + 'static,
-{
-    store.get(&ObjectRef::new(name).within(namespace))
 }
 
 impl Caches {
@@ -64,16 +53,27 @@ impl Caches {
 
     /// The record of one member, from its EtcdMember or its Lease.
     pub(crate) fn member(&self, namespace: &str, name: &str) -> Option<Arc<Guarded<EtcdMember>>> {
-        let lease = cached(&self.leases, namespace, name);
+        let lease = self.leases.get(namespace, name);
         let lease = lease.as_deref().and_then(|lease| lease.0.as_ref().ok());
-        member_record::choose(cached(&self.members, namespace, name), lease)
+        member_record::choose(self.members.get(namespace, name), lease)
     }
 
-    /// What the members of all Etcds have recorded.
-    pub(crate) fn all_members(&self) -> Vec<Arc<Guarded<EtcdMember>>> {
-        let leases = self.leases.state();
-        let leases = leases.iter().filter_map(|lease| lease.0.as_ref().ok());
-        member_record::merge(self.members.state(), leases)
+    /// What the members of all Etcds have recorded. One record is decoded at a time.
+    pub(crate) fn all_members(&self) -> impl Iterator<Item = Arc<Guarded<EtcdMember>>> {
+        let members = self
+            .members
+            .references()
+            .into_iter()
+            .map(|member| (member.namespace, member.name));
+        let leases = self
+            .leases
+            .references()
+            .into_iter()
+            .map(|lease| (lease.namespace, lease.name));
+        let names: BTreeSet<_> = members.chain(leases).collect();
+        names
+            .into_iter()
+            .filter_map(|(namespace, name)| self.member(&namespace?, &name))
     }
 
     /// All EtcdMembers that are labeled as this Etcd's, those that can't be decoded included.
@@ -87,12 +87,11 @@ impl Caches {
 
     /// The Leases in which members of this Etcd report, or are to.
     pub(crate) fn record_leases_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<Lease>>> {
-        let (namespace, name) = (etcd.namespace(), etcd.name_any());
-        self.leases.state_filter(|lease| {
-            lease.labels().get(labels::PART_OF) == Some(&name)
-                && lease.namespace() == namespace
-                && lease.0.as_ref().is_ok_and(member_record::is_record)
-        })
+        record_leases_of(
+            &self.leases,
+            &etcd.namespace().unwrap_or_default(),
+            &etcd.name_any(),
+        )
     }
 
     /// Members that have formed a cluster, which new members must join. Members of an earlier Etcd of this
@@ -111,7 +110,7 @@ impl Caches {
     /// The StatefulSet of the members.
     pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
-        let set = cached(&self.stateful_sets, &namespace, &names::stateful_set(&name))?;
+        let set = self.stateful_sets.get(&namespace, &names::stateful_set(&name))?;
         let set = set.0.as_ref().ok()?;
         is_controlled_by(set, etcd).then(|| set.clone())
     }
@@ -119,7 +118,7 @@ impl Caches {
     /// The configuration that was last applied for this Etcd.
     pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
         let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
-        let config = cached(&self.config_maps, &namespace, &names::config_map(&name))?;
+        let config = self.config_maps.get(&namespace, &names::config_map(&name))?;
         let config = config.0.as_ref().ok()?;
         is_controlled_by(config, etcd).then(|| config.clone())
     }

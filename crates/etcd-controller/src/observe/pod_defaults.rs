@@ -9,10 +9,7 @@ use operator::{
     children::{controller_of, is_controlled_by},
 };
 
-use super::{
-    caches::{Caches, cached},
-    stateful_set::replicas,
-};
+use super::{caches::Caches, stateful_set::replicas};
 use crate::cluster::{PodDefaults, ValidatedCluster};
 
 pub(crate) async fn pod_defaults(
@@ -23,8 +20,8 @@ pub(crate) async fn pod_defaults(
 ) -> Result<PodDefaults, RequestError> {
     let (namespace, name) = (&cluster.namespace, &cluster.name);
     // Either object may be missing: the StatefulSet is created again for larger volumes.
-    let set = cached(&caches.stateful_sets, namespace, &names::stateful_set(name));
-    let config = cached(&caches.config_maps, namespace, &names::config_map(name));
+    let set = caches.stateful_sets.get(namespace, &names::stateful_set(name));
+    let config = caches.config_maps.get(namespace, &names::config_map(name));
     let recorded = set
         .and_then(|set| recorded_on(&*set, etcd))
         .or_else(|| recorded_on(&*config?, etcd));

@@ -37,7 +37,7 @@ use crate::{
     cluster::{ClientEndpoints, Plan, ValidatedCluster},
     context::StepContext,
     error::{ReconcileError, ValidateError},
-    observe::{caches::cached, stateful_set::replicas},
+    observe::stateful_set::replicas,
     operation::is_observed,
     progress::Progress,
 };
@@ -186,10 +186,10 @@ async fn delete_records(
     name: &str,
 ) -> Result<(), RequestError> {
     let client = ctx.client();
-    if let Some(lease) = cached(&ctx.caches.leases, &cluster.namespace, name) {
+    if let Some(lease) = ctx.caches.leases.get(&cluster.namespace, name) {
         delete(client, &*lease).await?;
     }
-    if let Some(member) = cached(&ctx.caches.members, &cluster.namespace, name) {
+    if let Some(member) = ctx.caches.members.get(&cluster.namespace, name) {
         delete(client, &*member).await?;
     }
     Ok(())

@@ -8,15 +8,8 @@ use std::{
 
 use api::labels;
 use http::{Method, Request, Response, header};
-use kube::{
-    Client, Resource,
-    client::Body,
-    runtime::{
-        reflector::{self, Store},
-        watcher::Event,
-    },
-};
-use operator::reconcile::Guarded;
+use kube::{Client, Resource, client::Body};
+use operator::cache::{Cache, Cacheable};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -109,27 +102,19 @@ impl Server {
     }
 
     /// Holds only objects with Druid's label, as the controller's caches do.
-    fn cache<K>(&self) -> Store<Guarded<K>>
-    where
-        K: Resource<DynamicType = ()> + DeserializeOwned + Clone + 'static,
-    {
-        let (store, mut writer) = reflector::store();
-        writer.apply_watcher_event(&Event::Init);
-        let folder = format!("{}/", K::url_path(&(), Some("ns")));
-        for (_, object) in self
-            .objects
-            .lock()
-            .unwrap()
+    fn cache<K: Cacheable>(&self) -> Cache<K> {
+        let (folder, objects) = (
+            format!("{}/", K::url_path(&(), Some("ns"))),
+            self.objects.lock().unwrap(),
+        );
+        objects
             .iter()
             .filter(|(path, _)| path.starts_with(&folder))
-        {
-            if object["metadata"]["labels"][labels::MANAGED_BY] == labels::MANAGED_BY_VALUE {
-                writer
-                    .apply_watcher_event(&Event::InitApply(serde_json::from_value(object.clone()).unwrap()));
-            }
-        }
-        writer.apply_watcher_event(&Event::InitDone);
-        store
+            .filter(|(_, object)| {
+                object["metadata"]["labels"][labels::MANAGED_BY] == labels::MANAGED_BY_VALUE
+            })
+            .map(|(_, object)| serde_json::from_value(object.clone()).unwrap())
+            .collect()
     }
 
     async fn answer(&self, request: Request<Body>) -> Response<Body> {

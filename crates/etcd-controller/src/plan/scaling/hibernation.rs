@@ -21,7 +21,6 @@ use steward_proto::v1::HoldAction;
 use self::hold::{Hold, change_hold};
 use crate::{
     context::StepContext,
-    observe::caches::cached,
     plan::snapshot::{
         Purpose, attempts::SnapshotAttempts, require_snapshot, required_store, while_snapshot_runs,
     },
@@ -95,7 +94,10 @@ pub(in crate::plan) async fn take_back(ctx: StepContext<'_>, etcd: &Etcd) -> Res
 /// Whether the client Service leads to the members; `None` if there is none.
 fn selects_pods(ctx: StepContext<'_>, etcd: &Etcd) -> Option<bool> {
     let (namespace, name) = (etcd.namespace()?, etcd.name_any());
-    let service = cached(&ctx.caches.services, &namespace, &names::client_service(&name))?;
+    let service = ctx
+        .caches
+        .services
+        .get(&namespace, &names::client_service(&name))?;
     let selector = service.0.as_ref().ok()?.spec.as_ref()?.selector.as_ref()?;
     Some(*selector == of_member_pods(&name))
 }

@@ -16,11 +16,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{DruidCa, secret::progress};
-use crate::{
-    error::CertificateError,
-    observe::caches::{Caches, cached},
-    pki::ca_set::CaSet,
-};
+use crate::{error::CertificateError, observe::caches::Caches, pki::ca_set::CaSet};
 
 /// The controllers' certificates are checked this often. They are renewed four months before they expire.
 const RENEWAL_INTERVAL: Duration = Duration::from_hours(6);
@@ -108,8 +104,7 @@ impl CaReplacement {
 /// The stewards that haven't loaded the current CAs. A steward that has never reported loads them when it starts.
 fn missing(caches: &Caches, cas: &CaSet, now: Timestamp) -> Vec<String> {
     let hash = certificates_hash([cas.trusted()]);
-    let members = caches.all_members();
-    let missing = members.iter().filter(|member| {
+    let missing = caches.all_members().filter(|member| {
         let has_loaded = match &member.0 {
             Ok(member) => member
                 .status
@@ -133,12 +128,12 @@ fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> boo
         .get(OWNED_BY)
         .map(String::as_str)
         .unwrap_or_default();
-    let set = cached(&caches.stateful_sets, &namespace, etcd);
+    let set = caches.stateful_sets.get(&namespace, etcd);
     let hibernates = set.is_some_and(|set| {
         let spec = set.0.as_ref().ok().and_then(|set| set.spec.as_ref());
         spec.is_some_and(|spec| spec.replicas == Some(0))
     });
-    let lease = cached(&caches.leases, &namespace, &member.name_any());
+    let lease = caches.leases.get(&namespace, &member.name_any());
     let heartbeat = lease.and_then(|lease| lease.0.as_ref().ok()?.spec.as_ref()?.renew_time.clone());
     let created = member.creation_timestamp().map(|time| time.0);
     let last_sign = heartbeat.map(|time| time.0).or(created);
