@@ -75,7 +75,7 @@ impl Rollout {
             let pause = match self.check(config, &mut without_vote_since).await {
                 Ok(pause) => pause,
                 Err(error) => {
-                    self.report_waiting(&error.to_string());
+                    self.report_waiting(&service::error_chain(&error));
                     POLL_INTERVAL
                 }
             };

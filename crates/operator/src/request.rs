@@ -23,3 +23,18 @@ impl Reason for RequestError {
         "ApiServer"
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_reported_without_its_debug_form() {
+        let status = serde_json::json!({"code": 403, "reason": "Forbidden", "message": "exceeded quota"});
+        let error = request_error("create a pod")(kube::Error::Api(serde_json::from_value(status).unwrap()));
+        assert_eq!(
+            service::error_chain(&error),
+            "create a pod: ApiError: exceeded quota: Forbidden"
+        );
+    }
+}

@@ -25,12 +25,13 @@ pub enum Retry {
 }
 
 /// The messages of an error and of its sources in one line, without sources that are part of the message
-/// before.
+/// before, and without the debug form of a source, which kube adds to each refusal of the API server.
 pub fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(error) = source {
         let message = error.to_string();
+        text = text.replace(&format!(" ({error:?})"), "");
         if !text.contains(&message) {
             text = format!("{text}: {message}");
         }
