@@ -1,10 +1,11 @@
 //! etcd as the launcher's child process.
 
 use std::{
-    io,
+    io::{self, BufReader},
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::ExitStatus,
+    thread,
     time::Duration,
 };
 
@@ -14,11 +15,18 @@ use nix::{
 };
 use tokio::{
     process::{Child, Command},
+    sync::oneshot,
     time::timeout,
 };
 use tracing::{error, info, warn};
 
-use crate::exit_record::{ExitRecord, ExitState};
+use crate::{
+    etcd_log,
+    exit_record::{ExitRecord, ExitState},
+};
+
+/// How long to wait for the end of the log after etcd has ended. Another process may have inherited the pipe.
+const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running etcd.
 #[derive(Debug)]
@@ -28,6 +36,8 @@ pub(crate) struct Etcd {
     /// Hash of the configuration that it runs with.
     pub(crate) config_hash: String,
     volume: PathBuf,
+    /// Gets etcd's fatal error when its log has ended.
+    log_end: oneshot::Receiver<Option<String>>,
 }
 
 impl Etcd {
@@ -35,7 +45,14 @@ impl Etcd {
     /// as unclean.
     pub(crate) fn start(binary: &Path, config: &Path, config_hash: &str, volume: &Path) -> io::Result<Self> {
         ExitRecord::write_running(volume)?;
-        let child = Command::new(binary).arg("--config-file").arg(config).spawn()?;
+        let (log, stderr) = io::pipe()?;
+        let child = Command::new(binary)
+            .arg("--config-file")
+            .arg(config)
+            .stderr(stderr)
+            .spawn()?;
+        let (end_log, log_end) = oneshot::channel();
+        thread::spawn(move || end_log.send(etcd_log::forward(BufReader::new(log), io::stderr())));
         let pid = child
             .id()
             .and_then(|pid| i32::try_from(pid).ok())
@@ -46,6 +63,7 @@ impl Etcd {
             pid: Pid::from_raw(pid),
             config_hash: config_hash.to_owned(),
             volume: volume.to_owned(),
+            log_end,
         })
     }
 
@@ -81,6 +99,11 @@ impl Etcd {
             let status = self.child.wait().await?;
             Ok(self.record(status, false))
         }
+    }
+
+    /// Waits until the log of an etcd that has ended is passed on. Returns the error with which etcd has ended.
+    pub(crate) async fn finish_log(self) -> Option<String> {
+        timeout(LOG_TIMEOUT, self.log_end).await.ok()?.ok()?
     }
 
     fn record(&self, status: ExitStatus, requested: bool) -> ExitRecord {

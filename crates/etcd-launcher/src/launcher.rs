@@ -170,7 +170,7 @@ impl Launcher {
                 () = sleep(RECONNECT_INTERVAL) => {}
                 ended = etcd.ended() => {
                     ended?;
-                    self.etcd_ended();
+                    self.etcd_ended().await;
                 }
             }
         }
@@ -225,8 +225,7 @@ impl Launcher {
             let report = tokio::select! {
                 record = ended => {
                     let record = record?;
-                    self.etcd_ended();
-                    Some(exited(&record))
+                    Some(exited(&record, self.etcd_ended().await))
                 }
                 command = commands.message() => match command {
                     Ok(Some(RunResponse { command: Some(command) })) => self.execute(command).await?,
@@ -248,7 +247,7 @@ impl Launcher {
             Command::Start(start) => self.start(&start.config, &start.config_hash).map(Some),
             Command::Stop(stop) => {
                 info!(reason = stop.reason, "stopping etcd");
-                Ok(self.stop().await?.map(|record| exited(&record)))
+                Ok(self.stop().await?.map(|record| exited(&record, None)))
             }
         }
     }
@@ -281,13 +280,14 @@ impl Launcher {
             .stop(Duration::from_secs(self.args.grace))
             .await
             .context("stop etcd")?;
-        self.etcd_ended();
+        self.etcd_ended().await;
         Ok(Some(record))
     }
 
-    fn etcd_ended(&mut self) {
-        self.etcd = None;
+    /// Returns the error with which etcd has ended.
+    async fn etcd_ended(&mut self) -> Option<String> {
         self.running.send_replace(false);
+        self.etcd.take()?.finish_log().await
     }
 }
 
@@ -295,8 +295,9 @@ fn event(event: Event) -> RunRequest {
     RunRequest { event: Some(event) }
 }
 
-fn exited(record: &ExitRecord) -> Event {
+fn exited(record: &ExitRecord, error: Option<String>) -> Event {
     Event::Exited(Exited {
+        error: error.unwrap_or_default(),
         exit_code: record.exit_code.unwrap_or_default(),
         signal: record.signal.unwrap_or_default(),
         clean: record.is_clean(),

@@ -24,6 +24,8 @@ use crate::{
 /// The exit code of a Go program that panics. etcd exits with 1 for errors such as an invalid option or a
 /// full disk.
 const PANIC_EXIT_CODE: i32 = 2;
+/// How much of etcd's last error is published.
+const MAX_ERROR_CHARS: usize = 400;
 
 /// Serves one launcher. When it connects again, the new session replaces the old one.
 #[derive(Debug, Clone)]
@@ -167,10 +169,18 @@ fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -
     } else {
         ""
     };
+    let cause = match last.error.as_str() {
+        "" => "see its log".to_owned(),
+        error => error
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_ERROR_CHARS)
+            .collect(),
+    };
     let crashes = state.crashes;
     (crashes > 1).then(|| {
         format!(
-            "etcd has ended soon after its start {crashes} times, the last time with {how}: see its log; \
+            "etcd has ended soon after its start {crashes} times, the last time with {how}: {cause}; \
              started again after {backoff:?}{hint}"
         )
     })

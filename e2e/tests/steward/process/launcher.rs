@@ -109,7 +109,7 @@ async fn launch_a_crash_loop_backs_off_and_is_reported() -> anyhow::Result<()> {
         ensure!(log.contains("exit_code=1"), "the exit code isn't logged: {log}");
         let (reason, message) = rig.members[0].condition("Ready").await?;
         ensure!(
-            reason == "NotServing" && message.contains("exit code 1"),
+            reason == "NotServing" && message.contains("exit code 1") && message.contains("nonsense"),
             "{reason}: {message}"
         );
         // Each start replaces it.
