@@ -1,6 +1,7 @@
 //! Options of etcd that the spec sets by their name in etcd's configuration file. etcd ignores options of that file
 //! that it doesn't know, so they are checked here.
 
+mod rules;
 mod table;
 
 use api::{
@@ -9,7 +10,7 @@ use api::{
 };
 use serde_json::Value;
 
-pub use self::table::OPTIONS;
+pub use self::{rules::check, table::OPTIONS};
 use crate::etcd_version::EtcdVersion;
 
 /// What values an option takes. The configuration file has durations in nanoseconds.
@@ -49,6 +50,8 @@ pub enum OptionError {
         /// The option that has taken its place.
         instead: Option<&'static str>,
     },
+    #[error("etcd wouldn't start, because the option {0}")]
+    Refused(String),
     #[error("{value:?} is not {expected}")]
     Value { value: String, expected: &'static str },
 }

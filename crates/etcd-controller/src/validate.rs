@@ -136,7 +136,10 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
             }),
         },
     );
-    converted.collect()
+    let options = converted.collect::<Result<_, _>>()?;
+    extra_options::check(&options, version)
+        .map_err(|(name, source)| ValidateError::Option { name, source })?;
+    Ok(options)
 }
 
 fn steward_options(etcd: &Etcd) -> StewardOptions {
