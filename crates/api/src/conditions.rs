@@ -8,8 +8,14 @@ pub mod ready {
     pub const TYPE: &str = "Ready";
     /// True: a majority of the members serves.
     pub const QUORATE: &str = "Quorate";
-    /// False: fewer members serve than a majority.
+    /// False: the cluster had a quorum, and fewer members serve than a majority.
     pub const QUORUM_LOST: &str = "QuorumLost";
+    /// False: the cluster forms or wakes up, and no fault is known.
+    pub const STARTING: &str = "Starting";
+    /// False: the Etcd is about to hibernate, or is being deleted.
+    pub const STOPPING: &str = "Stopping";
+    /// False: members may serve, but no pod is ready, so the client Service leads to none.
+    pub const NO_ENDPOINTS: &str = "NoEndpoints";
     /// Unknown: no member has reported yet.
     pub const NO_MEMBERS: &str = "NoMembersInStatus";
     /// Unknown: what the members last reported is too old to judge by.
@@ -17,6 +23,42 @@ pub mod ready {
     /// False: members serve clients with TLS where the spec wants none, or the other way round, and can't
     /// follow.
     pub const CLIENT_TLS_MISMATCH: &str = "ClientTLSMismatch";
+}
+
+/// Codes in `lastErrors` of an Etcd for what keeps a member from serving. `Ready` may have them as its reason.
+pub mod member_fault {
+    pub const POD_NOT_CREATED: &str = "PodNotCreated";
+    pub const VOLUME_NOT_BOUND: &str = "VolumeNotBound";
+    pub const UNSCHEDULABLE: &str = "Unschedulable";
+    pub const IMAGE_NOT_PULLED: &str = "ImageNotPulled";
+    pub const POD_NOT_STARTED: &str = "PodNotStarted";
+    pub const CONTAINER_FAILING: &str = "ContainerFailing";
+    pub const NODE_NOT_READY: &str = "NodeNotReady";
+    pub const POD_NOT_TERMINATED: &str = "PodNotTerminated";
+    pub const ETCD_FAILING: &str = "EtcdFailing";
+    pub const MEMBER_NOT_SERVING: &str = "MemberNotServing";
+
+    pub const ALL: [&str; 10] = [
+        POD_NOT_CREATED,
+        VOLUME_NOT_BOUND,
+        UNSCHEDULABLE,
+        IMAGE_NOT_PULLED,
+        POD_NOT_STARTED,
+        CONTAINER_FAILING,
+        NODE_NOT_READY,
+        POD_NOT_TERMINATED,
+        ETCD_FAILING,
+        MEMBER_NOT_SERVING,
+    ];
+}
+
+/// `MembersSpread` of an Etcd: the quorum survives the loss of any node. Absent for a single member.
+pub mod members_spread {
+    pub const TYPE: &str = "MembersSpread";
+    pub const SPREAD: &str = "SpreadOverNodes";
+    pub const MAJORITY_ON_ONE_NODE: &str = "MajorityOnOneNode";
+    /// Unknown: it depends on pods that have no node yet.
+    pub const NOT_SCHEDULED: &str = "PodsNotScheduled";
 }
 
 /// `AllMembersReady` of an Etcd: every wanted member is there and serves.
@@ -64,6 +106,12 @@ pub mod data_volumes_ready {
     pub const CLAIM_NOT_FOUND: &str = "VolumeClaimNotFound";
     /// False: a claim isn't bound to a volume yet.
     pub const PENDING: &str = "VolumePending";
+    /// True: a claim requests another size or storage class than the spec.
+    pub const DIFFERENT: &str = "VolumesDifferFromSpec";
+    /// True: a file system only grows when its pod is replaced, which the etcd-controller does next.
+    pub const RESTART_REQUIRED: &str = "VolumeResizeNeedsRestart";
+    /// False: the storage has neither enlarged a volume nor reported an error.
+    pub const RESIZE_STALLED: &str = "VolumeResizeStalled";
     pub const RESIZE_FAILED: &str = "VolumeResizeFailed";
     /// False: somebody has deleted a claim, and only its pod keeps the volume.
     pub const TERMINATING: &str = "VolumeTerminating";

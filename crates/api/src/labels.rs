@@ -40,6 +40,7 @@ pub mod component {
     pub const ROLE: &str = "etcd-role";
     pub const ROLE_BINDING: &str = "etcd-role-binding";
     pub const SERVICE_ACCOUNT: &str = "etcd-service-account";
+    pub const PREFLIGHT: &str = "etcd-preflight";
     pub const STATEFUL_SET: &str = "etcd-statefulset";
     pub const COMPACTION_JOB: &str = "etcd-snapshot-compaction-job";
     pub const RETENTION_JOB: &str = "etcd-retention-job";
@@ -98,6 +99,8 @@ pub mod annotation {
     pub const POD_REPLACED_AT: &str = "druid.gardener.cloud/pod-replaced-at";
     /// On an EtcdMember: since when its volume is known to be lost, in RFC 3339. It stays until the member serves again.
     pub const VOLUME_LOST_SINCE: &str = "druid.gardener.cloud/volume-lost-since";
+    /// On a member's claim: when the etcd-controller last changed the requested size, in RFC 3339.
+    pub const RESIZED_AT: &str = "druid.gardener.cloud/resized-at";
     /// On a member's pod: when its ConfigMap or one of Druid's Secrets last changed, in RFC 3339. Writing it makes the
     /// kubelet update the mounted files at once.
     pub const MOUNTS_CHANGED_AT: &str = "druid.gardener.cloud/mounts-changed-at";

@@ -67,6 +67,11 @@ pub fn delta_snapshot_lease(etcd: &str) -> String {
     format!("{etcd}-delta-snap")
 }
 
+/// The short-lived pod that tries a new pod template before an only member is stopped for it.
+pub fn preflight_pod(etcd: &str) -> String {
+    format!("{etcd}-preflight")
+}
+
 pub fn client_service(etcd: &str) -> String {
     format!("{etcd}-client")
 }

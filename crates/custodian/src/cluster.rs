@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     coordination::v1::Lease,
-    core::v1::{PersistentVolumeClaim, Pod, PodStatus, PodTemplateSpec},
+    core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodSpec, PodStatus, PodTemplateSpec},
 };
 use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
@@ -54,6 +54,29 @@ pub struct ObservedMember {
     pub heartbeat: Option<Timestamp>,
     pub pod: Option<Arc<Pod>>,
     pub claim: Option<Arc<PersistentVolumeClaim>>,
+}
+
+impl ObservedMember {
+    /// Whether a condition of the pod is true; `None` without the pod or the condition.
+    pub(crate) fn pod_condition(&self, type_: &str) -> Option<bool> {
+        let mut conditions = self.pod.as_ref()?.status.as_ref()?.conditions.iter().flatten();
+        Some(conditions.find(|condition| condition.type_ == type_)?.status == "True")
+    }
+
+    /// Whether the kubelet sees etcd complete linearizable reads, whatever the steward does.
+    pub(crate) fn passes_probe(&self) -> bool {
+        // Kubernetes marks the pods of a lost node as not ready, but not their containers.
+        let is_node_lost = self.pod_condition("ContainersReady") > self.pod_condition("Ready");
+        let containers = self
+            .pod
+            .as_ref()
+            .and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
+        !is_node_lost
+            && containers
+                .into_iter()
+                .flatten()
+                .any(|container| container.name == "etcd" && container.ready)
+    }
 }
 
 impl Caches {
@@ -135,17 +158,45 @@ impl ObservedCluster {
 
     /// Why the etcd-controller couldn't do everything for this Etcd.
     pub fn reconcile_error(&self) -> Option<&LastError> {
-        self.etcd.status.as_ref()?.last_errors.first()
+        self.errors().find(|error| !error.is_member_fault())
+    }
+
+    /// What keeps members from serving, as the etcd-controller has found it. Causes come before their consequences.
+    pub fn member_fault(&self) -> Option<&LastError> {
+        self.errors().find(|error| error.is_member_fault())
+    }
+
+    fn errors(&self) -> impl Iterator<Item = &LastError> {
+        self.etcd.status.iter().flat_map(|status| &status.last_errors)
     }
 }
 
 /// Removes what the custodian doesn't read. A pod takes over 50 KB, because each of its volumes takes 3 KB.
 pub(crate) fn trim_pod(pod: &mut Pod) {
     pod.metadata.annotations = None;
-    pod.spec = None;
+    pod.metadata.owner_references = None;
+    pod.spec = pod.spec.take().map(|spec| PodSpec {
+        node_name: spec.node_name,
+        ..PodSpec::default()
+    });
     if let Some(status) = pod.status.take() {
+        let mut conditions = status.conditions.unwrap_or_default();
+        conditions.retain(|condition| matches!(condition.type_.as_str(), "Ready" | "ContainersReady"));
+        conditions.shrink_to_fit();
+        let etcd = status
+            .container_statuses
+            .into_iter()
+            .flatten()
+            .find(|container| container.name == "etcd");
         pod.status = Some(PodStatus {
-            conditions: status.conditions,
+            conditions: Some(conditions),
+            container_statuses: etcd.map(|ContainerStatus { name, ready, .. }| {
+                vec![ContainerStatus {
+                    name,
+                    ready,
+                    ..ContainerStatus::default()
+                }]
+            }),
             ..PodStatus::default()
         });
     }

@@ -1,25 +1,39 @@
 //! `DataVolumesReady`: whether each member has its own volume, by its claim and by what its steward has found. Pure.
 
+use std::time::Duration;
+
 use api::{
     conditions::{data_volumes_ready as reason, member as member_condition},
     labels::annotation,
     quantity,
-    v1alpha1::{Condition, ConditionStatus},
+    v1alpha1::{Condition, ConditionStatus, EtcdSpec},
 };
+use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition},
     apimachinery::pkg::api::resource::Quantity,
 };
 use kube::ResourceExt as _;
 
-use crate::{cluster::ObservedCluster, member::AssessedMember};
+use crate::{
+    cluster::ObservedCluster,
+    member::{AssessedMember, saturating_add},
+};
+
+/// How long the storage may take to enlarge a volume.
+const RESIZE_TIME: Duration = Duration::from_mins(5);
+/// How long the kubelet may take to enlarge a mounted file system. It tries with each sync of the pod.
+const ONLINE_RESIZE_TIME: Duration = Duration::from_mins(3);
 
 /// Something to report about a volume. The variants are in the order of their urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Finding {
+    Different,
     Resizing,
+    RestartRequired,
     ClaimNotFound,
     Pending,
+    ResizeStalled,
     ResizeFailed,
     Terminating,
     Wrong,
@@ -29,7 +43,10 @@ enum Finding {
 impl Finding {
     fn reason(self) -> &'static str {
         match self {
+            Self::Different => reason::DIFFERENT,
             Self::Resizing => reason::RESIZING,
+            Self::RestartRequired => reason::RESTART_REQUIRED,
+            Self::ResizeStalled => reason::RESIZE_STALLED,
             Self::ClaimNotFound => reason::CLAIM_NOT_FOUND,
             Self::Pending => reason::PENDING,
             Self::ResizeFailed => reason::RESIZE_FAILED,
@@ -41,7 +58,7 @@ impl Finding {
 
     fn status(self) -> ConditionStatus {
         match self {
-            Self::Resizing => ConditionStatus::True,
+            Self::Different | Self::Resizing | Self::RestartRequired => ConditionStatus::True,
             Self::ClaimNotFound => ConditionStatus::Unknown,
             _ => ConditionStatus::False,
         }
@@ -49,7 +66,11 @@ impl Finding {
 }
 
 /// Has the most urgent reason, and names all members whose volumes need attention.
-pub(crate) fn data_volumes_ready(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Condition {
+pub(crate) fn data_volumes_ready(
+    cluster: &ObservedCluster,
+    members: &[AssessedMember<'_>],
+    now: Timestamp,
+) -> Condition {
     let wanted = cluster.wanted_members();
     let findings: Vec<_> = cluster
         .members
@@ -58,7 +79,7 @@ pub(crate) fn data_volumes_ready(cluster: &ObservedCluster, members: &[AssessedM
         .filter_map(|observed| {
             let assessed = members.iter().find(|member| member.name() == observed.name);
             let (finding, detail) = assessed.and_then(reported).or_else(|| match &observed.claim {
-                Some(claim) => assess(claim),
+                Some(claim) => assess(claim, now).or_else(|| difference(claim, &cluster.etcd.spec)),
                 None => Some((
                     Finding::ClaimNotFound,
                     "it has no PersistentVolumeClaim with the labels of the Etcd".to_owned(),
@@ -91,7 +112,7 @@ fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
     (!member.is_ready()).then(|| (Finding::Lost, format!("its volume has been lost since {since}")))
 }
 
-fn assess(claim: &PersistentVolumeClaim) -> Option<(Finding, String)> {
+fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, String)> {
     let name = claim.name_any();
     let status = claim.status.as_ref();
     let phase = status.and_then(|status| status.phase.as_deref());
@@ -122,9 +143,74 @@ fn assess(claim: &PersistentVolumeClaim) -> Option<(Finding, String)> {
                 Finding::ResizeFailed,
                 format!("{detail}: {}", error.message.as_deref().unwrap_or(&error.type_)),
             ),
-            None => (Finding::Resizing, detail),
+            None => match resize_deadline(claim).filter(|(deadline, _)| *deadline <= now) {
+                None => (Finding::Resizing, detail),
+                Some((_, finding @ Finding::RestartRequired)) => (finding, format!("{detail}, and its file system grows when the pod is replaced")),
+                Some((_, finding)) => (finding, format!(
+                    "{detail}, and doesn't grow: see its Events, and take storageCapacity back, or hibernate the Etcd \
+                     if the storage only enlarges detached volumes"
+                )),
+            },
         }
     })
+}
+
+/// When a resize that makes no progress is reported, and as what.
+fn resize_deadline(claim: &PersistentVolumeClaim) -> Option<(Timestamp, Finding)> {
+    let since = |type_: &str| {
+        let mut conditions = claim.status.as_ref()?.conditions.iter().flatten();
+        Some(
+            conditions
+                .find(|condition| condition.type_ == type_)?
+                .last_transition_time
+                .as_ref()?
+                .0,
+        )
+    };
+    if let Some(since) = since("FileSystemResizePending") {
+        return Some((
+            saturating_add(since, ONLINE_RESIZE_TIME),
+            Finding::RestartRequired,
+        ));
+    }
+    let requested = claim
+        .annotations()
+        .get(annotation::RESIZED_AT)
+        .and_then(|time| time.parse().ok());
+    Some((
+        saturating_add(since("Resizing").max(requested)?, RESIZE_TIME),
+        Finding::ResizeStalled,
+    ))
+}
+
+/// When the condition may change if no object does.
+pub(crate) fn valid_until(cluster: &ObservedCluster, now: Timestamp) -> Option<Timestamp> {
+    let deadlines = cluster
+        .members
+        .iter()
+        .filter_map(|member| Some(resize_deadline(member.claim.as_ref()?)?.0));
+    deadlines.filter(|deadline| *deadline > now).min()
+}
+
+/// How a claim differs from the spec. Claims outlive their Etcd, and the next one may have another spec.
+fn difference(claim: &PersistentVolumeClaim, wanted: &EtcdSpec) -> Option<(Finding, String)> {
+    let actual = claim.spec.as_ref()?;
+    let requested = actual.resources.as_ref()?.requests.as_ref()?.get("storage")?;
+    let capacity = wanted.storage_capacity().ok()?;
+    let difference = if size(requested)? == capacity {
+        let class = actual.storage_class_name.as_deref().unwrap_or_default();
+        let wanted = wanted
+            .storage_class
+            .as_deref()
+            .filter(|wanted| !wanted.is_empty() && *wanted != class)?;
+        format!("storage class {class:?} instead of {wanted:?}")
+    } else {
+        format!("{} instead of {}", requested.0, quantity::from_bytes(capacity).0)
+    };
+    Some((
+        Finding::Different,
+        format!("PersistentVolumeClaim {} requests {difference}", claim.name_any()),
+    ))
 }
 
 fn size(quantity: &Quantity) -> Option<u64> {

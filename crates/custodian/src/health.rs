@@ -1,4 +1,4 @@
-//! Conditions about the members: `Ready`, `AllMembersReady`, `AllMembersUpdated` and `ClusterIDMismatch`.
+//! Conditions about the members: `AllMembersReady`, `AllMembersUpdated` and `ClusterIDMismatch`.
 //! Pure.
 
 use std::collections::BTreeSet;
@@ -6,47 +6,15 @@ use std::collections::BTreeSet;
 use api::{
     conditions::{all_members_ready, all_members_updated, cluster_id_mismatch, member_summary, ready},
     labels::{self, annotation},
-    quorum::majority,
     v1alpha1::{Condition, ConditionStatus, LastError, MemberStatus},
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use crate::{
-    client_tls,
     cluster::{ObservedCluster, ObservedMember},
     member::AssessedMember,
 };
-
-/// `Ready`: whether a majority of the voters serves.
-pub fn quorum(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Condition {
-    let condition = |status, reason, message: String| Condition::new(ready::TYPE, status, reason, message);
-    if !has_formed(cluster, members) {
-        let (reason, message) = why_not_formed(cluster);
-        return condition(ConditionStatus::Unknown, reason, message);
-    }
-    let voters = voters(cluster, members);
-    let quorum = majority(voters);
-    let serving = members.iter().filter(|member| member.is_ready()).count();
-    let unknown = members
-        .iter()
-        .filter(|member| member.status == MemberStatus::Unknown)
-        .count();
-    let message = format!(
-        "{serving} of {voters} members serve, {quorum} are needed{}",
-        not_serving(cluster, members)
-    );
-    if serving >= quorum {
-        if let Some(mismatch) = client_tls::describe_mismatch(cluster, members) {
-            return condition(ConditionStatus::False, ready::CLIENT_TLS_MISMATCH, mismatch);
-        }
-        condition(ConditionStatus::True, ready::QUORATE, message)
-    } else if serving + unknown >= quorum {
-        condition(ConditionStatus::Unknown, ready::STALE, message)
-    } else {
-        condition(ConditionStatus::False, ready::QUORUM_LOST, message)
-    }
-}
 
 /// `AllMembersReady`: whether every wanted member serves.
 pub fn all_members_ready(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Condition {
@@ -123,6 +91,8 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
         );
         let reason = all_members_updated::UPDATE_PENDING;
         Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)
+    } else if let Some(error) = cluster.reconcile_error() {
+        not_reconciled(ConditionStatus::False, error)
     } else {
         not_updated(message)
     }
@@ -219,16 +189,16 @@ pub fn updated_pods(cluster: &ObservedCluster) -> u32 {
 }
 
 /// Whether the cluster has formed, or a member has reported an ID.
-fn has_formed(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> bool {
+pub(crate) fn has_formed(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> bool {
     let status = cluster.etcd.status.as_ref();
     status.is_some_and(|status| status.cluster_id.is_some())
         || members.iter().any(|member| member.id.is_some())
 }
 
 /// Reason and message while no member has reported.
-fn why_not_formed(cluster: &ObservedCluster) -> (&str, String) {
+pub(crate) fn why_not_formed(cluster: &ObservedCluster) -> (&str, String) {
     let message = "no member has reported yet";
-    match cluster.reconcile_error() {
+    match cluster.reconcile_error().or_else(|| cluster.member_fault()) {
         Some(error) => (&error.code, format!("{message}: {}", error.description)),
         None => (ready::NO_MEMBERS, message.to_owned()),
     }
@@ -237,7 +207,7 @@ fn why_not_formed(cluster: &ObservedCluster) -> (&str, String) {
 /// Number of voters. While the cluster forms or is scaled, members that are to become voters count too,
 /// except for learners: they don't change the quorum before they are promoted. A member that is scaled in counts
 /// only while it serves: afterwards it has left the cluster.
-fn voters(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> usize {
+pub(crate) fn voters(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> usize {
     let expected = match cluster.stateful_set_replicas() {
         0 => cluster.wanted_members(),
         replicas => replicas,
@@ -266,7 +236,7 @@ fn wanted_members<'a, 'b>(
 }
 
 /// The end of a message, with the members that don't serve and their reasons; empty if all serve.
-fn not_serving(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> String {
+pub(crate) fn not_serving(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> String {
     let reason = |member: &ObservedMember| {
         match members.iter().find(|assessed| assessed.name() == member.name) {
             Some(assessed) => (!assessed.is_ready()).then_some(assessed.reason.as_str()),
@@ -282,7 +252,14 @@ fn not_serving(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Str
     if not_serving.is_empty() {
         String::new()
     } else {
-        format!("; not serving: {}", not_serving.join(", "))
+        let cause = cluster
+            .member_fault()
+            .map(|fault| format!("; {}", fault.description));
+        format!(
+            "; not serving: {}{}",
+            not_serving.join(", "),
+            cause.unwrap_or_default()
+        )
     }
 }
 

@@ -2,7 +2,7 @@
 //! their heartbeats and their pods. It writes nothing else.
 //!
 //! `cluster` gathers the objects of an Etcd from the caches. `report` builds the status: `member` assesses
-//! each member, `health` and `backup` the conditions. `transitions` builds the Events for what has changed.
+//! each member, `ready`, `health` and `backup` the conditions. `transitions` builds the Events for what has changed.
 
 pub mod backup;
 pub mod client_tls;
@@ -14,7 +14,9 @@ pub mod heartbeats;
 pub mod member;
 mod member_conditions;
 pub mod metrics;
+mod ready;
 pub mod report;
+mod spread;
 pub mod transitions;
 
 mod controller;

@@ -3,7 +3,7 @@
 use api::{
     conditions::{
         all_members_ready, all_members_updated, backup_ready, cluster_id_mismatch, compaction,
-        data_volumes_ready, member as member_condition, no_alarms, ready, shared, tls_ready,
+        data_volumes_ready, member as member_condition, members_spread, no_alarms, ready, shared, tls_ready,
     },
     v1alpha1::{Condition, ConditionStatus, EtcdStatus, MemberRole, find_condition},
 };
@@ -13,10 +13,10 @@ use semver::Version;
 use crate::{
     backup::{self, BackupHealth},
     cluster::ObservedCluster,
-    data_volumes::data_volumes_ready,
+    data_volumes::{self, data_volumes_ready},
     health,
     member::{self, AssessedMember, Thresholds},
-    member_conditions,
+    member_conditions, spread,
 };
 
 /// The fields of the status that the custodian owns.
@@ -83,11 +83,12 @@ impl Report {
             .iter()
             .filter_map(|member| member.valid_until)
             .chain(backup.as_ref().and_then(|backup| backup.valid_until))
+            .chain(data_volumes::valid_until(cluster, now))
             .min();
         let covered_until = backup.as_ref().and_then(|backup| backup.covered_until.clone());
         let generation = cluster.etcd.metadata.generation;
         let checked = checked_conditions(cluster, previous);
-        let conditions: Vec<_> = conditions(cluster, &members, backup)
+        let conditions: Vec<_> = conditions(cluster, &members, backup, previous, now)
             .into_iter()
             .map(|condition| keep_while_hibernated(cluster, condition, previous))
             .map(|condition| condition.observed(generation).since(&checked, now_in_seconds))
@@ -135,14 +136,18 @@ fn conditions(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
     backup: Option<BackupHealth>,
+    previous: &EtcdStatus,
+    now: Timestamp,
 ) -> Vec<Condition> {
+    let previous = |type_| find_condition(&previous.conditions, type_);
     let mut conditions = vec![
         health::all_members_ready(cluster, members),
         health::all_members_updated(cluster, members),
         health::cluster_id_mismatch(members),
-        health::quorum(cluster, members),
-        data_volumes_ready(cluster, members),
+        crate::ready::assess(cluster, members, previous(ready::TYPE)),
+        data_volumes_ready(cluster, members, now),
     ];
+    conditions.extend(spread::members_spread(cluster, previous(members_spread::TYPE)));
     if let Some(BackupHealth {
         condition, by_kind, ..
     }) = backup
@@ -176,7 +181,7 @@ fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Conditio
     backup
 }
 
-/// Without members there is nothing to check: each condition keeps its status, with a reason that says so.
+/// Without members there is nothing to check: each condition but `Ready` keeps its status, with a reason that says so.
 fn keep_while_hibernated(
     cluster: &ObservedCluster,
     condition: Condition,
@@ -184,6 +189,10 @@ fn keep_while_hibernated(
 ) -> Condition {
     if cluster.wanted_members() > 0 {
         return condition;
+    }
+    if condition.type_ == ready::TYPE {
+        let message = "the Etcd is scaled to zero, so no member serves";
+        return Condition::new(ready::TYPE, ConditionStatus::False, shared::NOT_CHECKED, message);
     }
     let before = find_condition(&previous.conditions, &condition.type_);
     Condition::new(
@@ -270,6 +279,10 @@ fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Op
         .map(|condition| match condition.type_.as_str() {
             // Its own reasons, like `DeadlineExceeded`, don't say what has failed.
             compaction::TYPE => compaction::FAILED.to_owned(),
+            all_members_ready::TYPE => cluster
+                .member_fault()
+                .map_or(&condition.reason, |fault| &fault.code)
+                .clone(),
             _ => condition.reason.clone(),
         })
 }

@@ -83,13 +83,11 @@ fn leader_transition(old: Option<&str>, new: Option<&str>) -> Option<Transition>
     (old != new).then(|| normal(event::LEADER_CHANGED, note()).related_to(new))
 }
 
-/// A quorum can only be lost if there was one: not while a cluster forms or wakes up from hibernation.
 fn quorum_transition(old: Option<&Condition>, new: &Condition) -> Option<Transition> {
-    let had_quorum = |old: &Condition| (old.is_true() && !is_unchecked(old)) || old.reason == ready::STALE;
     if new.is_false() && new.reason == ready::CLIENT_TLS_MISMATCH {
         let is_new = old.is_none_or(|old| old.reason != new.reason);
         is_new.then(|| warning(event::CLIENT_TLS_MISMATCH, new.message.clone()))
-    } else if new.is_false() && old.is_some_and(had_quorum) {
+    } else if new.reason == ready::QUORUM_LOST && old.is_some_and(|old| old.reason != new.reason) {
         Some(warning(event::QUORUM_LOST, new.message.clone()))
     } else if new.is_true() && !is_unchecked(new) && old.is_none_or(|old| !old.is_true()) {
         Some(normal(event::QUORATE, new.message.clone()))

@@ -83,3 +83,10 @@ pub struct LastError {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_at: Option<Time>,
 }
+
+impl LastError {
+    /// Whether the error says why a member doesn't serve, rather than why a spec isn't applied.
+    pub fn is_member_fault(&self) -> bool {
+        crate::conditions::member_fault::ALL.contains(&self.code.as_str())
+    }
+}

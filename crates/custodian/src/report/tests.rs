@@ -1,6 +1,7 @@
 //! From the objects of a cluster to its status and Events.
 
 mod backups;
+mod causes;
 mod client_tls;
 mod data_volumes;
 mod member_conditions;
@@ -273,7 +274,8 @@ fn hibernation_keeps_the_statuses_of_conditions() {
         asleep = asleep.set(ordinal, POD, Value::Null);
     }
     let after = asleep.report(&before, in_secs(60)).status;
-    for type_ in [ready::TYPE, all_members_ready::TYPE, backup_ready::TYPE] {
+    assert_condition(&after, ready::TYPE, ("False", shared::NOT_CHECKED));
+    for type_ in [all_members_ready::TYPE, backup_ready::TYPE] {
         assert_condition(&after, type_, ("True", shared::NOT_CHECKED));
         let old = find_condition(&before.conditions, type_).unwrap();
         let new = find_condition(&after.conditions, type_).unwrap();
@@ -288,7 +290,7 @@ fn hibernation_keeps_the_statuses_of_conditions() {
     };
     waking.has_store = true;
     let woken = waking.report(&after, in_secs(90)).status;
-    assert_condition(&woken, ready::TYPE, ("False", "QuorumLost"));
+    assert_condition(&woken, ready::TYPE, ("False", "Starting"));
     assert_eq!(transitions::between(&after, &woken, Some("main-0")), []);
 }
 

@@ -90,3 +90,39 @@ fn the_most_urgent_reason_comes_with_all_details() {
         condition.message
     );
 }
+
+#[test]
+fn a_resize_without_progress_is_reported() {
+    for (type_, age, expected) in [
+        ("Resizing", 290, ("True", "VolumesResizing")),
+        ("Resizing", 300, ("False", "VolumeResizeStalled")),
+        ("FileSystemResizePending", 170, ("True", "VolumesResizing")),
+        (
+            "FileSystemResizePending",
+            180,
+            ("True", "VolumeResizeNeedsRestart"),
+        ),
+    ] {
+        let conditions = json!([{"type": type_, "status": "True", "lastTransitionTime": ago(age)}]);
+        let cluster =
+            TestCluster::new(1)
+                .set(0, REQUEST, json!("20Gi"))
+                .set(0, "/claim/status/conditions", conditions);
+        let report = cluster.report(&EtcdStatus::default(), now());
+        assert_condition(&report.status, data_volumes_ready::TYPE, expected);
+        assert_eq!(
+            report.valid_until == Some(in_secs(10)),
+            expected.1 == "VolumesResizing"
+        );
+    }
+}
+
+#[test]
+fn a_claim_of_an_earlier_spec_is_reported() {
+    let status = TestCluster::new(1).set(0, REQUEST, json!("1Gi")).status();
+    assert_condition(
+        &status,
+        data_volumes_ready::TYPE,
+        ("True", "VolumesDifferFromSpec"),
+    );
+}

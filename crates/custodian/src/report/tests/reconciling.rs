@@ -35,8 +35,8 @@ fn sta_06_an_etcd_that_cannot_be_created_says_why() {
     let mut observed = cluster.observed();
     observed.stateful_set = None;
     let status = Report::new(&observed, &EtcdStatus::default(), THRESHOLDS, now()).status;
-    for type_ in [ready::TYPE, all_members_ready::TYPE] {
-        assert_condition(&status, type_, ("Unknown", "SecretNotFound"));
+    for (type_, expected) in [(ready::TYPE, "False"), (all_members_ready::TYPE, "Unknown")] {
+        assert_condition(&status, type_, (expected, "SecretNotFound"));
     }
     assert_eq!(status.reason.as_deref(), Some("SecretNotFound"));
 }

@@ -123,7 +123,11 @@ impl TestCluster {
                     .map(|json| Arc::new(parse::<Guarded<EtcdMember>>(json))),
                 lease: object(member, "lease").map(|json| Arc::new(parse::<Lease>(json))),
                 heartbeat: object(member, "lease").and_then(|json| renew_time(&parse(json))),
-                pod: object(member, "pod").map(|json| Arc::new(parse::<Pod>(json))),
+                pod: object(member, "pod").map(|json| {
+                    let mut pod: Pod = parse(json);
+                    crate::cluster::trim_pod(&mut pod);
+                    Arc::new(pod)
+                }),
                 claim: object(member, "claim").map(|json| Arc::new(parse::<PersistentVolumeClaim>(json))),
             });
         let replicas = self.stateful_set_replicas.unwrap_or(self.replicas);

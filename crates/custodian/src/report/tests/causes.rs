@@ -1,0 +1,102 @@
+//! What `Ready` says while clients aren't served, and whether a node can take the quorum with it.
+
+use super::*;
+
+#[test]
+fn only_a_cluster_that_had_a_quorum_and_lacks_voters_has_lost_it() {
+    for (before, fault, of_member, expected) in [
+        ("Quorate", None, "NoLeader", "QuorumLost"),
+        ("Quorate", Some("NodeNotReady"), "NoLeader", "QuorumLost"),
+        (
+            "QuorumLost",
+            Some("ImageNotPulled"),
+            "NotServing",
+            "ImageNotPulled",
+        ),
+        ("NotChecked", None, "NotServing", "Starting"),
+        ("Starting", Some("Unschedulable"), "NotServing", "Unschedulable"),
+        (
+            "Unschedulable",
+            Some("Unschedulable"),
+            "NotServing",
+            "Unschedulable",
+        ),
+        ("Starting", Some("MemberNotServing"), "DataLost", "QuorumLost"),
+    ] {
+        let not_ready = |reason| json!([{"type": "Ready", "status": "False", "reason": reason}]);
+        let mut cluster = TestCluster::new(1).set(0, "/etcdMember/status/conditions", not_ready(of_member));
+        cluster.etcd_status["lastErrors"] = fault
+            .iter()
+            .map(|code| json!({"code": code, "description": "remedy"}))
+            .collect();
+        let status = cluster
+            .report(&parse(json!({"conditions": not_ready(before)})), now())
+            .status;
+        assert_condition(&status, ready::TYPE, ("False", expected));
+        assert_condition(&status, all_members_updated::TYPE, ("True", "AllMembersUpdated"));
+        let message = &find_condition(&status.conditions, ready::TYPE).unwrap().message;
+        assert_eq!(message.contains("remedy"), fault.is_some());
+    }
+}
+
+#[test]
+fn ready_agrees_with_what_clients_see() {
+    let with_pod = |containers: &str, pod: &str, etcd: bool| {
+        let status = json!({
+            "conditions": [{"type": "ContainersReady", "status": containers}, {"type": "Ready", "status": pod}],
+            "containerStatuses": [{"name": "etcd", "ready": etcd}],
+        });
+        TestCluster::new(1).set(0, "/pod/status", status)
+    };
+    let silent = |cluster: TestCluster| cluster.set(0, RENEW_TIME, json!(ago(600)));
+    let down = || with_pod("False", "False", false);
+    let hibernating = TestCluster {
+        replicas: 0,
+        stateful_set_replicas: Some(1),
+        etcd_status: json!({"lastOperation": {"type": "Reconcile", "state": "Processing"}}),
+        ..down()
+    };
+    for (cluster, expected) in [
+        // The node is lost.
+        (with_pod("True", "False", true), ("False", "NoEndpoints")),
+        (silent(with_pod("True", "False", true)), ("False", "QuorumLost")),
+        // Only the steward is down.
+        (with_pod("False", "False", true), ("True", "Quorate")),
+        (
+            silent(with_pod("True", "True", true)),
+            ("Unknown", "MemberStatusStale"),
+        ),
+        (
+            down().set(0, "/etcdMember/status/alarms", json!(["CORRUPT"])),
+            ("False", "Corrupt"),
+        ),
+        (
+            down()
+                .set(0, "/etcdMember/status", Value::Null)
+                .set(0, "/lease", Value::Null),
+            ("False", "Starting"),
+        ),
+        (hibernating, ("False", "Stopping")),
+    ] {
+        assert_condition(&cluster.status(), ready::TYPE, expected);
+    }
+}
+
+#[test]
+fn a_majority_on_one_node_is_reported() {
+    for (nodes, expected) in [
+        ("abc", ("True", "SpreadOverNodes")),
+        ("aba", ("False", "MajorityOnOneNode")),
+        ("aabbc", ("True", "SpreadOverNodes")),
+        ("aabba", ("False", "MajorityOnOneNode")),
+    ] {
+        let mut cluster = TestCluster::new(nodes.len().try_into().unwrap());
+        for (ordinal, node) in nodes.chars().enumerate() {
+            cluster = cluster.set(ordinal, "/pod/spec", json!({"nodeName": node, "containers": []}));
+        }
+        let status = cluster.status();
+        assert_condition(&status, members_spread::TYPE, expected);
+        let in_rollout = cluster.set(0, POD, Value::Null).report(&status, now()).status;
+        assert_condition(&in_rollout, members_spread::TYPE, expected);
+    }
+}

@@ -1,0 +1,66 @@
+//! `MembersSpread`: whether the quorum survives the loss of any node. Pure.
+
+use std::collections::BTreeMap;
+
+use api::{
+    conditions::members_spread as reason,
+    quorum::majority,
+    v1alpha1::{Condition, ConditionStatus},
+};
+
+use crate::cluster::ObservedCluster;
+
+/// `None` for a single member. `previous` stays while the result depends on pods without a node, as in each rollout.
+pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condition>) -> Option<Condition> {
+    let total = cluster.members.len();
+    if total < 2 {
+        return None;
+    }
+    let mut by_node = BTreeMap::<_, usize>::new();
+    for node in cluster
+        .members
+        .iter()
+        .filter_map(|member| member.pod.as_ref()?.spec.as_ref()?.node_name.as_deref())
+    {
+        *by_node.entry(node).or_default() += 1;
+    }
+    let scheduled: usize = by_node.values().sum();
+    let (node, most) = by_node
+        .into_iter()
+        .max_by_key(|(_, count)| *count)
+        .unwrap_or_default();
+    Some(if most >= majority(total) {
+        let message = format!(
+            "{most} of {total} members run on node {node}, whose loss would cost the quorum: add nodes or set \
+             spec.schedulingConstraints, and replace these members one at a time"
+        );
+        Condition::new(
+            reason::TYPE,
+            ConditionStatus::False,
+            reason::MAJORITY_ON_ONE_NODE,
+            message,
+        )
+    } else if scheduled == total {
+        Condition::new(
+            reason::TYPE,
+            ConditionStatus::True,
+            reason::SPREAD,
+            "no majority of the members shares a host",
+        )
+    } else {
+        let known = previous.filter(|previous| {
+            matches!(
+                previous.reason.as_str(),
+                reason::SPREAD | reason::MAJORITY_ON_ONE_NODE
+            )
+        });
+        known.cloned().unwrap_or_else(|| {
+            Condition::new(
+                reason::TYPE,
+                ConditionStatus::Unknown,
+                reason::NOT_SCHEDULED,
+                "not all pods are scheduled",
+            )
+        })
+    })
+}
