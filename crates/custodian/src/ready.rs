@@ -23,7 +23,8 @@ const AFTER_QUORUM: [&str; 6] = [
     shared::UNDECODABLE,
 ];
 /// Reasons of members that can't vote again, because their data is gone.
-const DATA_GONE: [&str; 4] = [
+const DATA_GONE: [&str; 5] = [
+    member_condition::NEWER_DATABASE,
     member_condition::PEERS_UNREACHABLE,
     member_condition::DATA_LOST,
     member_condition::DATA_CORRUPT,

@@ -1,4 +1,5 @@
-//! The driver of a reconcile: observe → issue certificates → validate → plan → build → apply → roll out → report.
+//! The driver of a reconcile: observe → issue certificates → validate → plan → build → apply → roll out → diagnose
+//! → report.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +16,18 @@ use crate::{
     config::Config,
     context::StepContext,
     deletion::{ensure_finalizer, finalize},
+    diagnose::diagnose,
     error::ReconcileError,
     observe::{caches::Caches, dereference::dereference, pod_defaults::pod_defaults},
-    operation::{clear_operation_annotation, is_suspended, may_reconcile_spec, requested_operation},
+    operation::{
+        clear_operation_annotation, is_suspended, may_reconcile_spec, observed_generation,
+        requested_operation,
+    },
     ownership::has_finalizer,
-    plan::{plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
+    plan::{
+        broken_spec::hibernate_despite, membership::MembershipChecks, plan,
+        snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress,
+    },
     progress::Progress,
     report::{
         report, report_changes, report_error,
@@ -43,6 +51,7 @@ pub(crate) struct EtcdController {
     pub(crate) metrics: CertificateMetrics,
     pub(crate) snapshot_attempts: SnapshotAttempts,
     pub(crate) raft_snapshots: RaftSnapshotProgress,
+    pub(crate) membership: MembershipChecks,
     pub(crate) rollouts: Rollouts,
 }
 
@@ -78,14 +87,39 @@ impl EtcdController {
         let ctx = self.step_context();
         let (Rollout { blockage, next_step }, result) = match self.apply_spec(etcd, tls).await {
             Ok(progress) => (self.rollouts.proceed(ctx, etcd, &progress).await, Ok(progress)),
-            Err(error) => (self.rollouts.hold(ctx, etcd), Err(tls.renew_despite(error).await)),
+            Err(error) => {
+                let error = tls.renew_despite(error).await;
+                (
+                    self.rollouts.hold(ctx, etcd),
+                    hibernate_despite(ctx, &self.snapshot_attempts, etcd, error).await,
+                )
+            }
         };
-        report(ctx, &self.config, etcd, &result, blockage, tls.condition()).await?;
-        let progress = result?;
+        let diagnosis = diagnose(ctx, etcd).await?;
+        report(
+            ctx,
+            &self.config,
+            etcd,
+            &result,
+            blockage,
+            &diagnosis,
+            tls.condition(),
+        )
+        .await?;
+        let progress = match result {
+            Ok(progress) => progress,
+            Err(error) => return no_later_than(Err(error), diagnosis.recheck_after),
+        };
         if matches!(progress, Progress::Done | Progress::NotRenewed { .. }) {
             clear_operation_annotation(ctx.client(), etcd).await?;
         }
-        Ok(requeue_after(etcd, &progress, tls.has_fault(), next_step?))
+        let pauses = [next_step?, diagnosis.recheck_after, self.membership.due_in(etcd)];
+        Ok(requeue_after(
+            etcd,
+            &progress,
+            tls.has_fault(),
+            pauses.into_iter().flatten().min(),
+        ))
     }
 
     /// Keeps certificates and rollout going while the spec must not be reconciled. Returns when to reconcile again.
@@ -115,12 +149,14 @@ impl EtcdController {
         if let Some((code, description)) = outcome.error() {
             report_error(&self.context, etcd, code, description).await;
         }
-        if can_renew || outcome != ReconcileOutcome::Skipped {
-            write_status(ctx, &self.config, etcd, &outcome, tls.condition()).await?;
+        let diagnosis = diagnose(ctx, etcd).await?;
+        if observed_generation(etcd).is_some() || can_renew || outcome != ReconcileOutcome::Skipped {
+            write_status(ctx, &self.config, etcd, &outcome, &diagnosis, tls.condition()).await?;
         }
         renewed?;
         let has_tls_fault = can_renew && tls.has_fault();
-        Ok(requeue_after(etcd, &Progress::Done, has_tls_fault, next_step?))
+        let delay = requeue_after(etcd, &Progress::Done, has_tls_fault, next_step?);
+        no_later_than(Ok(delay), diagnosis.recheck_after)
     }
 
     /// Takes the objects of the cluster one step towards the spec.
@@ -138,7 +174,8 @@ impl EtcdController {
         tls.apply(&cluster.tls).await?;
         let changes = apply(ctx, etcd, &planned, objects).await?;
         report_changes(ctx.operator, etcd, &changes).await;
-        Ok(planned.progress.and(issuance))
+        let membership = self.membership.check(ctx, etcd).await;
+        Ok(planned.progress.and(issuance).and(membership))
     }
 
     /// Reads what the Etcd refers to, issues the certificates that Druid manages, and checks all of it.
@@ -166,6 +203,7 @@ impl EtcdController {
         self.metrics.forget(etcd);
         self.snapshot_attempts.forget(&uid);
         self.raft_snapshots.forget(&uid);
+        self.membership.forget(&uid);
         self.rollouts.forget(&uid);
         finalize(self.step_context(), &self.config, etcd).await
     }

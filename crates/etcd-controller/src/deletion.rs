@@ -7,6 +7,7 @@ use api::{
     member_record::Record,
     v1alpha1::{Etcd, EtcdMember},
 };
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
@@ -14,13 +15,15 @@ use kube::{
     runtime::controller::Action,
 };
 use operator::{RequestError, children, finalizers, reconcile::Guarded, request_error};
+use service::error_chain;
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::{
     children::claims::delete_all_claims,
     config::Config,
     context::StepContext,
+    diagnose::{Diagnosis, diagnose},
     error::ReconcileError,
     observe::pods::list_pods,
     report::{status::ReconcileOutcome, write_status},
@@ -55,10 +58,11 @@ pub(crate) async fn finalize(
     }
     if let Some(set) = set {
         if set.meta().deletion_timestamp.is_none() {
-            let tls_ready = condition::reported(etcd);
-            write_status(ctx, config, etcd, &ReconcileOutcome::Deleting, tls_ready).await?;
+            report_deletion(ctx, config, etcd, &Diagnosis::default()).await;
             delete_stateful_set(ctx.client(), &set).await?;
             sleep(CACHE_DELAY).await;
+        } else if is_overdue(etcd) {
+            report_deletion(ctx, config, etcd, &diagnose(ctx, etcd).await?).await;
         }
         return Ok(Action::requeue(RECHECK_AFTER));
     }
@@ -86,6 +90,28 @@ pub(crate) async fn finalize(
     release(ctx.client(), etcd).await?;
     info!("deleted; backups stay");
     Ok(Action::await_change())
+}
+
+fn is_overdue(etcd: &Etcd) -> bool {
+    let deleted = etcd.metadata.deletion_timestamp.as_ref();
+    deleted.is_some_and(|deleted| Timestamp::now().duration_since(deleted.0).unsigned_abs() >= RECHECK_AFTER)
+}
+
+/// A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
+async fn report_deletion(ctx: StepContext<'_>, config: &Config, etcd: &Etcd, diagnosis: &Diagnosis) {
+    let tls_ready = condition::reported(etcd);
+    if let Err(error) = write_status(
+        ctx,
+        config,
+        etcd,
+        &ReconcileOutcome::Deleting,
+        diagnosis,
+        tls_ready,
+    )
+    .await
+    {
+        warn!(error = error_chain(&error), "failed to report the deletion");
+    }
 }
 
 async fn release(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {

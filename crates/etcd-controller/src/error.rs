@@ -36,7 +36,7 @@ pub enum ReconcileError {
     /// The Etcd was deleted after the reconcile began.
     #[error("the Etcd is gone")]
     Gone,
-    /// An error that is retried earlier than usual, because a certificate is about to expire.
+    /// An error that is retried earlier than usual, because a certificate is about to expire or a member is missing.
     #[error("{}", error_chain(&**.error))]
     Urgent { error: Box<Self>, retry_after: Duration },
 }

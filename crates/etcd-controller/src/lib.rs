@@ -1,7 +1,7 @@
 //! The etcd-controller creates the objects of each Etcd, and keeps them as its spec wants them.
 //!
 //! Start with `controller`, which calls the steps of a reconcile in their order: `observe`, `tls`, `validate`, `plan`,
-//! `build`, `apply`, `rollout` and `report`. docs/architecture.md says which module may use which.
+//! `build`, `apply`, `rollout`, `diagnose` and `report`. docs/architecture.md says which module may use which.
 
 pub mod build;
 pub mod cluster;
@@ -17,6 +17,7 @@ mod config;
 mod context;
 mod controller;
 mod deletion;
+mod diagnose;
 mod observe;
 mod operation;
 mod ownership;
@@ -38,7 +39,10 @@ use steward_client::{StewardCalls, StewardClient};
 use crate::{
     controller::EtcdController,
     observe::watches::watches,
-    plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
+    plan::{
+        membership::MembershipChecks, snapshot::attempts::SnapshotAttempts,
+        version::raft_snapshots::RaftSnapshotProgress,
+    },
     rollout::{Rollouts, limit::RolloutLimit},
     tls::{
         druid_ca::{DruidCa, replacement::CaReplacement},
@@ -82,6 +86,7 @@ pub async fn run_with(
         druid_ca,
         stewards,
         snapshot_attempts: SnapshotAttempts::default(),
+        membership: MembershipChecks::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     };
     reconcile::run("etcd", controller, reconciler, &context).await;

@@ -4,8 +4,10 @@
 //! Planning also does what has to happen before the objects may change: it has stewards take a snapshot, remove a member
 //! or convert data, and it enlarges and deletes claims.
 
+pub(crate) mod broken_spec;
 mod capabilities;
 mod endpoints;
+pub(crate) mod membership;
 mod resize;
 mod scaling;
 pub(crate) mod snapshot;
@@ -14,7 +16,7 @@ pub(crate) mod version;
 use api::{capability::Capability, v1alpha1::Etcd};
 
 use self::{
-    resize::grow_volumes,
+    resize::resize_volumes,
     scaling::scale,
     snapshot::attempts::SnapshotAttempts,
     version::{change_version, raft_snapshots::RaftSnapshotProgress},
@@ -76,7 +78,7 @@ pub(crate) async fn plan(
     let may_grow = may_grow(cluster, &plan, &progress, &version_change);
     progress = progress.and(version_change);
     if may_grow {
-        progress = progress.and(grow_volumes(ctx, etcd, cluster, &mut plan).await?);
+        progress = progress.and(resize_volumes(ctx, etcd, cluster, &mut plan).await?);
     } else if let Some(current) = ctx.caches.stateful_set(etcd).as_ref().and_then(capacity) {
         // The API server would refuse the StatefulSet with another size.
         plan.capacity = current;

@@ -82,7 +82,7 @@ impl Progress {
 /// Every Etcd is reconciled this often, because no watch reports changes of Secrets.
 pub(crate) const RESYNC_INTERVAL: Duration = Duration::from_mins(30);
 
-/// Why pods or volumes aren't replaced, as the status shows it.
+/// Why pods or volumes aren't replaced, or a member doesn't serve, as the status shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Blockage {
     /// The reason of the error.

@@ -14,6 +14,7 @@ use crate::{
     apply::Changes,
     config::Config,
     context::StepContext,
+    diagnose::Diagnosis,
     error::ReconcileError,
     etcd_version::MemberVersions,
     operation::is_observed,
@@ -28,6 +29,7 @@ pub(crate) async fn report(
     etcd: &Etcd,
     result: &Result<Progress, ReconcileError>,
     blockage: Option<Blockage>,
+    diagnosis: &Diagnosis,
     tls_ready: Option<Condition>,
 ) -> Result<(), ReconcileError> {
     let outcome = match result {
@@ -42,7 +44,7 @@ pub(crate) async fn report(
     if let Some((code, description)) = outcome.error() {
         report_error(ctx.operator, etcd, code, description).await;
     }
-    write_status(ctx, config, etcd, &outcome, tls_ready).await
+    write_status(ctx, config, etcd, &outcome, diagnosis, tls_ready).await
 }
 
 /// Publishes an Event for an error, unless the status has the error already.
@@ -80,6 +82,7 @@ pub(crate) async fn write_status(
     config: &Config,
     etcd: &Etcd,
     outcome: &ReconcileOutcome,
+    diagnosis: &Diagnosis,
     tls_ready: Option<Condition>,
 ) -> Result<(), ReconcileError> {
     let members = ctx.member_objects(etcd).include_etcd_members().then(|| {
@@ -89,7 +92,17 @@ pub(crate) async fn write_status(
     let image = etcd.spec.etcd.image.as_ref().unwrap_or(&config.images.etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
     let target = versions.and_then(|running| target(&running, image));
-    let status = status::status(etcd, members, outcome, target, tls_ready);
+    // Descriptions of faults may count attempts, so only a new code gets an Event.
+    if let Some(Blockage { code, description }) = diagnosis.faults.first()
+        && etcd
+            .status
+            .iter()
+            .flat_map(|status| &status.last_errors)
+            .all(|error| error.code != *code)
+    {
+        report_error(ctx.operator, etcd, code, description).await;
+    }
+    let status = status::status(etcd, members, outcome, diagnosis, target, tls_ready);
     let applier = &ctx.operator.applier;
     applier.apply_status(etcd, &status, status::STATUS_FIELDS).await?;
     Ok(())

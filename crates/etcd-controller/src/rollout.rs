@@ -9,6 +9,8 @@ pub(crate) mod limit;
 mod lost_volumes;
 mod member;
 pub(crate) mod obstacle;
+mod offline_resize;
+mod preflight;
 mod quota;
 mod successor;
 
@@ -37,6 +39,7 @@ use self::{
     lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, add_answers, may_restart, observe},
     obstacle::{Obstacle, Obstacles},
+    preflight::Verdict,
 };
 use crate::{
     children::members::{annotate_member, delete_pod},
@@ -47,7 +50,7 @@ use crate::{
         member_objects::read_records,
         pods::{is_ready, list_pods, runs_steward, waiting_reason},
     },
-    operation::is_suspended,
+    operation::{is_observed, is_suspended},
     pending_update::{Due, due, has_outdated_pods, is_marked},
     plan::version::can_run_template,
     progress::{Blockage, Progress},
@@ -181,10 +184,14 @@ async fn take_step(
 ) -> Result<Attempt, ReconcileError> {
     let Some(Observed { set, pods }) = observe_rollout(ctx, etcd).await? else {
         pause_rollout(ctx.caches, limit, etcd);
+        if !is_observed(etcd) && ctx.caches.formed_members(etcd).len() == 1 {
+            preflight::cancel(ctx.client(), etcd).await?;
+        }
         return Ok(Attempt::Continue(None));
     };
     let records = decoded(ctx.caches.members_of(etcd));
     let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
+    offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
     let mut are_asked = false;
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
         if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
@@ -229,14 +236,41 @@ async fn take_step(
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
         RolloutStep::ReplaceServing(member) if members.len() == 1 => {
-            replace(ctx.operator, etcd, &pods, member, "it is the only member").await?;
-            Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
+            replace_only(ctx, limit, etcd, &set, &pods, member).await
         }
         RolloutStep::ReplaceServing(member) => {
             let pause = replace_serving(ctx, etcd, &pods, &members, member).await?;
             Ok(Attempt::Continue(Some(pause)))
         }
     }
+}
+
+/// Replaces the pod of an only member that serves, once its successor is known to run.
+async fn replace_only(
+    ctx: StepContext<'_>,
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    set: &StatefulSet,
+    pods: &[Pod],
+    member: &Member,
+) -> Result<Attempt, ReconcileError> {
+    let Some(old) = pod_of(etcd, pods, member) else {
+        return Ok(Attempt::Continue(None));
+    };
+    let new = successor::successor(set, member.ordinal);
+    Ok(
+        match Box::pin(preflight::check(ctx.client(), etcd, old, &new)).await? {
+            Verdict::Clear => {
+                replace(ctx.operator, etcd, pods, member, "it is the only member").await?;
+                Attempt::Continue(Some(NEXT_STEP_AFTER))
+            }
+            Verdict::Pending => Attempt::HeldUp(Obstacle::preflight(None), SILENT_MEMBER_INTERVAL),
+            Verdict::Failed(fault) => {
+                pause_rollout(ctx.caches, limit, etcd);
+                Attempt::HeldUp(Obstacle::preflight(Some(&fault)), ASK_AGAIN_AFTER)
+            }
+        },
+    )
 }
 
 /// Replaces the pod of a member that serves, while all others serve too. Returns when to continue.
@@ -322,7 +356,7 @@ async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Obs
         .caches
         .stateful_sets
         .get(&namespace, &name)
-        .is_some_and(|set| set.0.as_ref().is_ok_and(is_rolling));
+        .is_some_and(|set| set.0.as_ref().is_ok_and(|set| is_rolling(etcd, set)));
     if !has_work {
         return Ok(None);
     }
@@ -331,7 +365,7 @@ async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Obs
         .get_opt(&name)
         .await
         .map_err(request_error("read the StatefulSet"))?;
-    let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(set)) else {
+    let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(etcd, set)) else {
         return Ok(None);
     };
     let pods = list_pods(ctx.client(), etcd).await?;
@@ -406,7 +440,7 @@ async fn replace(
     if delete_pod(&context.client, pod).await? {
         let name = pod.name_any();
         info!(pod = name, why, "replacing an outdated pod");
-        let note = format!("replacing pod {name}, whose template is outdated: {why}");
+        let note = format!("replacing pod {name}, which is outdated: {why}");
         let events = context.events.related_to(pod.object_ref(&()));
         events.normal(etcd, "Update", "PodReplaced", note).await;
     }
@@ -414,10 +448,15 @@ async fn replace(
 }
 
 /// Whether outdated pods are left to this controller.
-fn is_rolling(set: &StatefulSet) -> bool {
+fn is_rolling(etcd: &Etcd, set: &StatefulSet) -> bool {
     let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
     let is_on_delete = strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("OnDelete"));
-    is_on_delete && set.metadata.deletion_timestamp.is_none() && has_outdated_pods(set)
+    let is_current = set
+        .status
+        .as_ref()
+        .is_some_and(|status| status.observed_generation >= set.metadata.generation);
+    let has_work = has_outdated_pods(set) || (is_current && offline_resize::is_due(etcd));
+    is_on_delete && set.metadata.deletion_timestamp.is_none() && has_work
 }
 
 fn pod_of<'a>(etcd: &Etcd, pods: &'a [Pod], member: &Member) -> Option<&'a Pod> {

@@ -2,6 +2,8 @@
 
 mod api_server;
 mod certificates;
+mod deletion;
+mod faults;
 mod formed_cluster;
 mod founders;
 mod hibernation;
@@ -9,9 +11,11 @@ mod lost_volumes;
 mod member_objects;
 mod mounts;
 mod platforms;
+mod preflight;
 mod release;
 mod rollouts;
 mod scaling;
+mod take_back;
 mod upgrades;
 mod versions;
 mod volumes;
@@ -40,7 +44,10 @@ use crate::{
     controller::EtcdController,
     error::ReconcileError,
     observe::dereference::dereference,
-    plan::{snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress},
+    plan::{
+        membership::MembershipChecks, snapshot::attempts::SnapshotAttempts,
+        version::raft_snapshots::RaftSnapshotProgress,
+    },
     rollout::{Rollouts, limit::RolloutLimit},
     tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
 };
@@ -129,6 +136,7 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         druid_ca: DruidCa::load_or_create(client, "druid").await.unwrap(),
         stewards,
         snapshot_attempts: SnapshotAttempts::default(),
+        membership: MembershipChecks::default(),
         raft_snapshots: RaftSnapshotProgress::default(),
     }
 }
@@ -170,24 +178,6 @@ fn written(server: &Server) -> Vec<String> {
     paths
         .filter(|path| !path.contains("/etcds/") && !path.contains("/events"))
         .collect()
-}
-
-#[tokio::test]
-async fn an_etcd_is_deleted_with_six_requests() {
-    let server = Server::new();
-    server.put::<Etcd>(etcd("main", 3));
-    reconcile(&server, "main", Config::default()).await.unwrap();
-    let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
-    manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    server.put::<Etcd>(manifest);
-    let mut methods = Vec::new();
-    for _ in 0..3 {
-        reconcile(&server, "main", Config::default()).await.unwrap();
-        methods.extend(server.requests().into_iter().map(|request| request.method));
-    }
-    // Is the StatefulSet its own? Report, delete it; are there other pods? Delete the members, remove the finalizer.
-    assert_eq!(methods, ["GET", "PATCH", "DELETE", "GET", "DELETE", "PATCH"]);
-    assert_eq!(server.get::<Etcd>("main").unwrap().finalizers().len(), 0);
 }
 
 #[tokio::test]
@@ -410,56 +400,6 @@ async fn a_missing_secret_of_a_store_prevents_all_writes() {
             request.path.ends_with("/secrets/there") && !request.accept.contains("PartialObjectMetadata")
         });
         assert!(!content, "this controller doesn't need the credentials");
-    }
-}
-
-/// Server-side apply removes fields that aren't repeated.
-#[tokio::test]
-async fn deletion_keeps_other_fields_of_the_status() {
-    let server = Server::new();
-    server.put::<Etcd>(etcd("main", 1));
-    reconcile(&server, "main", Config::default()).await.unwrap();
-    let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
-    let before = manifest["status"].clone();
-    manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    server.put::<Etcd>(manifest);
-    reconcile(&server, "main", Config::default()).await.unwrap();
-    let request = server
-        .requests()
-        .into_iter()
-        .find(|request| request.path.ends_with("/status"));
-    let status = request.unwrap().body["status"].clone();
-    assert_eq!(status["lastOperation"]["type"], "Delete");
-    for field in ["observedGeneration", "selector", "etcd"] {
-        assert!(!status[field].is_null(), "{field}");
-        assert_eq!(status[field], before[field], "{field}");
-    }
-    assert_eq!(status["memberRefs"], json!([{"name": "main-0"}]));
-    assert!(server.get::<StatefulSet>("main").is_none());
-}
-
-/// `kubectl delete --cascade=orphan`
-#[tokio::test]
-async fn a_deletion_that_orphans_keeps_all_children() {
-    for is_released in [false, true] {
-        let server = Server::new();
-        server.put::<Etcd>(etcd("main", 1));
-        reconcile(&server, "main", Config::default()).await.unwrap();
-        let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
-        manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-        if is_released {
-            let mut set = serde_json::to_value(server.get::<StatefulSet>("main").unwrap()).unwrap();
-            set["metadata"]["ownerReferences"] = json!([]);
-            server.put::<StatefulSet>(set);
-        } else {
-            let finalizers = manifest["metadata"]["finalizers"].as_array_mut().unwrap();
-            finalizers.push(json!("orphan"));
-        }
-        server.put::<Etcd>(manifest);
-        reconcile(&server, "main", Config::default()).await.unwrap();
-        assert_eq!(written(&server), [""; 0]);
-        let finalizers = server.get::<Etcd>("main").unwrap().finalizers().to_vec();
-        assert!(!finalizers.contains(&labels::finalizer::DRUID.to_owned()));
     }
 }
 

@@ -26,15 +26,14 @@ use crate::{
 /// How long to wait until the StatefulSet is gone. Kubernetes releases its pods first, usually within a second.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Deletes the StatefulSet without its pods, if its volumes are smaller than wanted. To be called right before it
+/// Deletes the StatefulSet without its pods, if its volumes have another size than wanted. To be called right before it
 /// is applied: without a StatefulSet, lost pods don't come back.
 async fn delete_if_resized(
     context: &Context,
     existing: &StatefulSet,
     wanted: &StatefulSet,
 ) -> Result<Deletion, RequestError> {
-    // Volumes only grow. A smaller size comes from an outdated cache, and the API server refuses it.
-    if capacity(existing) >= capacity(wanted) {
+    if capacity(existing) == capacity(wanted) {
         return Ok(Deletion::Done);
     }
     let (name, uid) = (existing.name_any(), existing.uid().unwrap_or_default());
@@ -78,6 +77,10 @@ pub(crate) async fn delete_stateful_set_for_resize(
     etcd: &Etcd,
     wanted: &StatefulSet,
 ) -> Result<(), ChildError> {
+    // Another size than that of the spec may come from an outdated cache, and the API server refuses it then.
+    if capacity(wanted) != etcd.spec.storage_capacity().ok() {
+        return Ok(());
+    }
     let existing = cached_child(&caches.stateful_sets, wanted)?;
     let Some(existing) = existing.filter(|set| is_controlled_by(set, etcd)) else {
         return Ok(());

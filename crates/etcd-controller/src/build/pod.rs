@@ -170,7 +170,11 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {
 }
 
 fn container(cluster: &ValidatedCluster, name: &str, image: &str) -> Container {
-    restricted_container(name, image, cluster.pod.run_as_root)
+    Container {
+        // The status of the Etcd quotes the error with which a container has ended.
+        termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
+        ..restricted_container(name, image, cluster.pod.run_as_root)
+    }
 }
 
 fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {

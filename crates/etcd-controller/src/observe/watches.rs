@@ -1,7 +1,7 @@
 //! The watches that fill the caches, and the changes that trigger a reconcile.
 
 use api::{
-    conditions::member,
+    conditions::{data_volumes_ready, member},
     labels::{self, annotation},
     member_record,
     v1alpha1::{
@@ -78,6 +78,16 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         status.and_then(|status| status.version.clone()),
         status.and_then(|status| status.recovery.clone()),
         step,
+        // Only the custodian watches the claims.
+        status
+            .and_then(|status| find_condition(&status.conditions, data_volumes_ready::TYPE))
+            .map(|volumes| volumes.reason.clone())
+            .filter(|reason| {
+                matches!(
+                    reason.as_str(),
+                    data_volumes_ready::DIFFERENT | data_volumes_ready::RESTART_REQUIRED
+                )
+            }),
         // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
         status.is_some_and(|status| !status.last_errors.is_empty()),
     )

@@ -1,35 +1,41 @@
-//! Enlarges the volumes of a running cluster. The claims are enlarged directly. The StatefulSet has their size too, for
-//! claims that it creates later, but in a field that can't be changed. So the StatefulSet is created again, and its pods
-//! keep running.
+//! Brings the members' claims to the size in the spec. The StatefulSet has that size too, for claims that it creates
+//! later, but in a field that can't be changed. So the StatefulSet is created again, and its pods keep running.
 
-use api::{names, quantity, v1alpha1::Etcd};
-use k8s_openapi::{
-    api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim},
-    apimachinery::pkg::api::resource::Quantity,
-};
+mod decision;
+
+use api::{conditions::data_volumes_ready, labels::annotation, names, quantity, v1alpha1::Etcd};
+use jiff::Timestamp;
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 use kube::{
     Api, Client, ResourceExt as _,
-    api::{Patch, PatchParams, PostParams},
+    api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions},
 };
-use operator::{Context, RequestError, request_error};
+use operator::{Context, RequestError, children::delete, request_error};
 use serde_json::json;
-use service::Reason as _;
+use service::Reason;
 use tracing::info;
 
+use self::decision::{ClaimStep, has_size, next_step};
 use crate::{
     build::stateful_set::stateful_set,
     children::claims::own_claim,
     cluster::{Plan, ValidatedCluster},
     context::StepContext,
     error::{ChildError, ReconcileError, ValidateError},
-    observe::stateful_set::{STORAGE, capacity, replicas, requested_storage},
+    observe::{
+        pods::list_pods,
+        stateful_set::{STORAGE, capacity},
+    },
+    operation::is_observed,
     progress::Progress,
 };
 
-/// Enlarges the claims if the spec has another size than the StatefulSet. If they can't be enlarged, or the
-/// StatefulSet couldn't be created again, `plan` gets the old size, so that all other changes are applied. An Etcd
-/// that hibernates keeps its volumes as they are until it wakes up.
-pub(crate) async fn grow_volumes(
+const NOT_ENLARGED: &str = "VolumeNotEnlarged";
+
+/// Changes the claims that differ from the spec. If that isn't possible, or the StatefulSet couldn't be created again,
+/// `plan` gets the old size, so that all other changes are applied. An Etcd that hibernates keeps its volumes as they
+/// are until it wakes up.
+pub(crate) async fn resize_volumes(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     cluster: &ValidatedCluster,
@@ -37,96 +43,143 @@ pub(crate) async fn grow_volumes(
 ) -> Result<Progress, ReconcileError> {
     let (set, wanted) = (ctx.caches.stateful_set(etcd), cluster.volume.capacity);
     let current = set.as_ref().and_then(capacity).unwrap_or(wanted);
-    if wanted < current {
-        return Err(ValidateError::VolumeShrinks {
+    plan.capacity = current;
+    let is_edited = current != wanted || (set.is_some() && !is_observed(etcd));
+    if plan.replicas == 0 || !(is_edited || may_differ(etcd)) {
+        return Ok(Progress::Done);
+    }
+    let mut claims = Vec::new();
+    for ordinal in 0..plan.replicas {
+        let name = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
+        match own_claim(ctx.client(), etcd, &name).await {
+            Ok(Some(claim)) => claims.push((ordinal, claim)),
+            Err(error @ ChildError::ForeignClaim(_)) if current != wanted => return Ok(blocked(&error)),
+            Ok(None) | Err(ChildError::ForeignClaim(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if wanted < current && !claims.is_empty() && claims.iter().all(|(_, claim)| has_size(claim, current)) {
+        return Ok(blocked(&ValidateError::VolumeShrinks {
             current: quantity::from_bytes(current).0,
             wanted: quantity::from_bytes(wanted).0,
-        }
-        .into());
+        }));
     }
-    plan.capacity = current;
-    if plan.replicas == 0 {
-        return Ok(Progress::Done);
-    }
-    let size = quantity::from_bytes(wanted);
-    let first = if current != wanted {
-        0
-    } else if cluster.has_formed {
-        // Members that are added may find the volumes of earlier ones, with the size that was wanted then.
-        set.as_ref().map_or(0, replicas)
-    } else {
-        plan.replicas
-    };
-    for ordinal in first..plan.replicas {
-        let claim = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
-        let existing = match own_claim(ctx.client(), etcd, &claim).await {
-            Ok(Some(existing)) => existing,
-            Err(error @ ChildError::ForeignClaim(_)) if current != wanted => {
-                return Ok(Progress::Blocked {
-                    code: error.reason(),
-                    description: error.to_string(),
-                });
+    let mut progress = Progress::Done;
+    for (ordinal, claim) in &claims {
+        progress = progress.and(match next_step(claim, &cluster.volume, is_edited) {
+            ClaimStep::Keep => Progress::Done,
+            ClaimStep::Request(size) => request(ctx.client(), claim, size).await?,
+            ClaimStep::Replace => {
+                // Until the StatefulSet has the new size, it would create the same claim again.
+                if current == wanted {
+                    delete_unbound(ctx.client(), etcd, claim, *ordinal).await?;
+                }
+                Progress::UnderWay("claims that never got a volume are created again".to_owned())
             }
-            Ok(None) | Err(ChildError::ForeignClaim(_)) => continue,
-            Err(error) => return Err(error.into()),
-        };
-        if let Some(refusal) = enlarge(ctx.client(), &existing, &size).await? {
-            return Ok(Progress::Blocked {
-                code: "VolumeNotEnlarged",
-                description: format!(
-                    "PersistentVolumeClaim {claim} can't be enlarged to {}: {refusal}. Everything else is \
-                     applied: take the new storageCapacity back, or have the storage class allow it",
-                    size.0
-                ),
-            });
-        }
+        });
     }
-    if current == wanted {
-        return Ok(Progress::Done);
+    if current == wanted || matches!(progress, Progress::Blocked { .. }) {
+        return Ok(progress);
     }
     plan.capacity = wanted;
     if let Err(refusal) = check_creation(ctx.operator, &stateful_set(cluster, plan)).await? {
         plan.capacity = current;
         return Ok(Progress::Blocked {
-            code: "VolumeNotEnlarged",
+            code: NOT_ENLARGED,
             description: format!(
-                "the volumes have {} now, but the StatefulSet can't be created again with that size: {refusal}. \
+                "the claims request {} now, but the StatefulSet can't be created again with that size: {refusal}. \
                  Everything else is applied: correct what the API server refuses",
-                size.0
+                quantity::from_bytes(wanted).0
             ),
         });
     }
-    Ok(Progress::Done)
+    Ok(progress)
 }
 
-/// Requests more storage for a claim, unless it has that already. Returns why the API server refuses it.
-async fn enlarge(
+/// Whether claims may differ from a spec that was applied before. Only the custodian watches them.
+fn may_differ(etcd: &Etcd) -> bool {
+    etcd.condition(data_volumes_ready::TYPE).is_some_and(|volumes| {
+        !matches!(
+            volumes.reason.as_str(),
+            data_volumes_ready::BOUND | data_volumes_ready::CLAIM_NOT_FOUND
+        )
+    })
+}
+
+fn blocked(error: &impl Reason) -> Progress {
+    Progress::Blocked {
+        code: error.reason(),
+        description: error.to_string(),
+    }
+}
+
+/// Sets the size that a claim requests. Blocked if the API server refuses it.
+async fn request(
     client: &Client,
     claim: &PersistentVolumeClaim,
-    size: &Quantity,
-) -> Result<Option<String>, RequestError> {
-    let is_smaller = |requested| quantity::bytes(size).is_ok_and(|size| requested < size);
-    if !requested_storage(claim).is_none_or(is_smaller) {
-        return Ok(None);
-    }
-    let api =
-        Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
-    let name = &claim.name_any();
+    size: u64,
+) -> Result<Progress, RequestError> {
+    let (name, size) = (claim.name_any(), quantity::from_bytes(size).0);
     // The UID keeps the patch from another claim that has got the name since.
     let patch = Patch::Merge(json!({
-        "metadata": {"uid": claim.uid()}, "spec": {"resources": {"requests": {STORAGE: size}}},
+        "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: Timestamp::now()}},
+        "spec": {"resources": {"requests": {STORAGE: size}}},
     }));
-    match api.patch(name, &PatchParams::default(), &patch).await {
+    match api_of(client, claim)
+        .patch(&name, &PatchParams::default(), &patch)
+        .await
+    {
         Ok(_) => {
-            info!(claim = name, size = size.0, "enlarged a volume");
-            Ok(None)
+            info!(claim = name, size, "requested another size of a volume");
+            Ok(Progress::Done)
         }
-        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Some(status.message)),
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Progress::Blocked {
+            code: NOT_ENLARGED,
+            description: format!(
+                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. Everything else is applied: set \
+                 storageCapacity to the size of the volumes, or have the storage class allow it",
+                status.message
+            ),
+        }),
+        Err(error) => Err(request_error(format!("resize PersistentVolumeClaim {name}"))(
+            error,
+        )),
+    }
+}
+
+/// Deletes a claim unless it was bound since it was read, and the pod that waits for it.
+async fn delete_unbound(
+    client: &Client,
+    etcd: &Etcd,
+    claim: &PersistentVolumeClaim,
+    ordinal: u32,
+) -> Result<(), RequestError> {
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: claim.uid(),
+        resource_version: claim.resource_version(),
+    });
+    let name = claim.name_any();
+    match api_of(client, claim).delete(&name, &params).await {
+        Ok(_) => info!(claim = name, "deleted a claim that never got a volume"),
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => return Ok(()),
         Err(error) => {
-            let action = format!("enlarge PersistentVolumeClaim {name}");
-            Err(request_error(action)(error))
+            return Err(request_error(format!("delete PersistentVolumeClaim {name}"))(
+                error,
+            ));
         }
     }
+    let (pods, name) = (
+        list_pods(client, etcd).await?,
+        names::pod(&etcd.name_any(), ordinal),
+    );
+    if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
+        delete(client, pod).await?;
+    }
+    Ok(())
+}
+
+fn api_of(client: &Client, claim: &PersistentVolumeClaim) -> Api<PersistentVolumeClaim> {
+    Api::namespaced(client.clone(), &claim.namespace().unwrap_or_default())
 }
 
 /// Has the API server check whether it would create the StatefulSet: policies and quotas may have changed since it was

@@ -15,8 +15,10 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::{
+    diagnose::Diagnosis,
     etcd_version::EtcdVersion,
     observe::member_objects::configuration_refusal,
+    operation::is_observed,
     progress::{Blockage, Progress},
     rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
 };
@@ -36,6 +38,10 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
 /// Code in `lastErrors`: a member can't run with its new configuration.
 const MEMBER_CANNOT_FOLLOW: &str = "MemberCannotFollow";
 
+/// The limits of the CRD for `lastErrors`. The API server refuses a whole status that exceeds them.
+const MAX_ERRORS: usize = 10;
+const MAX_DESCRIPTION: usize = 4096;
+
 /// How a reconcile ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReconcileOutcome {
@@ -52,7 +58,7 @@ pub(crate) enum ReconcileOutcome {
     },
     /// All objects are applied, but pods or volumes can't be replaced.
     RolloutBlocked(Blockage),
-    /// The spec must not be reconciled now, and the rollout isn't blocked any more.
+    /// The spec must not be reconciled now, and no error is left of the rollout.
     RolloutResumed,
     Failed {
         /// The reason of the error.
@@ -98,7 +104,8 @@ impl ReconcileOutcome {
 
 /// The outcome while the spec must not be reconciled, but an earlier one is rolled out.
 pub(crate) fn outcome_of_rollout(etcd: &Etcd, blockage: Option<Blockage>) -> ReconcileOutcome {
-    let reported = etcd.status.as_ref().and_then(|status| status.last_errors.first());
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    let reported = errors.find(|error| !error.is_member_fault());
     match (reported.map(|error| error.code.as_str()), blockage) {
         (None | Some(POD_REFUSED | ROLLOUT_BLOCKED), Some(Blockage { code, description })) => {
             ReconcileOutcome::Unfinished(Progress::Blocked { code, description })
@@ -130,6 +137,7 @@ pub(crate) fn status(
     etcd: &Etcd,
     members: Option<BTreeSet<String>>,
     outcome: &ReconcileOutcome,
+    diagnosis: &Diagnosis,
     target: Option<EtcdVersion>,
     tls_ready: Option<Condition>,
 ) -> Value {
@@ -154,17 +162,25 @@ pub(crate) fn status(
     } else {
         previous.observed_generation
     };
-    let errors = match (outcome, outcome.error()) {
+    let mut errors = match (outcome, outcome.error()) {
         // Server-side apply removes fields that aren't repeated.
         (ReconcileOutcome::Deleting | ReconcileOutcome::Skipped, _) => previous.last_errors.clone(),
         (_, Some((code, description))) => vec![last_error(&previous.last_errors, code, description)],
         (_, None) => Vec::new(),
     };
+    errors.retain(|error| !error.is_member_fault());
+    errors.extend(
+        diagnosis
+            .faults
+            .iter()
+            .map(|fault| last_error(&previous.last_errors, fault.code, &fault.description)),
+    );
+    errors.truncate(MAX_ERRORS);
     let mut status = json!({
         "selector": labels::selector(&labels::of_member_pods(&etcd.name_any())),
         "etcd": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": names::stateful_set(&etcd.name_any())},
         "memberRefs": members.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-        "lastOperation": last_operation(etcd, outcome),
+        "lastOperation": last_operation(etcd, outcome, diagnosis),
         "lastErrors": errors,
         "conditions": Vec::from_iter(tls_ready),
     });
@@ -179,7 +195,7 @@ pub(crate) fn status(
 }
 
 /// The last operation: the previous one as long as nothing but its time would change.
-fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
+fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis) -> LastOperation {
     let status = etcd.status.as_ref();
     let observed = status.and_then(|status| status.observed_generation);
     let previous = status.and_then(|status| status.last_operation.as_ref());
@@ -210,6 +226,10 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
         | ReconcileOutcome::RolloutBlocked(Blockage { description, .. })
         | ReconcileOutcome::Failed { description, .. } => (LastOperationState::Error, description.as_str()),
     };
+    let of_members = state_of_members(etcd, outcome, diagnosis);
+    let is_skipped = *outcome == ReconcileOutcome::Skipped && of_members.is_none();
+    let (state, description) = of_members.unwrap_or((state, description));
+    let description = shortened(description);
     // The first reconcile of a generation stays a `Create`, although those after it are of type `Reconcile`.
     let has_succeeded_before = |last: &LastOperation| {
         observed == etcd.metadata.generation
@@ -219,9 +239,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
     let is_same = |last: &LastOperation| {
         (&last.type_, &last.state, last.description.as_str()) == (&type_, &state, description)
     };
-    let is_kept = |last: &&LastOperation| {
-        *outcome == ReconcileOutcome::Skipped || has_succeeded_before(last) || is_same(last)
-    };
+    let is_kept = |last: &&LastOperation| is_skipped || has_succeeded_before(last) || is_same(last);
     if let Some(last) = previous.filter(is_kept) {
         return last.clone();
     }
@@ -234,7 +252,41 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome) -> LastOperation {
     }
 }
 
+/// The state of an operation that has no error itself, if the members decide it.
+fn state_of_members<'a>(
+    etcd: &Etcd,
+    outcome: &ReconcileOutcome,
+    diagnosis: &'a Diagnosis,
+) -> Option<(LastOperationState, &'a str)> {
+    let reported = etcd.status.as_ref().and_then(|status| status.last_errors.first());
+    let kept = reported.filter(|_| *outcome == ReconcileOutcome::Skipped);
+    if outcome.error().is_some() || kept.is_some_and(|error| !error.is_member_fault()) {
+        return None;
+    }
+    if let Some(fault) = diagnosis.faults.first() {
+        return Some((LastOperationState::Error, &fault.description));
+    }
+    let previous = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.last_operation.as_ref());
+    let was_delayed =
+        is_observed(etcd) && previous.is_some_and(|last| last.state == LastOperationState::Processing);
+    let was_of_members = *outcome == ReconcileOutcome::Skipped && (kept.is_some() || was_delayed);
+    match &diagnosis.delay {
+        Some(delay) if was_of_members || *outcome == ReconcileOutcome::Succeeded => {
+            Some((LastOperationState::Processing, delay))
+        }
+        _ => was_of_members.then_some((LastOperationState::Succeeded, "no member has a fault")),
+    }
+}
+
+fn shortened(description: &str) -> &str {
+    &description[..description.floor_char_boundary(MAX_DESCRIPTION)]
+}
+
 fn last_error(previous: &[LastError], code: &str, description: &str) -> LastError {
+    let description = shortened(description);
     let same = previous
         .iter()
         .find(|error| error.code == code && error.description == description);
@@ -279,12 +331,13 @@ mod tests {
                 &etcd(&json!({"observedGeneration": 1})),
                 None,
                 &outcome,
+                &Diagnosis::default(),
                 None,
                 None,
             );
-            let mut again = status(&etcd(&first), None, &outcome, None, None);
+            let mut again = status(&etcd(&first), None, &outcome, &Diagnosis::default(), None, None);
             if outcome == ReconcileOutcome::Succeeded {
-                again = status(&etcd(&again), None, &outcome, None, None);
+                again = status(&etcd(&again), None, &outcome, &Diagnosis::default(), None, None);
             }
             assert_eq!(first, again, "{outcome:?}");
         }
@@ -297,7 +350,14 @@ mod tests {
             code: "SecretNotFound",
             description: "it failed".to_owned(),
         };
-        let reported = status(&etcd(&json!({})), None, &outcome, None, None);
+        let reported = status(
+            &etcd(&json!({})),
+            None,
+            &outcome,
+            &Diagnosis::default(),
+            None,
+            None,
+        );
         assert_eq!(reported["lastErrors"][0]["code"], "SecretNotFound");
         let fields = reported.as_object().unwrap();
         assert!(fields.values().all(|value| !value.is_null()), "{reported}");
@@ -312,6 +372,7 @@ mod tests {
                 code: "X",
                 description: "it failed".to_owned(),
             },
+            &Diagnosis::default(),
             None,
             None,
         );
@@ -319,7 +380,14 @@ mod tests {
             (&failed["observedGeneration"], &failed["lastOperation"]["state"]),
             (&json!(1), &json!("Error"))
         );
-        let done = status(&etcd(&failed), None, &ReconcileOutcome::Succeeded, None, None);
+        let done = status(
+            &etcd(&failed),
+            None,
+            &ReconcileOutcome::Succeeded,
+            &Diagnosis::default(),
+            None,
+            None,
+        );
         assert_eq!(
             (&done["observedGeneration"], &done["lastErrors"]),
             (&json!(2), &json!([]))

@@ -26,7 +26,8 @@ use steward_proto::v1 as proto;
 
 use crate::{
     observe::pods::{
-        container_statuses, is_ready, pod_condition, running_container, runs_steward, waiting_reason,
+        container_statuses, is_node_reporting, is_ready, pod_condition, running_container, runs_steward,
+        waiting_reason,
     },
     pending_update::is_marked,
 };
@@ -39,7 +40,9 @@ const MAX_LAG: u64 = 1000;
 /// How long a starting pod may show no progress: volumes are attached, data is checked, and other members have to
 /// start.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
-/// The kubelet's first report sets a pod's start time and its conditions, at most this far apart.
+/// The kubelet's first report sets a pod's start time and its conditions, at most this far apart. From then on it
+/// keeps the start time, and the time of `Ready` until its status changes, also across its own restarts
+/// (`updateStatusInternal` in its status manager). So a later time proves that the pod has been ready.
 const FIRST_REPORT_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -250,17 +253,17 @@ fn is_behind(status: &EtcdMemberStatus) -> bool {
     }
 }
 
-/// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers.
-fn is_node_reporting(pod: &Pod) -> bool {
-    let is = |type_, status| pod_condition(pod, type_).is_some_and(|condition| condition.status == status);
-    !(is("ContainersReady", "True") && is("Ready", "False"))
-}
-
 /// Corrects what the API server has by what the members answer now. It learns late that a member is lost, or
 /// that another one leads.
 pub(super) fn add_answers(members: &mut [Member], answers: &[proto::Member]) {
     let leads = |answer: &proto::Member| answer.role() == proto::MemberRole::Leader;
     let has_leader = answers.iter().any(leads);
+    // Voters without a pod count for the quorum too.
+    let lacks_voter = answers.iter().any(|answer| {
+        !answer.error.is_empty()
+            && answer.role() != proto::MemberRole::Learner
+            && members.iter().all(|member| member.name != answer.name)
+    });
     for member in members {
         let answer = answers.iter().find(|answer| answer.name == member.name);
         let serves = answer.is_some_and(|answer| {
@@ -268,6 +271,7 @@ pub(super) fn add_answers(members: &mut [Member], answers: &[proto::Member]) {
             votes && answer.error.is_empty() && answer.behind < MAX_LAG
         });
         member.health = match member.health {
+            Health::Serving | Health::Degraded if lacks_voter => Health::Unsettled,
             Health::Serving if !(serves && has_leader) => Health::Unsettled,
             Health::Degraded if !serves => Health::Stuck,
             health => health,

@@ -67,6 +67,19 @@ impl Obstacle {
         }
     }
 
+    /// The preflight pod has this fault, or hasn't ended yet.
+    pub(super) fn preflight(fault: Option<&str>) -> Self {
+        let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
+        Self {
+            key: "preflight".to_owned(),
+            patience: fault.map_or(START_PATIENCE, |_| Duration::ZERO),
+            blockage: Blockage {
+                code: ROLLOUT_BLOCKED,
+                description: format!("the only member keeps its old pod, because {cause}"),
+            },
+        }
+    }
+
     /// A member has to serve first.
     pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
         let (state, patience) = match (member.health, pod.and_then(fault_of)) {

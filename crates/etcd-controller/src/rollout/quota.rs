@@ -65,7 +65,7 @@ fn usage(pod: &Pod, resource: &str) -> Option<u128> {
 }
 
 /// A quantity in thousandths. The API server writes quantities without a decimal point.
-fn millis(text: &str) -> Option<u128> {
+pub(super) fn millis(text: &str) -> Option<u128> {
     match text.strip_suffix('m') {
         Some(number) => number.parse().ok(),
         None => Some(u128::from(quantity::bytes(&Quantity(text.to_owned())).ok()?) * 1000),

@@ -11,6 +11,8 @@ use operator::{RequestError, request_error};
 
 use super::quota::fits_in_place_of;
 
+pub(super) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+
 /// Why the API server would refuse the pod that the StatefulSet creates in place of `old`, if it would.
 pub(super) async fn refusal(
     client: &Client,
@@ -36,7 +38,7 @@ pub(super) async fn refusal(
 }
 
 /// The pod as the StatefulSet controller makes it from the template.
-fn successor(set: &StatefulSet, ordinal: u32) -> Pod {
+pub(super) fn successor(set: &StatefulSet, ordinal: u32) -> Pod {
     let name = names::pod(&set.name_any(), ordinal);
     let wanted = set.spec.clone().unwrap_or_default();
     let mut spec = wanted.template.spec.unwrap_or_default();
@@ -62,7 +64,7 @@ fn successor(set: &StatefulSet, ordinal: u32) -> Pod {
         .and_then(|status| status.update_revision.clone());
     metadata.labels.get_or_insert_default().extend([
         (labels::POD_REVISION.to_owned(), revision.unwrap_or_default()),
-        ("statefulset.kubernetes.io/pod-name".to_owned(), name.clone()),
+        (POD_NAME_LABEL.to_owned(), name.clone()),
         ("apps.kubernetes.io/pod-index".to_owned(), ordinal.to_string()),
     ]);
     metadata.name = Some(name);

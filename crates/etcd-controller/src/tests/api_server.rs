@@ -66,6 +66,11 @@ impl Server {
         Some(serde_json::from_value(object).unwrap())
     }
 
+    /// Changes an object with a merge patch.
+    pub(super) fn patch<K: Resource<DynamicType = ()>>(&self, name: &str, patch: &Value) {
+        self.write(&format!("{}/{name}", K::url_path(&(), Some("ns"))), patch);
+    }
+
     pub(super) fn requests(&self) -> Vec<ReceivedRequest> {
         self.requests.lock().unwrap().clone()
     }
@@ -178,6 +183,7 @@ impl Server {
         let lists = [
             "certificates",
             "etcdmembers",
+            "events",
             "leases",
             "limitranges",
             "nodes",

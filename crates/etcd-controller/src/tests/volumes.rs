@@ -1,6 +1,6 @@
 //! Volumes that are enlarged while the members run.
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use super::*;
 use crate::{Images, children::claims::delete_claim};
@@ -71,9 +71,11 @@ async fn claims_are_enlarged_and_the_stateful_set_is_created_again() {
     assert_eq!(status.last_operation.unwrap().state.as_str(), "Succeeded");
 
     want(&server, "8Gi", 1);
-    let (reason, error) = refused(&server, "main").await;
-    assert_eq!(reason, "InvalidSpec");
-    assert!(error.contains("the volumes have 20Gi"), "{error}");
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let error = &server.get::<Etcd>("main").unwrap().status.unwrap().last_errors[0];
+    assert_eq!(error.code, "InvalidSpec");
+    assert!(error.description.contains("the volumes have 20Gi"), "{error:?}");
+    assert_eq!(size_of_new_volumes(&server).as_deref(), Some("20Gi"));
 }
 
 /// The change of the spec is unfinished, and the StatefulSet is created again for it.
@@ -160,5 +162,45 @@ async fn a_foreign_claim_is_neither_enlarged_nor_deleted() {
             .unwrap();
         assert_eq!(storage(&claim()), "8Gi");
         assert_eq!(etcd.status.unwrap().last_errors[0].code, "NotOurs");
+    }
+}
+
+#[tokio::test]
+async fn a_size_that_was_never_delivered_is_taken_back() {
+    let bound = json!({"phase": "Bound", "capacity": {"storage": "8Gi"}});
+    for (status, expected) in [(bound, Some("9Gi")), (json!({"phase": "Pending"}), None)] {
+        let server = with_volume().await;
+        server.patch::<PersistentVolumeClaim>("main-main-0", &json!({"status": status}));
+        for size in ["100Ti", "9Gi", "9Gi"] {
+            want(&server, size, 1);
+            reconcile(&server, "main", Config::default()).await.unwrap();
+            assert_eq!(size_of_new_volumes(&server).as_deref(), Some(size));
+        }
+        assert_eq!(
+            server.get("main-main-0").as_ref().map(storage).as_deref(),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_pod_is_replaced_once_for_a_file_system_that_grows_offline() {
+    for (created, expected) in [
+        ("2026-01-01T00:00:00Z", &["main-1"][..]),
+        ("2026-01-03T00:00:00Z", &[]),
+    ] {
+        let server = rollouts::cluster([("new", true); 3]).await;
+        let pending = json!({
+            "type": "FileSystemResizePending", "status": "True", "lastTransitionTime": "2026-01-02T00:00:00Z",
+        });
+        server.put::<PersistentVolumeClaim>(json!({
+            "metadata": {"name": "main-main-1", "namespace": "ns", "labels": labels::of_etcd("main")},
+            "status": {"conditions": [pending]},
+        }));
+        server.patch::<Pod>("main-1", &json!({"metadata": {"creationTimestamp": created}}));
+        let volumes =
+            json!({"type": "DataVolumesReady", "status": "True", "reason": "VolumeResizeNeedsRestart"});
+        server.patch::<Etcd>("main", &json!({"status": {"conditions": [volumes]}}));
+        assert_eq!(rollouts::roll(&server, &Arc::default()).await, expected);
     }
 }

@@ -32,10 +32,14 @@ rules:
   verbs: [get, create, patch, delete]
 # Rollouts replace pods. They are deleted and not evicted: the disruption budget would keep broken ones.
 # A patched annotation makes the kubelet update a pod's configuration and certificates at once.
-# Pods are only created in dry runs, which check a successor before the old pod goes.
+# Pods are only created to check a successor before the old pod goes: in dry runs, and as preflight pods.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [list, create, patch, delete]
+  verbs: [get, list, create, patch, delete]
+# Only Events say why a pod isn't created, or a volume isn't provisioned or mounted.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
 # Volumes are enlarged. They are only deleted if the Etcd says so, and when they are lost.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]

@@ -1,0 +1,250 @@
+//! Tries new images, resources and scheduling rules in a short-lived pod before an only member is stopped for them. A
+//! dry run involves neither the scheduler nor a kubelet. In a larger cluster, the first new pod is that trial.
+
+use std::time::Duration;
+
+use api::{
+    labels::{self, component},
+    names,
+    v1alpha1::Etcd,
+};
+use jiff::Timestamp;
+use k8s_openapi::{
+    api::core::v1::{Container, Pod, PodSpec, ResourceRequirements},
+    apimachinery::pkg::{
+        api::resource::Quantity,
+        apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
+    },
+};
+use kube::{
+    Api, Client, Resource as _, ResourceExt as _,
+    api::{ObjectMeta, PostParams},
+};
+use operator::{
+    RequestError,
+    children::{delete, is_controlled_by},
+    request_error,
+};
+use tracing::warn;
+
+use super::{quota::millis, successor::POD_NAME_LABEL};
+use crate::{diagnose::pod_fault, observe::pods::container_statuses};
+
+/// The containers that are tried, with a command that ends at once.
+const COMMANDS: [(&str, [&str; 2]); 2] = [
+    ("etcd", ["etcd", "--version"]),
+    ("etcd-steward", ["/etcd-steward", "--help"]),
+];
+/// When a pod that has failed is created again. Its node may have been the cause.
+const REPEAT_AFTER: Duration = Duration::from_mins(5);
+
+pub(super) enum Verdict {
+    /// Nothing speaks against the new pod.
+    Clear,
+    Pending,
+    Failed(String),
+}
+
+/// Starts or polls the trial of `new`, which is to replace `old`.
+pub(super) async fn check(
+    client: &Client,
+    etcd: &Etcd,
+    old: &Pod,
+    new: &Pod,
+) -> Result<Verdict, RequestError> {
+    let (Some(before), Some(after)) = (&old.spec, &new.spec) else {
+        return Ok(Verdict::Clear);
+    };
+    if demands(before) == demands(after) {
+        return Ok(Verdict::Clear);
+    }
+    let Some(pod) = read(client, etcd).await? else {
+        let pod = Pod {
+            metadata: metadata(etcd, old, new),
+            spec: Some(spec(&old.name_any(), before, after)),
+            status: None,
+        };
+        return start(client, etcd, pod).await;
+    };
+    let now = Timestamp::now();
+    let is_current = is_controlled_by(&pod, old)
+        && pod.labels().get(labels::POD_REVISION) == new.labels().get(labels::POD_REVISION);
+    let has_failed = pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Failed");
+    let age = pod
+        .creation_timestamp()
+        .map(|created| now.duration_since(created.0).unsigned_abs());
+    if !is_current || (has_failed && age > Some(REPEAT_AFTER)) {
+        delete(client, &pod).await?;
+        return Ok(Verdict::Pending);
+    }
+    // The phase doesn't count: an injected sidecar may run for ever.
+    let exit_code = |name: &str| {
+        let container = container_statuses(&pod).find(|container| container.name == name)?;
+        Some(container.state.as_ref()?.terminated.as_ref()?.exit_code)
+    };
+    if COMMANDS.iter().all(|(name, _)| exit_code(name) == Some(0)) {
+        return Ok(Verdict::Clear);
+    }
+    let fault = pod_fault(client, &pod, now).await;
+    Ok(fault.map_or(Verdict::Pending, |fault| Verdict::Failed(fault.description)))
+}
+
+/// Deletes the pod of a template that was taken back. Otherwise it goes with the member's old pod, which owns it.
+pub(super) async fn cancel(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+    if let Some(pod) = read(client, etcd).await? {
+        delete(client, &pod).await?;
+    }
+    Ok(())
+}
+
+async fn read(client: &Client, etcd: &Etcd) -> Result<Option<Pod>, RequestError> {
+    let pod = pods(client, etcd)
+        .get_opt(&names::preflight_pod(&etcd.name_any()))
+        .await;
+    let pod = pod.map_err(request_error("read the preflight pod"))?;
+    Ok(pod.filter(|pod| {
+        pod.labels()
+            .get(labels::COMPONENT)
+            .is_some_and(|found| found == component::PREFLIGHT)
+    }))
+}
+
+/// Creates the pod, without its resources if a LimitRange or a quota refuses those. A refusal says nothing about the
+/// member's new pod, which has passed its dry run.
+async fn start(client: &Client, etcd: &Etcd, pod: Pod) -> Result<Verdict, RequestError> {
+    let mut plain = pod.clone();
+    for container in plain.spec.iter_mut().flat_map(|spec| &mut spec.containers) {
+        container.resources = None;
+    }
+    for pod in [&pod, &plain] {
+        match pods(client, etcd).create(&PostParams::default(), pod).await {
+            Ok(_) => return Ok(Verdict::Pending),
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
+                warn!(refusal = status.message, "the preflight pod is refused");
+            }
+            Err(error) => return Err(request_error("create the preflight pod")(error)),
+        }
+    }
+    Ok(Verdict::Clear)
+}
+
+fn pods(client: &Client, etcd: &Etcd) -> Api<Pod> {
+    Api::namespaced(client.clone(), &etcd.namespace().unwrap_or_default())
+}
+
+/// What a pod asks of the scheduler and of registries.
+fn demands(spec: &PodSpec) -> impl PartialEq {
+    let containers =
+        COMMANDS.map(|(name, _)| container(spec, name).map(|found| (&found.image, &found.resources)));
+    let mut tolerations = spec.tolerations.clone().unwrap_or_default();
+    // Admission adds these to each pod.
+    tolerations.retain(|toleration| {
+        !toleration
+            .key
+            .as_ref()
+            .is_some_and(|key| key.starts_with("node.kubernetes.io/"))
+    });
+    (
+        containers,
+        tolerations,
+        &spec.affinity,
+        &spec.node_selector,
+        &spec.topology_spread_constraints,
+    )
+}
+
+fn container<'a>(spec: &'a PodSpec, name: &str) -> Option<&'a Container> {
+    spec.init_containers
+        .iter()
+        .flatten()
+        .chain(&spec.containers)
+        .find(|container| container.name == name)
+}
+
+/// The members' labels are left out: Services would select the pod, and the old pod's anti-affinity would repel it.
+fn metadata(etcd: &Etcd, old: &Pod, new: &Pod) -> ObjectMeta {
+    let mut labels = new.labels().clone();
+    labels.retain(|key, _| key == labels::POD_REVISION || key == labels::MANAGED_BY);
+    labels.insert(labels::COMPONENT.to_owned(), component::PREFLIGHT.to_owned());
+    ObjectMeta {
+        name: Some(names::preflight_pod(&etcd.name_any())),
+        namespace: etcd.namespace(),
+        labels: Some(labels),
+        owner_references: old.controller_owner_ref(&()).map(|owner| {
+            vec![OwnerReference {
+                block_owner_deletion: None,
+                ..owner
+            }]
+        }),
+        ..ObjectMeta::default()
+    }
+}
+
+/// The new pod without its work, placed as if the old one were gone.
+fn spec(old_name: &str, old: &PodSpec, new: &PodSpec) -> PodSpec {
+    let containers = COMMANDS.iter().filter_map(|(name, command)| {
+        let wanted = container(new, name)?.clone();
+        let freed = container(old, name).and_then(|old| old.resources.as_ref());
+        Some(Container {
+            name: wanted.name,
+            image: wanted.image,
+            image_pull_policy: wanted.image_pull_policy,
+            command: Some(command.map(str::to_owned).into()),
+            resources: wanted.resources.map(|resources| increase(resources, freed)),
+            security_context: wanted.security_context,
+            termination_message_policy: wanted.termination_message_policy,
+            ..Container::default()
+        })
+    });
+    let mut spec = PodSpec {
+        containers: containers.collect(),
+        init_containers: None,
+        hostname: None,
+        subdomain: None,
+        restart_policy: Some("Never".to_owned()),
+        termination_grace_period_seconds: Some(1),
+        ..new.clone()
+    };
+    // The scheduler chooses a node that can mount the claim, and the kubelet skips a volume that no container uses.
+    spec.volumes
+        .get_or_insert_default()
+        .retain(|volume| volume.persistent_volume_claim.is_some());
+    let anti_affinity = spec
+        .affinity
+        .as_mut()
+        .and_then(|affinity| affinity.pod_anti_affinity.as_mut());
+    let terms =
+        anti_affinity.and_then(|rules| rules.required_during_scheduling_ignored_during_execution.as_mut());
+    let repelling = terms.into_iter().flatten().map(|term| &mut term.label_selector);
+    let spreading = spec
+        .topology_spread_constraints
+        .iter_mut()
+        .flatten()
+        .map(|spread| &mut spread.label_selector);
+    for selector in repelling.chain(spreading).flatten() {
+        selector
+            .match_expressions
+            .get_or_insert_default()
+            .push(LabelSelectorRequirement {
+                key: POD_NAME_LABEL.to_owned(),
+                operator: "NotIn".to_owned(),
+                values: Some(vec![old_name.to_owned()]),
+            });
+    }
+    spec
+}
+
+/// The wanted resources, without the requests that the old container frees.
+fn increase(mut wanted: ResourceRequirements, freed: Option<&ResourceRequirements>) -> ResourceRequirements {
+    // A limit without a request is requested too.
+    let mut requests = wanted.limits.clone().unwrap_or_default();
+    requests.extend(wanted.requests.unwrap_or_default());
+    for (name, amount) in &mut requests {
+        let freed = freed.and_then(|freed| millis(&freed.requests.as_ref()?.get(name)?.0));
+        if let (Some(needed), Some(freed)) = (millis(&amount.0), freed) {
+            *amount = Quantity(format!("{}m", needed.saturating_sub(freed)));
+        }
+    }
+    wanted.requests = Some(requests);
+    wanted
+}

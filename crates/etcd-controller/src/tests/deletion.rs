@@ -1,0 +1,71 @@
+//! The deletion of an Etcd.
+
+use super::*;
+
+#[tokio::test]
+async fn an_etcd_is_deleted_with_six_requests() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 3));
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
+    manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    server.put::<Etcd>(manifest);
+    let mut methods = Vec::new();
+    for _ in 0..3 {
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        methods.extend(server.requests().into_iter().map(|request| request.method));
+    }
+    // Is the StatefulSet its own? Report, delete it; are there other pods? Delete the members, remove the finalizer.
+    assert_eq!(methods, ["GET", "PATCH", "DELETE", "GET", "DELETE", "PATCH"]);
+    assert_eq!(server.get::<Etcd>("main").unwrap().finalizers().len(), 0);
+}
+
+/// Server-side apply removes fields that aren't repeated.
+#[tokio::test]
+async fn deletion_keeps_other_fields_of_the_status() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 1));
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
+    let before = manifest["status"].clone();
+    manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    server.put::<Etcd>(manifest);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let request = server
+        .requests()
+        .into_iter()
+        .find(|request| request.path.ends_with("/status"));
+    let status = request.unwrap().body["status"].clone();
+    assert_eq!(status["lastOperation"]["type"], "Delete");
+    for field in ["observedGeneration", "selector", "etcd"] {
+        assert!(!status[field].is_null(), "{field}");
+        assert_eq!(status[field], before[field], "{field}");
+    }
+    assert_eq!(status["memberRefs"], json!([{"name": "main-0"}]));
+    assert!(server.get::<StatefulSet>("main").is_none());
+}
+
+/// `kubectl delete --cascade=orphan`
+#[tokio::test]
+async fn a_deletion_that_orphans_keeps_all_children() {
+    for is_released in [false, true] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
+        manifest["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        if is_released {
+            let mut set = serde_json::to_value(server.get::<StatefulSet>("main").unwrap()).unwrap();
+            set["metadata"]["ownerReferences"] = json!([]);
+            server.put::<StatefulSet>(set);
+        } else {
+            let finalizers = manifest["metadata"]["finalizers"].as_array_mut().unwrap();
+            finalizers.push(json!("orphan"));
+        }
+        server.put::<Etcd>(manifest);
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        assert_eq!(written(&server), [""; 0]);
+        let finalizers = server.get::<Etcd>("main").unwrap().finalizers().to_vec();
+        assert!(!finalizers.contains(&labels::finalizer::DRUID.to_owned()));
+    }
+}

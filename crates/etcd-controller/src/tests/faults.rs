@@ -1,0 +1,136 @@
+//! What the status says about members that don't serve.
+
+use k8s_openapi::api::core::v1::{Event, Pod};
+
+use super::{rollouts::cluster, *};
+
+const LONG_AGO: &str = "2026-01-01T00:00:00Z";
+
+/// A cluster whose last pod has the newest template, this status, and has not been ready for long.
+async fn with_pod(status: &Value) -> Arc<Server> {
+    let server = cluster([("new", true), ("new", true), ("new", false)]).await;
+    server.patch::<StatefulSet>(
+        "main",
+        &json!({"status": {"observedGeneration": 1, "readyReplicas": 2}}),
+    );
+    server.patch::<Pod>(
+        "main-2",
+        &json!({"metadata": {"creationTimestamp": LONG_AGO}, "status": status}),
+    );
+    server
+}
+
+fn etcd_in(state: &Value) -> Value {
+    let last = json!({"terminated": {"exitCode": 1, "message": "{}\netcd-launcher: no etcd\n"}});
+    json!({"containerStatuses": [{"name": "etcd", "image": "typo:1", "state": state, "lastState": last}]})
+}
+
+async fn assert_reported(server: &Arc<Server>, code: &str, text: &str) {
+    reconcile(server, "main", Config::default()).await.unwrap();
+    let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+    let last = status.last_operation.unwrap();
+    assert!(
+        last.state.as_str() == "Error" && last.description.contains(text),
+        "{code}: {last:?}"
+    );
+    assert_eq!(status.last_errors[0].code, code);
+}
+
+#[tokio::test]
+async fn faults_in_the_status_of_a_pod_are_named() {
+    let waiting = |reason, message| etcd_in(&json!({"waiting": {"reason": reason, "message": message}}));
+    let unscheduled =
+        json!({"type": "PodScheduled", "status": "False", "message": "no cpu. preemption: none"});
+    let lost = json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]);
+    for (status, node, code, text) in [
+        (
+            waiting("ErrImagePull", "gone"),
+            Some("a"),
+            "ImageNotPulled",
+            "typo:1 (gone)",
+        ),
+        (
+            waiting("ImagePullBackOff", "Back-off: ErrImagePull: gone"),
+            Some("a"),
+            "ImageNotPulled",
+            "typo:1 (gone)",
+        ),
+        (
+            waiting("CreateContainerConfigError", "no key"),
+            Some("a"),
+            "PodNotStarted",
+            "no key",
+        ),
+        (
+            waiting("CrashLoopBackOff", "10s"),
+            Some("a"),
+            "ContainerFailing",
+            "(etcd-launcher: no etcd)",
+        ),
+        (
+            json!({"phase": "Pending", "conditions": [unscheduled]}),
+            None,
+            "Unschedulable",
+            "(no cpu)",
+        ),
+        (json!({"conditions": lost}), Some("a"), "NodeNotReady", "node a"),
+    ] {
+        let server = with_pod(&status).await;
+        server.patch::<Pod>("main-2", &json!({"spec": {"nodeName": node}}));
+        assert_reported(&server, code, text).await;
+    }
+}
+
+#[tokio::test]
+async fn faults_that_only_events_show_are_named() {
+    let claim = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]});
+    let refusal = "Create Pod main-2 in StatefulSet main failed error: why";
+    for (spec, reason, message, code) in [
+        (None, "FailedCreate", refusal, "PodNotCreated"),
+        (Some(claim), "ProvisioningFailed", "why", "VolumeNotBound"),
+        (
+            Some(json!({"nodeName": "a"})),
+            "FailedMount",
+            "why",
+            "PodNotStarted",
+        ),
+    ] {
+        let server = with_pod(&json!({"phase": "Pending", "containerStatuses": []})).await;
+        match spec {
+            Some(spec) => server.patch::<Pod>("main-2", &json!({"spec": spec})),
+            None => server.remove::<Pod>("main-2"),
+        }
+        server.put::<Event>(json!({
+            "metadata": {"name": "e", "namespace": "ns"}, "involvedObject": {}, "type": "Warning",
+            "reason": reason, "message": message, "count": 5, "lastTimestamp": LONG_AGO,
+        }));
+        assert_reported(&server, code, "(why)").await;
+    }
+}
+
+#[tokio::test]
+async fn what_a_steward_reports_comes_and_goes_also_while_suspended() {
+    for annotations in [json!({}), json!({annotation::SUSPEND_SPEC_RECONCILE: ""})] {
+        let server = with_pod(&etcd_in(&json!({"running": {}}))).await;
+        server.patch::<Etcd>("main", &json!({"metadata": {"annotations": annotations}}));
+        for (ready, reason, state, errors) in [
+            ("False", "StoreUnreachable", "Error", 1),
+            ("False", "Validating", "Processing", 0),
+            ("True", "Serving", "Succeeded", 0),
+        ] {
+            let patch =
+                json!({"status": {"conditions": [{"type": "Ready", "status": ready, "reason": reason}]}});
+            server.patch::<EtcdMember>("main-2", &patch);
+            server.patch::<Pod>("main-2", &patch);
+            reconcile(&server, "main", Config::default()).await.unwrap();
+            let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+            assert_eq!(
+                (
+                    status.last_operation.unwrap().state.as_str(),
+                    status.last_errors.len()
+                ),
+                (state, errors)
+            );
+        }
+    }
+}

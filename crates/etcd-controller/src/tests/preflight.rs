@@ -1,0 +1,66 @@
+//! An only member keeps its pod until a preflight pod has run with the new template.
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::{
+    rollouts::{cluster, roll},
+    *,
+};
+
+/// An only member that has got another image and more processors, which its preflight pod can't pull.
+async fn blocked() -> Arc<Server> {
+    let server = cluster([("old", true); 3]).await;
+    for name in ["main-1", "main-2"] {
+        server.remove::<Pod>(name);
+        server.remove::<EtcdMember>(name);
+    }
+    server.put::<EtcdMember>(member(0, "u2"));
+    server.patch::<StatefulSet>(
+        "main",
+        &json!({"spec": {"replicas": 1}, "status": {"replicas": 1}}),
+    );
+    let template = server.get::<StatefulSet>("main").unwrap().spec.unwrap().template;
+    server.patch::<Pod>("main-0", &json!({"spec": template.spec}));
+    let spec = json!({"replicas": 1, "etcd": {"image": "typo", "resources": {"requests": {"cpu": "1"}}}});
+    server.patch::<Etcd>("main", &json!({"metadata": {"generation": 3}, "spec": spec}));
+    assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+    report(&server, &json!({"waiting": {"reason": "ErrImagePull"}}));
+    assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+    server
+}
+
+fn report(server: &Server, state: &Value) {
+    let containers =
+        ["etcd", "etcd-steward"].map(|name| json!({"name": name, "image": "typo", "state": state}));
+    server.patch::<Pod>(
+        "main-preflight",
+        &json!({"status": {"containerStatuses": containers}}),
+    );
+}
+
+#[tokio::test]
+async fn the_pod_is_replaced_when_its_successor_has_run() {
+    let server = blocked().await;
+    let errors = server.get::<Etcd>("main").unwrap().status.unwrap().last_errors;
+    assert!(errors[0].description.contains("image typo"), "{errors:?}");
+    let etcd = &json!(server.get::<Pod>("main-preflight"))["spec"]["containers"][0];
+    assert_eq!(
+        etcd["resources"]["requests"]["cpu"], "950m",
+        "the old pod frees the rest"
+    );
+    assert!(etcd["volumeMounts"].is_null());
+    report(&server, &json!({"terminated": {"exitCode": 0}}));
+    assert_eq!(roll(&server, &Arc::default()).await, ["main-0"]);
+}
+
+#[tokio::test]
+async fn the_preflight_pod_goes_when_the_edit_is_taken_back() {
+    let server = blocked().await;
+    let spec = json!({"etcd": {"image": null, "resources": null}});
+    server.patch::<Etcd>("main", &json!({"metadata": {"generation": 4}, "spec": spec}));
+    server.patch::<StatefulSet>(
+        "main",
+        &json!({"status": {"updatedReplicas": 1, "updateRevision": "old"}}),
+    );
+    assert_eq!(roll(&server, &Arc::default()).await, ["main-preflight"]);
+}
