@@ -46,7 +46,7 @@ impl Features {
             lacks_one |= error.kind() == ErrorKind::Unsupported;
             match fallbacks.next() {
                 Some(next) if error.is_refusal() && (lacks_one || next.conditional == self.conditional) => {
-                    features = next
+                    features = next;
                 }
                 _ => return Err(error),
             }

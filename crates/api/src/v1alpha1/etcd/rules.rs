@@ -89,6 +89,17 @@ pub(super) fn quota_fits_volume() -> Rule {
     )
 }
 
+/// For quantities. A text that isn't one is left to another rule, with its own message.
+pub(super) fn at_least(least: &str, why: &str) -> Rule {
+    Rule::new(format!(
+        "!isQuantity(string(self)) || string(self).startsWith('-') \
+         || !quantity(string(self)).isLessThan(quantity('{least}'))"
+    ))
+    .message(Message::Message(format!(
+        "must be at least {least}, since {why}: is the unit missing?"
+    )))
+}
+
 /// Doesn't apply with 0 replicas, so that the entries can stay until the Etcd is scaled up again.
 pub(super) fn additional_urls_within_replicas() -> Rule {
     Rule::new(
