@@ -10,10 +10,7 @@ use api::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
-use kube::{
-    ResourceExt as _,
-    runtime::{controller::Action, reflector::Store},
-};
+use kube::{ResourceExt as _, runtime::controller::Action};
 use operator::{
     Context, RequestError,
     apply::ApplyError,

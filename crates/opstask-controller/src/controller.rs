@@ -11,11 +11,7 @@ use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::controller::Action;
 use operator::{
-    Context, RequestError,
-    apply::ApplyError,
-    cache::Cache,
-    children, finalizers,
-    reconcile::{Guarded, Reconciler},
+    Context, RequestError, apply::ApplyError, cache::Cache, children, finalizers, reconcile::Reconciler,
     request_error,
 };
 use service::{Reason, Retry, backoff::until};
@@ -26,7 +22,7 @@ use crate::{
     handlers::Handlers,
     metrics::TaskMetrics,
     preconditions,
-    queue::{blocked_by, is_recovery, is_same_queue},
+    queue::{blocked_by, is_recovery},
     status::{intents, lifecycle, report, transition::Transition},
     task::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     task_cache::TaskCache,

@@ -1,10 +1,13 @@
 //! Reads tasks and what they refer to.
 
+use std::sync::Arc;
+
 use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{
     RequestError,
     cache::{self, Cache},
+    reconcile::Guarded,
     request_error,
 };
 

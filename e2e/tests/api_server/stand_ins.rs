@@ -13,7 +13,9 @@ use kube::api::{Patch, PatchParams};
 use operator::Context;
 use serde_json::{Value, json};
 use steward_client::{MembersApi, StewardApi, StewardCalls, StewardError, Target};
-use steward_proto::v1::{CreateSnapshotRequest, Member, MemberRole, MoveLeaderResponse, Operation};
+use steward_proto::v1::{
+    CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse, Operation,
+};
 use tokio::task::JoinHandle;
 use tonic::Status;
 
@@ -120,6 +122,10 @@ impl MembersApi for Stewards {
     }
 
     async fn enable_downgrade(&self, target: &Target, _: &str) -> Result<Vec<String>, StewardError> {
+        Err(unimplemented(target))
+    }
+
+    async fn hold_etcd(&self, target: &Target, _: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
         Err(unimplemented(target))
     }
 

@@ -56,7 +56,7 @@ async fn hibernating(revision: &str) -> Arc<Server> {
     report_members(&server);
     let store = json!({"provider": "S3", "container": "new", "prefix": "p"});
     want(&server, 0, |etcd| {
-        etcd["spec"]["backup"] = json!({"store": store, "deltaSnapshotPeriod": "0s"})
+        etcd["spec"]["backup"] = json!({"store": store, "deltaSnapshotPeriod": "0s"});
     });
     server
 }

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command, slice, thread, time::Duration};
 
+use etcd_storage::schema::MinorVersion;
 use testkit::{
     etcd_server::{Etcd, MemberAddress},
     ports::free_port,
@@ -9,7 +10,6 @@ use testkit::{
 
 use crate::{
     common::program::{dump, on, run},
-    contents::NEW,
     source::snapshot,
 };
 
@@ -25,7 +25,11 @@ fn shell(folder: &Path, script: &str) {
 #[test]
 fn etcd_snapshots_are_unpacked_or_called_packed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut etcd = Etcd::start(NEW, &dir.path().join("etcd"), &MemberAddress::new("one"));
+    let mut etcd = Etcd::start(
+        MinorVersion::V3_6,
+        &dir.path().join("etcd"),
+        &MemberAddress::new("one"),
+    );
     etcd.put("colour", b"green", 0);
     let restore = |file: &Path, to: &Path| {
         run([
@@ -65,8 +69,13 @@ fn etcd_snapshots_are_unpacked_or_called_packed() {
 #[test]
 fn etcd_with_the_newest_revision_gives_the_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let [behind, mut current, down] = ["behind", "current", "down"]
-        .map(|name| Etcd::start(NEW, &dir.path().join(name), &MemberAddress::new(name)));
+    let [behind, mut current, down] = ["behind", "current", "down"].map(|name| {
+        Etcd::start(
+            MinorVersion::V3_6,
+            &dir.path().join(name),
+            &MemberAddress::new(name),
+        )
+    });
     let revision = current.put("colour", b"green", 0);
     let mut endpoints = [down.endpoint(), behind.endpoint(), current.endpoint()];
     down.stop();
@@ -109,7 +118,7 @@ fn etcd_is_reached_with_certificates_of_plain_openssl() {
     let address = MemberAddress::new("one");
     let _etcd = Etcd::spawn_with(
         &options,
-        NEW,
+        MinorVersion::V3_6,
         &dir.path().join("data"),
         &address,
         slice::from_ref(&address),

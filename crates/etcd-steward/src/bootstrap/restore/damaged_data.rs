@@ -52,9 +52,9 @@ impl NewerDatabase {
             newest.is_some_and(|(cluster, _)| Some(cluster) == database.cluster_id)
         };
         Ok(Some(Self {
-            is_own_cluster,
             database,
             backups_end,
+            is_own_cluster,
         }))
     }
 
