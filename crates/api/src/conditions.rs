@@ -92,6 +92,8 @@ pub mod backup_ready {
     pub const PENDING: &str = "BackupPending";
     /// False: the newest snapshot is older than the schedule allows.
     pub const OVERDUE: &str = "BackupOverdue";
+    /// False: the leader's etcd serves, but its steward doesn't run.
+    pub const STEWARD_DOWN: &str = "StewardDown";
     /// Unknown: the members' records couldn't be read.
     pub const UNKNOWN: &str = "Unknown";
 }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use api::{
-    conditions::{backup_ready, member as member_condition, shared},
+    conditions::{backup_ready, member as member_condition, member_summary, shared},
     duration::InvalidDuration,
     schedule::{InvalidSchedule, Schedule},
     v1alpha1::{
@@ -96,6 +96,8 @@ struct ReportedBackups<'a> {
     covered_until: Option<Timestamp>,
     /// `BackupReady` of the backup owner.
     owner_condition: Option<&'a Condition>,
+    /// The name of the backup owner, if its etcd serves without its steward.
+    owner_without_steward: Option<String>,
 }
 
 impl<'a> ReportedBackups<'a> {
@@ -119,6 +121,11 @@ impl<'a> ReportedBackups<'a> {
                 .chain(previous_time)
                 .filter(|time| is_possible(*time, now))
                 .max(),
+            owner_without_steward: backup_owner(members)
+                .filter(|owner| {
+                    owner.reason == member_summary::CONTAINERS_NOT_READY && owner.observed.passes_probe()
+                })
+                .map(|owner| owner.observed.name.clone()),
             owner_condition: backup_owner(members)
                 .and_then(|member| member.condition(member_condition::BACKUP_READY)),
         }
@@ -181,6 +188,16 @@ fn assess_schedule(
     previous: Option<&Condition>,
     now: Timestamp,
 ) -> TimedCondition {
+    if let Some(owner) = &reported.owner_without_steward {
+        let message = format!(
+            "etcd serves, but a sidecar of the backup owner {owner} is down: see the log of its container etcd-steward; {}",
+            describe_stored(reported, schedule)
+        );
+        return (
+            condition(ConditionStatus::False, backup_ready::STEWARD_DOWN, message),
+            None,
+        );
+    }
     if let Some(owner) = reported.owner_condition.filter(|owner| owner.is_false()) {
         let reason = if owner.reason.is_empty() {
             backup_ready::FAILED

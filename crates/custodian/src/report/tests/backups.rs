@@ -185,3 +185,15 @@ fn disabled_deltas_are_not_overdue_and_an_invalid_schedule_is_reported() {
     let report = Report::new(&cluster, &EtcdStatus::default(), THRESHOLDS, now());
     assert_condition(&report.status, backup_ready::TYPE, ("Unknown", "Unknown"));
 }
+
+#[test]
+fn only_the_steward_of_the_leader_stops_the_backups() {
+    for (ordinal, expected) in [(0, ("False", "StewardDown")), (1, ("True", "BackupSucceeded"))] {
+        let pod = json!({
+            "conditions": [{"type": "ContainersReady", "status": "False"}, {"type": "Ready", "status": "False"}],
+            "containerStatuses": [{"name": "etcd", "ready": true}],
+        });
+        let cluster = with_backup(TestCluster::new(3)).set(ordinal, "/pod/status", pod);
+        assert_condition(&cluster.status(), backup_ready::TYPE, expected);
+    }
+}
