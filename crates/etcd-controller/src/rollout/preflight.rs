@@ -113,7 +113,13 @@ async fn read(client: &Client, etcd: &Etcd) -> Result<Option<Pod>, RequestError>
 /// member's new pod, which has passed its dry run.
 async fn start(client: &Client, etcd: &Etcd, pod: Pod) -> Result<Verdict, RequestError> {
     let mut plain = pod.clone();
-    for container in plain.spec.iter_mut().flat_map(|spec| &mut spec.containers) {
+    let spec = plain.spec.get_or_insert_default();
+    for container in spec
+        .init_containers
+        .iter_mut()
+        .flatten()
+        .chain(&mut spec.containers)
+    {
         container.resources = None;
     }
     for pod in [&pod, &plain] {
@@ -146,6 +152,7 @@ fn demands(spec: &PodSpec) -> impl PartialEq {
     });
     (
         containers,
+        container(spec, "install").map(|found| &found.image),
         tolerations,
         &spec.affinity,
         &spec.node_selector,
@@ -196,9 +203,23 @@ fn spec(old_name: &str, old: &PodSpec, new: &PodSpec) -> PodSpec {
             ..Container::default()
         })
     });
+    let containers: Vec<_> = containers.collect();
+    // Beside a pinned steward, the launcher has an image of its own. As an init container, it needs no more resources.
+    let steward = containers
+        .iter()
+        .find(|container| container.name == "etcd-steward");
+    let launcher = steward.zip(container(new, "install"));
+    let launcher = launcher.filter(|(steward, install)| steward.image != install.image);
+    let init_containers = launcher.map(|(steward, install)| {
+        vec![Container {
+            name: install.name.clone(),
+            image: install.image.clone(),
+            ..steward.clone()
+        }]
+    });
     let mut spec = PodSpec {
-        containers: containers.collect(),
-        init_containers: None,
+        containers,
+        init_containers,
         hostname: None,
         subdomain: None,
         restart_policy: Some("Never".to_owned()),
@@ -247,4 +268,25 @@ fn increase(mut wanted: ResourceRequirements, freed: Option<&ResourceRequirement
     }
     wanted.requests = Some(requests);
     wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_launcher_beside_a_pinned_steward_is_tried_too() {
+        let pod = |launcher: &str| -> PodSpec {
+            let init =
+                json!([{"name": "install", "image": launcher}, {"name": "etcd-steward", "image": "pinned"}]);
+            serde_json::from_value(json!({"initContainers": init, "containers": []})).unwrap()
+        };
+        let (old, new) = (pod("pinned"), pod("default"));
+        assert!(demands(&old) != demands(&new));
+        assert_eq!(spec("main-0", &old, &old).init_containers, None);
+        let tried = spec("main-0", &old, &new).init_containers.unwrap();
+        assert_eq!(tried[0].image.as_deref(), Some("default"));
+    }
 }
