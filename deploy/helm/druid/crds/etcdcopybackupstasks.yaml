@@ -257,7 +257,7 @@ spec:
                   prefix:
                     description: >-
                       Path in the container below which all snapshots are stored. Two clusters must
-                      not have the same one.
+                      not have the same one. Slashes at its start and end are ignored.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
@@ -312,19 +312,6 @@ spec:
                     (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                     != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
                     (has(oldSelf.prefix) && oldSelf.prefix != ''))
-                - fieldPath: .prefix
-                  message: "must not start with a slash: the names of objects in a bucket don't"
-                  optionalOldSelf: true
-                  rule: >-
-                    oldSelf.hasValue() || (!has(self.provider) || self.provider in ['', 'Local',
-                    'local'] || !has(self.prefix) || !self.prefix.startsWith('/'))
-                - fieldPath: .prefix
-                  message: "must not start with a slash: the names of objects in a bucket don't"
-                  rule: >-
-                    (!has(self.provider) || self.provider in ['', 'Local', 'local'] ||
-                    !has(self.prefix) || !self.prefix.startsWith('/')) || !(!has(oldSelf.provider) ||
-                    oldSelf.provider in ['', 'Local', 'local'] || !has(oldSelf.prefix) ||
-                    !oldSelf.prefix.startsWith('/'))
                 - fieldPath: .container
                   message: set the name of the bucket or container
                   optionalOldSelf: true
@@ -403,7 +390,7 @@ spec:
                   prefix:
                     description: >-
                       Path in the container below which all snapshots are stored. Two clusters must
-                      not have the same one.
+                      not have the same one. Slashes at its start and end are ignored.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
@@ -458,19 +445,6 @@ spec:
                     (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                     != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
                     (has(oldSelf.prefix) && oldSelf.prefix != ''))
-                - fieldPath: .prefix
-                  message: "must not start with a slash: the names of objects in a bucket don't"
-                  optionalOldSelf: true
-                  rule: >-
-                    oldSelf.hasValue() || (!has(self.provider) || self.provider in ['', 'Local',
-                    'local'] || !has(self.prefix) || !self.prefix.startsWith('/'))
-                - fieldPath: .prefix
-                  message: "must not start with a slash: the names of objects in a bucket don't"
-                  rule: >-
-                    (!has(self.provider) || self.provider in ['', 'Local', 'local'] ||
-                    !has(self.prefix) || !self.prefix.startsWith('/')) || !(!has(oldSelf.provider) ||
-                    oldSelf.provider in ['', 'Local', 'local'] || !has(oldSelf.prefix) ||
-                    !oldSelf.prefix.startsWith('/'))
                 - fieldPath: .container
                   message: set the name of the bucket or container
                   optionalOldSelf: true

@@ -231,11 +231,11 @@ spec:
                     description: Size of the database before.
                     x-kubernetes-int-or-string: true
                   message:
-                    description: Why it was done or failed, in a sentence.
+                    description: What was reclaimed, or why it failed.
                     maxLength: 4096
                     type: string
                   reason:
-                    description: Why it was done or failed, as one word.
+                    description: "Why it was done: `Requested`, `Scheduled`, `ThresholdReached`, `NearQuota`, `NoSpace` or `External`."
                     maxLength: 1024
                     type: string
                   startTime:

@@ -228,7 +228,7 @@ spec:
                           prefix:
                             description: >-
                               Path in the container below which all snapshots are stored. Two clusters must
-                              not have the same one.
+                              not have the same one. Slashes at its start and end are ignored.
                             maxLength: 512
                             type: string
                             x-kubernetes-validations:
@@ -269,9 +269,6 @@ spec:
                         - fieldPath: .prefix
                           message: "set a prefix: backups of two clusters must not lie in the same place"
                           rule: "!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')"
-                        - fieldPath: .prefix
-                          message: "must not start with a slash: the names of objects in a bucket don't"
-                          rule: "!has(self.provider) || self.provider in ['', 'Local', 'local'] || !has(self.prefix) || !self.prefix.startsWith('/')"
                         - fieldPath: .container
                           message: set the name of the bucket or container
                           rule: "!has(self.provider) || self.provider in ['', 'Local', 'local'] || has(self.container)"
@@ -322,7 +319,7 @@ spec:
                           prefix:
                             description: >-
                               Path in the container below which all snapshots are stored. Two clusters must
-                              not have the same one.
+                              not have the same one. Slashes at its start and end are ignored.
                             maxLength: 512
                             type: string
                             x-kubernetes-validations:
@@ -363,9 +360,6 @@ spec:
                         - fieldPath: .prefix
                           message: "set a prefix: backups of two clusters must not lie in the same place"
                           rule: "!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')"
-                        - fieldPath: .prefix
-                          message: "must not start with a slash: the names of objects in a bucket don't"
-                          rule: "!has(self.provider) || self.provider in ['', 'Local', 'local'] || !has(self.prefix) || !self.prefix.startsWith('/')"
                         - fieldPath: .container
                           message: set the name of the bucket or container
                           rule: "!has(self.provider) || self.provider in ['', 'Local', 'local'] || has(self.container)"
