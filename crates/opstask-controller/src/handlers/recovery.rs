@@ -444,9 +444,9 @@ fn wait_for_restore(
             }
             Ok(WAIT_FOR_MEMBERS)
         }
-        reason @ (member_condition::RECOVERY_SOURCE_UNUSABLE | member_condition::CHAIN_DAMAGED) => {
-            Err(TaskError::permanent(ERROR_CODE, reason, message))
-        }
+        reason @ (member_condition::RECOVERY_SOURCE_UNUSABLE
+        | member_condition::CHAIN_DAMAGED
+        | member_condition::AUTHENTICATION_LOST) => Err(TaskError::permanent(ERROR_CODE, reason, message)),
         reason => Err(TaskError::transient(ERROR_CODE, reason, message)),
     }
 }
