@@ -210,7 +210,7 @@ async fn certificates_are_renewed_although_the_spec_is_invalid() {
     let server = running(&PORTS, &ca).await;
     let mut manifest = serde_json::to_value(server.get::<Etcd>("main").unwrap()).unwrap();
     manifest["metadata"]["generation"] = json!(3);
-    manifest["spec"]["backup"] = json!({"fullSnapshotSchedule": "0 5-1 * * *"});
+    manifest["spec"]["backup"] = json!({"fullSnapshotSchedule": "0 0 31/2 2 *"});
     server.put::<Etcd>(manifest);
     let certified = issue(&ca);
     provide(&server, &ca, &certified);

@@ -163,7 +163,7 @@ async fn settings_that_would_stop_the_members_are_not_applied() {
         ),
         (
             "/spec/backup",
-            json!({"fullSnapshotSchedule": "0 5-1 * * *"}),
+            json!({"fullSnapshotSchedule": "0 0 31/2 2 *"}),
             "spec.backup.fullSnapshotSchedule",
         ),
     ] {

@@ -326,7 +326,7 @@ async fn a_rollout_that_pauses_lets_that_of_another_cluster_begin() {
         |_, set| set["metadata"]["annotations"][annotation::UPDATE_PENDING] = json!("");
     let suspend: Change =
         |etcd, _| etcd["metadata"]["annotations"] = json!({annotation::SUSPEND_SPEC_RECONCILE: ""});
-    let break_spec: Change = |etcd, _| etcd["spec"]["backup"]["fullSnapshotSchedule"] = json!("0 5-1 * * *");
+    let break_spec: Change = |etcd, _| etcd["spec"]["backup"]["fullSnapshotSchedule"] = json!("0 0 31/2 2 *");
     for (what, change, unreachable, ready, may_begin) in [
         ("under way", nothing, false, 3, false),
         ("the maintenance window is closed", close_window, false, 3, true),

@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(check(&json!({}), &json!({})), None);
         for (etcd, backup, field) in [
             (
-                json!({"defragmentationSchedule": "0 5-1 * * *"}),
+                json!({"defragmentationSchedule": "0 0 31/2 2 *"}),
                 json!({}),
                 "spec.etcd.defragmentationSchedule",
             ),
