@@ -198,17 +198,20 @@ pub(crate) async fn ignores_slashes_around_the_prefix(config: &StoreConfig) {
     }
 }
 
+fn in_missing_container(config: &StoreConfig) -> SnapshotStore {
+    let mut config = config.clone();
+    config.container.push_str("-missing");
+    config.open_without_manifests().unwrap()
+}
+
 /// A missing container must not look like an empty store.
 pub(crate) async fn reports_a_missing_container(config: &StoreConfig) {
-    let container = format!("{}-missing", config.container);
-    let store = StoreConfig {
-        container,
-        ..config.clone()
-    }
-    .open_without_manifests()
-    .unwrap();
-    let error = store.list().await.unwrap_err();
+    let error = in_missing_container(config).list().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BucketNotFound, "{error}");
+}
+
+pub(crate) async fn uploads_create_no_container(config: &StoreConfig) {
+    let store = in_missing_container(config);
     for size in [1, 9 << 20] {
         let error = store
             .put(&full(1, 0), Body::from_bytes(content(size)))

@@ -15,6 +15,11 @@ macro_rules! contract {
         contract!(@all [] $open);
     };
     (@all $attributes:tt $open:expr) => {
+        contract!(@existing_container $attributes $open);
+        contract!(@tests $attributes $open; config => uploads_create_no_container);
+    };
+    // The tests that upload only to a container that exists.
+    (@existing_container $attributes:tt $open:expr) => {
         contract!(@tests $attributes $open; store =>
             lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
             failed_uploads_leave_nothing);

@@ -9,7 +9,8 @@ macro_rules! contract_with_versions {
         mod $name {
             use crate::{s3::BucketKind, test_server::TestServer};
 
-            contract!("needs an object store"; ((), BucketKind::$kind.create(&TestServer::$server()).await));
+            contract!(@existing_container [#[ignore = "needs an object store"]]
+                ((), BucketKind::$kind.create(&TestServer::$server()).await));
         }
     )*};
 }

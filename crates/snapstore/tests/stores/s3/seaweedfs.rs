@@ -7,7 +7,8 @@ use crate::{
     test_server::TestServer,
 };
 
-contract!("needs an object store"; ((), TestServer::seaweedfs().config()));
+// SeaweedFS creates the bucket that an administrator uploads to.
+contract!(@existing_container [#[ignore = "needs an object store"]] ((), TestServer::seaweedfs().config()));
 contract_with_versions!(seaweedfs);
 
 #[tokio::test]
