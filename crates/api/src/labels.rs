@@ -64,8 +64,8 @@ pub mod annotation {
     /// The value of [`OPERATION`] that ends the trust in replaced authorities as soon as nobody needs them, instead of
     /// after a week. Also on the Secret `druid-ca`.
     pub const OPERATION_DROP_OLD_CA: &str = "drop-old-ca";
-    /// On a Secret with CAs: they were replaced for the [`OPERATION_ROTATE_CA`] that a manifest still has.
-    pub const ROTATED_FOR_MANIFEST: &str = "druid.gardener.cloud/rotated-for-manifest";
+    /// On a Secret with CAs: the [`OPERATION`] that was carried out, and that a manifest still has.
+    pub const FULFILLED_OPERATION: &str = "druid.gardener.cloud/fulfilled-operation";
     /// On a ServiceAccount, with any value: the members of the Etcd of the same name may run as it.
     pub const PREPARED_ACCOUNT: &str = "druid.gardener.cloud/prepared";
     /// On a member's pod: the hash of `spec.serviceAccount.annotations`.

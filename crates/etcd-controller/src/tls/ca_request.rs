@@ -2,7 +2,7 @@
 //! manifest would come back with each sync, so it stays, and the Secret of the CAs records that it is fulfilled. Pure.
 
 use api::labels::annotation::{
-    OPERATION, OPERATION_DROP_OLD_CA, OPERATION_LEGACY, OPERATION_ROTATE_CA, ROTATED_FOR_MANIFEST,
+    FULFILLED_OPERATION, OPERATION, OPERATION_DROP_OLD_CA, OPERATION_LEGACY, OPERATION_ROTATE_CA,
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{ResourceExt as _, api::ObjectMeta};
@@ -13,6 +13,11 @@ use crate::pki::ca_set::CaRequest;
 /// The manifest of the last client-side apply, of kubectl or Argo CD.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
+const REQUESTS: [(CaRequest, &str); 2] = [
+    (CaRequest::Rotate, OPERATION_ROTATE_CA),
+    (CaRequest::DropOld, OPERATION_DROP_OLD_CA),
+];
+
 /// What to do about the annotations of an object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Handling {
@@ -20,36 +25,37 @@ pub(super) struct Handling {
     pub(super) request: Option<CaRequest>,
     /// The value of the annotation to remove afterwards.
     pub(super) clears: Option<&'static str>,
-    /// Whether the Secret is to have [`ROTATED_FOR_MANIFEST`] afterwards.
-    pub(super) records_rotation: bool,
+    /// The Secret's [`FULFILLED_OPERATION`] afterwards.
+    pub(super) records: Option<&'static str>,
 }
 
 impl Handling {
     /// `object` must have its managed fields. `secret` has the CAs.
     pub(super) fn of(object: &ObjectMeta, secret: Option<&Secret>) -> Self {
-        let annotated = [
-            (CaRequest::Rotate, OPERATION_ROTATE_CA),
-            (CaRequest::DropOld, OPERATION_DROP_OLD_CA),
-        ]
-        .into_iter()
-        .find(|(_, value)| {
-            [OPERATION, OPERATION_LEGACY]
-                .iter()
-                .any(|key| annotation(object, key) == Some(*value))
-        });
-        let (request, value) = annotated.unzip();
-        let is_declared = is_in_manifest(object, OPERATION_ROTATE_CA);
-        let is_fulfilled = is_declared && secret.is_some_and(has_record);
+        let values = [OPERATION, OPERATION_LEGACY].map(|key| annotation(object, key));
+        let (request, value) = REQUESTS
+            .into_iter()
+            .find(|(_, value)| values.contains(&Some(*value)))
+            .unzip();
+        let declared = value.filter(|value| is_in_manifest(object, value));
+        let fulfilled = secret
+            .and_then(recorded)
+            .filter(|value| is_in_manifest(object, value));
         Self {
-            request: request.filter(|request| !(is_fulfilled && *request == CaRequest::Rotate)),
-            clears: value.filter(|value| !is_in_manifest(object, value)),
-            records_rotation: is_fulfilled || (is_declared && request == Some(CaRequest::Rotate)),
+            request: request.filter(|_| value != fulfilled),
+            clears: value.filter(|_| declared.is_none()),
+            records: declared.or(fulfilled),
         }
     }
 }
 
-pub(super) fn has_record(secret: &Secret) -> bool {
-    secret.annotations().contains_key(ROTATED_FOR_MANIFEST)
+/// The operation that the Secret records as fulfilled.
+pub(super) fn recorded(secret: &Secret) -> Option<&'static str> {
+    let recorded = secret.annotations().get(FULFILLED_OPERATION)?.as_str();
+    REQUESTS
+        .into_iter()
+        .map(|(_, value)| value)
+        .find(|value| *value == recorded)
 }
 
 fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
@@ -80,10 +86,31 @@ mod tests {
 
     use super::*;
 
+    /// Otherwise clients would get no time to follow when the CA is next replaced for its age.
+    #[test]
+    fn a_manifest_drops_old_authorities_once() {
+        let manifest = json!({"metadata": {"annotations": {OPERATION: OPERATION_DROP_OLD_CA}}});
+        let annotations = json!({OPERATION: OPERATION_DROP_OLD_CA, LAST_APPLIED: manifest.to_string()});
+        let object: ObjectMeta = from_value(json!({"annotations": annotations})).unwrap();
+        for (last, expected) in [
+            (OPERATION_ROTATE_CA, Some(CaRequest::DropOld)),
+            (OPERATION_DROP_OLD_CA, None),
+        ] {
+            let secret: Secret =
+                from_value(json!({"metadata": {"annotations": {FULFILLED_OPERATION: last}}})).unwrap();
+            let found = Handling::of(&object, Some(&secret));
+            assert_eq!(
+                (found.request, found.records),
+                (expected, Some(OPERATION_DROP_OLD_CA))
+            );
+        }
+    }
+
     #[test]
     fn only_a_request_in_a_manifest_counts_as_fulfilled() {
         let rotated: Secret =
-            from_value(json!({"metadata": {"annotations": {ROTATED_FOR_MANIFEST: ""}}})).unwrap();
+            from_value(json!({"metadata": {"annotations": {FULFILLED_OPERATION: OPERATION_ROTATE_CA}}}))
+                .unwrap();
         let fields = json!({"f:metadata": {"f:annotations": {format!("f:{OPERATION}"): {}}}});
         for (manager, operation, is_manifest) in [
             ("kubectl-annotate", "Update", false),
@@ -100,7 +127,7 @@ mod tests {
             let again = Handling::of(&object, Some(&rotated));
             let found = [
                 first.clears.is_none(),
-                first.records_rotation,
+                first.records.is_some(),
                 again.request.is_none(),
             ];
             assert_eq!(found, [is_manifest; 3], "{manager}");

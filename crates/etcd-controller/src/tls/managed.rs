@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use api::{
-    labels::{annotation::ROTATED_FOR_MANIFEST, component},
+    labels::{annotation::FULFILLED_OPERATION, component},
     names,
     steward::tls,
     v1alpha1::Etcd,
@@ -15,7 +15,7 @@ use kube::{Api, ResourceExt as _};
 use operator::{Context, RequestError, request_error};
 use tracing::info;
 
-use super::ca_request::{Handling, has_record};
+use super::ca_request::{Handling, recorded};
 use crate::{
     children::{apply_secret, child_meta},
     cluster::SecretData,
@@ -60,10 +60,10 @@ pub(crate) async fn renew_managed_tls(
         let stored = own.and_then(|own| own.data.as_ref());
         let data = renewed(&ports, stored, handling.request, referenced.read_at);
         secret.data = Some(data.map_err(CertificateError::from)?);
-        if handling.records_rotation {
+        if let Some(operation) = handling.records {
             secret
                 .annotations_mut()
-                .insert(ROTATED_FOR_MANIFEST.to_owned(), "true".to_owned());
+                .insert(FULFILLED_OPERATION.to_owned(), operation.to_owned());
         }
         apply_secret(context, &secret, existing).await?;
         if let Some(request) = handling.request.filter(|_| stored != secret.data.as_ref()) {
@@ -82,7 +82,7 @@ pub(crate) async fn renew_managed_tls(
 
 /// Reads the Etcd again if it has to do with a request: the cache doesn't keep who has set an annotation.
 async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Result<Handling, RequestError> {
-    if !has_ca_request(etcd) && !secret.is_some_and(has_record) {
+    if !has_ca_request(etcd) && secret.and_then(recorded).is_none() {
         return Ok(Handling::default());
     }
     let api = Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace().unwrap_or_default());

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::{
-    labels::annotation::{AUTHORITY_ROTATION, OPERATION, OPERATION_LEGACY, ROTATED_FOR_MANIFEST},
+    labels::annotation::{AUTHORITY_ROTATION, FULFILLED_OPERATION, OPERATION, OPERATION_LEGACY},
     names,
 };
 use jiff::Timestamp;
@@ -25,7 +25,7 @@ use crate::{
         check::Bundle,
     },
     tls::{
-        ca_request::{Handling, has_record},
+        ca_request::{Handling, recorded},
         secrets::tls_data,
     },
 };
@@ -59,7 +59,7 @@ pub(super) async fn advance(
         let Handling {
             request,
             clears,
-            records_rotation,
+            records,
         } = handling.unwrap_or_default();
         let stored = secret.as_ref().and_then(certified_key);
         let trusted = trusted(api, secret.as_ref()).await?;
@@ -77,7 +77,11 @@ pub(super) async fn advance(
             data: tls_data(&cas.trusted(), cas.signing().certified_key()),
             progress: progress(&cas, &waits_for),
             clears_request: clears.is_some() && is_done,
-            records_rotation,
+            records: if is_done {
+                records
+            } else {
+                secret.as_ref().and_then(recorded)
+            },
         };
         if wanted.write(api, namespace, secret.as_ref()).await? {
             return Ok(Advance { cas, waits_for });
@@ -123,7 +127,7 @@ struct WantedSecret {
     data: SecretData,
     progress: Option<String>,
     clears_request: bool,
-    records_rotation: bool,
+    records: Option<&'static str>,
 }
 
 impl WantedSecret {
@@ -148,7 +152,7 @@ impl WantedSecret {
             Some(existing) => {
                 let mut annotations = BTreeMap::from([
                     (AUTHORITY_ROTATION, self.progress.as_deref()),
-                    (ROTATED_FOR_MANIFEST, self.records_rotation.then_some("true")),
+                    (FULFILLED_OPERATION, self.records),
                 ]);
                 if self.clears_request {
                     annotations.extend([(OPERATION, None), (OPERATION_LEGACY, None)]);
@@ -172,7 +176,7 @@ impl WantedSecret {
         let data = existing.data.as_ref();
         let is_there = |(key, value)| data.and_then(|data| data.get(key)) == Some(value);
         self.clears_request
-            || self.records_rotation != has_record(existing)
+            || self.records != recorded(existing)
             || existing.annotations().get(AUTHORITY_ROTATION) != self.progress.as_ref()
             || !self.data.iter().all(is_there)
     }
