@@ -1,7 +1,9 @@
 //! Chooses the defaults of a new Etcd's pods, and finds those of an existing one. They are recorded, so that neither a
 //! change of the namespace nor an update of Druid gives running members another user, place or limit.
 
-use api::{labels::annotation::POD_DEFAULTS, names, v1alpha1::Etcd};
+use api::{
+    conditions::member_fault::POD_NOT_CREATED, labels::annotation::POD_DEFAULTS, names, v1alpha1::Etcd,
+};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Resource, ResourceExt as _};
 use operator::{
@@ -26,8 +28,14 @@ pub(crate) async fn pod_defaults(
         .and_then(|set| recorded_on(&*set, etcd))
         .or_else(|| recorded_on(&*config?, etcd));
 
-    let is_refused = cluster.applied.as_ref().is_some_and(has_no_pods);
-    let may_choose = cluster.is_forming && (recorded.is_none() || is_refused);
+    let lacks_pods = cluster.applied.as_ref().is_some_and(has_no_pods);
+    let may_choose = if cluster.is_forming {
+        recorded.is_none() || lacks_pods
+    } else {
+        // Pods are also missing for a moment when the cluster wakes up.
+        let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+        lacks_pods && errors.any(|error| error.code == POD_NOT_CREATED)
+    };
     if !may_choose {
         return Ok(recorded.unwrap_or_default());
     }
@@ -36,7 +44,7 @@ pub(crate) async fn pod_defaults(
         .platform
         .admission(&context.client, namespace, priority_class);
     Ok(PodDefaults {
-        spread: true,
+        spread: cluster.is_forming || recorded.is_some_and(|recorded| recorded.spread),
         admission: admission.await?,
     })
 }

@@ -77,6 +77,30 @@ async fn pods_of_an_earlier_version_get_no_defaults_unless_all_are_refused() {
 }
 
 #[tokio::test]
+async fn a_formed_cluster_follows_its_namespace_only_when_all_pods_are_refused() {
+    for (pods, code, user) in [
+        (0, "ApiServer", 65532),
+        (2, "PodNotCreated", 65532),
+        (0, "PodNotCreated", 5000),
+    ] {
+        let server = with_spec(&json!({}));
+        reconciled_pod(&server).await;
+        restrict_namespace(&server);
+        server.patch::<StatefulSet>(
+            "main",
+            &json!({"status": {"observedGeneration": 1, "replicas": pods}}),
+        );
+        let error = json!({"code": code, "description": "", "observedAt": "2026-01-01T00:00:00Z"});
+        server.patch::<Etcd>(
+            "main",
+            &json!({"status": {"clusterID": "c1", "lastErrors": [error]}}),
+        );
+        let pod = reconciled_pod(&server).await;
+        assert_eq!(pod["securityContext"]["runAsUser"], user, "{pods} {code}");
+    }
+}
+
+#[tokio::test]
 async fn members_are_spread_unless_the_spec_places_them() {
     let constraint = json!({"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"});
     for (own, is_spread) in [
