@@ -79,14 +79,14 @@ fn pull_secrets(
     Some(all)
 }
 
-/// Adds the pull secrets and annotations that a prepared account lacks.
+/// Gives a prepared account the pull secrets, and the annotations of the spec.
 async fn complete(
     context: &Context,
     account: &ServiceAccount,
     wanted: &ServiceAccount,
 ) -> Result<Change, ChildError> {
-    let mut annotations = wanted.annotations().clone();
-    annotations.extend(account.annotations().clone());
+    let mut annotations = account.annotations().clone();
+    annotations.extend(wanted.annotations().clone());
     let present = account.image_pull_secrets.as_ref();
     let secrets = wanted.image_pull_secrets.as_ref().or(present);
     if annotations == *account.annotations() && secrets == present {

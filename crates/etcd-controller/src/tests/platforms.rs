@@ -148,6 +148,20 @@ async fn a_prepared_account_is_used_but_not_owned() {
 }
 
 #[tokio::test]
+async fn the_spec_corrects_an_annotation_of_a_prepared_account() {
+    let server = with_spec(&json!({"serviceAccount": {"annotations": {"role": "right"}}}));
+    let annotations = json!({annotation::PREPARED_ACCOUNT: "true", "role": "typo"});
+    server.put::<ServiceAccount>(
+        json!({"metadata": {"name": "main", "namespace": "ns", "annotations": annotations}}),
+    );
+    reconciled_pod(&server).await;
+    assert_eq!(
+        server.get::<ServiceAccount>("main").unwrap().annotations()["role"],
+        "right"
+    );
+}
+
+#[tokio::test]
 async fn another_identity_needs_other_pods() {
     let mut templates = Vec::new();
     for role in ["one", "other"] {
