@@ -9,6 +9,9 @@ use kube::CustomResourceExt;
 
 use crate::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask};
 
+/// The annotation with the version of Druid. The chart doesn't replace CRDs of a later one.
+const VERSION: &str = "druid.gardener.cloud/version";
+
 /// Every kind's CRD, ready to be applied.
 pub fn all() -> Vec<CustomResourceDefinition> {
     let mut crds = vec![
@@ -17,6 +20,10 @@ pub fn all() -> Vec<CustomResourceDefinition> {
         EtcdOpsTask::crd(),
         EtcdCopyBackupsTask::crd(),
     ];
+    for crd in &mut crds {
+        let annotations = crd.metadata.annotations.get_or_insert_default();
+        annotations.insert(VERSION.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+    }
     for version in crds.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         if let Some(schema) = version
             .schema

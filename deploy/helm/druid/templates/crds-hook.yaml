@@ -1,5 +1,5 @@
 {{/*
-helm creates the CRDs in crds/, and never updates or deletes them. This hook updates them if the cluster has others. As
+helm creates the CRDs in crds/, and never updates or deletes them. This hook updates them if the cluster has older ones. As
 templates, they couldn't replace CRDs that an earlier chart or kubectl has created. `helm template` sees no cluster, and
 renders no hook: tools that use it apply crds/ themselves.
 */}}
@@ -10,16 +10,20 @@ renders no hook: tools that use it apply crds/ themselves.
 {{- $names := list }}
 {{- $installed := false }}
 {{- $outdated := false }}
+{{- $newer := false }}
+{{- $versionKey := "druid.gardener.cloud/version" }}
 {{- if ne (toString .Values.upgradeCRDs) "false" }}
 {{- range $path, $_ := .Files.Glob "crds/*.yaml" }}
 {{- $crd := $.Files.Get $path | fromYaml }}
 {{- $live := lookup $crd.apiVersion $crd.kind "" $crd.metadata.name }}
 {{- $names = append $names $crd.metadata.name }}
 {{- $installed = or $installed (not (empty $live)) }}
+{{- $version := dig "metadata" "annotations" $versionKey "0.0.0" $crd | semver }}
+{{- $newer = or $newer (lt (dig "metadata" "annotations" $versionKey "0.0.0" $live | semver | $version.Compare) 0) }}
 {{- $outdated = or $outdated (ne (toJson $crd.spec.versions) (toJson (dig "spec" "versions" list $live))) }}
 {{- end }}
 {{- end }}
-{{- if and $program $installed $outdated }}
+{{- if and $program $installed $outdated (not $newer) }}
 {{- $ctx := dict "root" $ "name" "crds" }}
 {{- $name := include "druid.clusterRole" $ctx | trunc 63 | trimSuffix "-" }}
 ---
