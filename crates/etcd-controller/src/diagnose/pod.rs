@@ -22,7 +22,8 @@ pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
     if let Some(scheduled) =
         pod_condition(pod, "PodScheduled").filter(|scheduled| scheduled.status == "False")
     {
-        let cause = excerpt(scheduled.message.as_deref()?.split(" preemption: ").next()?);
+        // Further sentences say what the scheduler has tried in vain, such as preemption.
+        let cause = excerpt(scheduled.message.as_deref()?.split(". ").next()?);
         return is_slow_to_start(pod, now).then(|| Blockage {
             code: member_fault::UNSCHEDULABLE,
             description: format!(
