@@ -99,8 +99,10 @@ fn read_folder(folder: &Path) -> Result<Values, String> {
     let mut values = json.map(|file| read_json(file)).transpose()?.unwrap_or_default();
     for file in files.iter().filter(|file| Some(*file) != json) {
         let key = file.file_name().unwrap_or_default().display().to_string();
-        let adds =
-            BESIDE_JSON.iter().any(|name| name.eq_ignore_ascii_case(&key)) && !values.contains_key(&key);
+        let adds = BESIDE_JSON
+            .iter()
+            .any(|name| fields::letters(name) == fields::letters(&key))
+            && !values.contains_key(&key);
         if json.is_none() || adds {
             let value = fs::read(file).map_err(|e| format!("{key}: {e}"))?;
             values.insert(key, value);
@@ -127,6 +129,7 @@ fn read_json(file: &Path) -> Result<Values, String> {
     })?;
     let values = json.into_iter().filter_map(|(key, value)| match value {
         Value::Null => None,
+        Value::String(text) if text.trim().is_empty() => None,
         Value::String(text) => Some((key, text.into_bytes())),
         other => Some((key, other.to_string().into_bytes())),
     });

@@ -39,7 +39,7 @@ impl Verifier {
     }
 
     /// CAs with name constraints don't count, since only webpki enforces those.
-    fn has_trusted_issuer(&self, leaf: &X509Certificate<'_>) -> bool {
+    fn has_trusted_issuer(&self, leaf: &X509Certificate<'_>, now: UnixTime) -> bool {
         let (message, signature) = (leaf.tbs_certificate.as_ref(), &leaf.signature_value.data);
         let mut cas = self
             .trusted
@@ -50,6 +50,10 @@ impl Verifier {
             let mut algorithms = self.algorithms.all.iter();
             ca.subject() == leaf.issuer()
                 && ca.is_ca()
+                && check_validity_and_usage(&ca, now).is_ok()
+                && ca
+                    .key_usage()
+                    .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
                 && matches!(ca.name_constraints(), Ok(None))
                 && algorithms.any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
         })
@@ -86,7 +90,7 @@ impl ServerCertVerifier for Verifier {
             .verify_server_cert(end_entity, intermediates, name, ocsp, now);
         if verified.is_err()
             && let Ok((_, leaf)) = parse_x509_certificate(end_entity)
-            && (self.trusted.contains(end_entity) || leaf.is_ca() && self.has_trusted_issuer(&leaf))
+            && (self.trusted.contains(end_entity) || leaf.is_ca() && self.has_trusted_issuer(&leaf, now))
         {
             check_validity_and_usage(&leaf, now)?;
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
@@ -181,7 +185,9 @@ mod tests {
 
     #[test]
     fn the_issuer_must_be_allowed_to_sign() {
-        let changes: [Change; 2] = [
+        let changes: [Change; 4] = [
+            |params| params.not_after = date_time_ymd(2000, 1, 1),
+            |params| params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature],
             |params| params.is_ca = IsCa::ExplicitNoCa,
             |params| {
                 params.name_constraints = Some(NameConstraints {

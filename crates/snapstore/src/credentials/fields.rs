@@ -58,7 +58,6 @@ impl CredentialFields {
 
     /// The field with exactly this name, or else in another style, like `ACCESS_KEY_ID` for `accessKeyID`.
     fn find(&self, name: &str) -> Option<&Field> {
-        let letters = |name: &str| name.trim().replace(['_', '-'], "").to_lowercase();
         let alike = self
             .fields
             .iter()
@@ -179,6 +178,11 @@ impl fmt::Debug for CredentialFields {
             .entries(self.fields.iter().map(|field| &field.name))
             .finish()
     }
+}
+
+/// What the spellings of a name have in common.
+pub(super) fn letters(name: &str) -> String {
+    name.trim().replace(['_', '-'], "").to_lowercase()
 }
 
 fn is_set(value: &str) -> bool {

@@ -49,6 +49,8 @@ pub(crate) struct Client {
     pub(super) customer_key: HeaderMap,
     /// Headers for requests that create an object: the same, or the ID of a managed key.
     pub(super) encryption: HeaderMap,
+    /// Why objects can't be encrypted as the Secret asks.
+    pub(super) encryption_fault: Option<&'static str>,
     features: Mutex<Features>,
     /// Whether the provider isn't known to enforce `If-None-Match` when it accepts it.
     pub(super) may_ignore_conditions: bool,
@@ -100,6 +102,10 @@ impl Client {
             bucket_url: address.bucket_url,
             customer_key,
             encryption,
+            encryption_fault: match settings.encryption {
+                Encryption::Impossible(fault) => Some(fault),
+                _ => None,
+            },
             features: Mutex::new(Features {
                 sha256: settings.checksums,
                 conditional: true,
@@ -235,7 +241,7 @@ fn encryption_headers(encryption: &Encryption) -> Result<(HeaderMap, HeaderMap)>
         Ok(headers)
     };
     match encryption {
-        Encryption::None => Ok((HeaderMap::new(), HeaderMap::new())),
+        Encryption::None | Encryption::Impossible(_) => Ok((HeaderMap::new(), HeaderMap::new())),
         Encryption::Kms(id) => {
             let fields = [
                 ("x-amz-server-side-encryption", "aws:kms"),

@@ -13,7 +13,6 @@ use object_store::{
 };
 use serde::Deserialize;
 use tokio::sync::Mutex;
-use tracing::warn;
 
 use super::{partition, settings::Keys};
 use crate::{
@@ -85,9 +84,9 @@ fn ambient(
         .iter()
         .any(|name| environment.get(name).is_some())
     {
-        warn!(
-            "AWS_PROFILE and AWS_SHARED_CREDENTIALS_FILE have no effect: export the profile's keys as variables"
-        );
+        return Err(unavailable(
+            "AWS_PROFILE and AWS_SHARED_CREDENTIALS_FILE aren't supported: export the profile's keys as variables",
+        ));
     }
     if let Some(url) = agent_url(environment)? {
         return Ok(builder.with_credentials(Arc::new(Agent {

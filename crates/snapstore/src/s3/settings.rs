@@ -44,6 +44,8 @@ pub(super) enum Encryption {
     CustomerKey(String),
     /// With a key of the key management service, given by its ID.
     Kms(String),
+    /// Asked for, but impossible for this reason. Uploads fail, and existing backups can be read.
+    Impossible(&'static str),
 }
 
 pub(super) struct Settings {
@@ -183,6 +185,12 @@ impl Settings {
     fn oss(fields: &CredentialFields) -> Result<Self> {
         let endpoint = scheme(&fields.require("storageEndpoint")?, false);
         Ok(Self {
+            encryption: match encryption(fields) {
+                Ok(Encryption::None) => Encryption::None,
+                _ => Encryption::Impossible(
+                    "provider OSS takes no sseCustomerKey or sseKmsKeyID: let the bucket encrypt instead",
+                ),
+            },
             region: oss_region(&endpoint),
             endpoint: Some(endpoint),
             ..Self::with_options(Keys::read(fields, "accessKeySecret")?, fields, false)?
@@ -274,8 +282,10 @@ fn oss_region(endpoint: &str) -> Option<String> {
 fn encryption(fields: &CredentialFields) -> Result<Encryption> {
     let (algorithm, kms_key) = (fields.get("sseCustomerAlgorithm")?, fields.get("sseKmsKeyID")?);
     let Some(key) = customer_key(fields)? else {
-        if algorithm.is_some() {
-            warn!("sseCustomerAlgorithm has no effect without sseCustomerKey");
+        if algorithm.is_some() && kms_key.is_none() {
+            return Ok(Encryption::Impossible(
+                "sseCustomerAlgorithm is set without sseCustomerKey: add the key, or remove the algorithm",
+            ));
         }
         if kms_key != fields.line("sseKmsKeyID")? {
             return Err(fields.invalid(

@@ -85,11 +85,14 @@ impl UploadClient for Client {
 
 impl Client {
     /// Headers of the request that creates the object.
-    fn creation_headers(&self, upload: &UploadContext) -> HeaderMap {
+    fn creation_headers(&self, upload: &UploadContext) -> Result<HeaderMap> {
+        if let Some(fault) = self.encryption_fault {
+            return Err(upload.error(ErrorKind::InvalidConfig, fault));
+        }
         let mut headers = self.encryption.clone();
         let token = HeaderValue::from_str(&upload.token);
         headers.extend(token.ok().map(|token| (TOKEN, token)));
-        headers
+        Ok(headers)
     }
 
     /// Keeps a request from replacing an object: by the headers that it returns, or by failing if the object exists.
@@ -104,7 +107,7 @@ impl Client {
 
     async fn put_with(&self, upload: &UploadContext, features: Features, content: Bytes) -> Result<()> {
         let mut headers = self.unless_exists(upload, features).await?;
-        headers.extend(self.creation_headers(upload));
+        headers.extend(self.creation_headers(upload)?);
         let digest = Digest::of(&content);
         let request = Request {
             headers,
@@ -117,7 +120,7 @@ impl Client {
     }
 
     async fn create_upload(&self, upload: &UploadContext, features: Features) -> Result<String> {
-        let mut headers = self.creation_headers(upload);
+        let mut headers = self.creation_headers(upload)?;
         if features.sha256 {
             headers.insert(ALGORITHM, HeaderValue::from_static("SHA256"));
         }

@@ -44,12 +44,7 @@ const CODES: &[(ErrorKind, &[&str])] = &[
     ),
     (
         ErrorKind::AlreadyExists,
-        &[
-            "BlobAlreadyExists",
-            "ResourceAlreadyExists",
-            "FileAlreadyExists",
-            "ConditionalRequestConflict",
-        ],
+        &["BlobAlreadyExists", "ResourceAlreadyExists", "FileAlreadyExists"],
     ),
     (
         ErrorKind::BucketNotFound,
@@ -123,7 +118,10 @@ const CODES: &[(ErrorKind, &[&str])] = &[
             "UploadTrafficRateLimitExceeded",
         ],
     ),
-    (ErrorKind::Unavailable, &["OperationAborted", "conflict"]),
+    (
+        ErrorKind::Unavailable,
+        &["OperationAborted", "ConditionalRequestConflict", "conflict"],
+    ),
     (ErrorKind::Unreachable, &["RequestTimeout"]),
     (
         ErrorKind::Unsupported,
@@ -172,6 +170,7 @@ mod tests {
         (400, "Throttling", "", ErrorKind::Throttled),
         (400, "ExpiredToken", "", ErrorKind::AccessDenied),
         (409, "OperationAborted", "", ErrorKind::Unavailable),
+        (409, "ConditionalRequestConflict", "", ErrorKind::Unavailable),
         (409, "BlobArchived", "", ErrorKind::Other),
         (409, "\n  KeyDisabled\n", "", ErrorKind::AccessDenied),
         (

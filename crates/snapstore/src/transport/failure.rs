@@ -80,7 +80,6 @@ impl RequestFailure {
     pub(crate) fn is_retryable(&self) -> bool {
         self.kind != ErrorKind::ClockSkewed && !self.is_untrusted && self.kind.is_retryable()
             || self.kind == ErrorKind::Corrupt
-            || self.code == "ConditionalRequestConflict"
     }
 
     /// The failed request among the sources of `error`, if there is one.

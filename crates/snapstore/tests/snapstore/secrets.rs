@@ -41,7 +41,8 @@ async fn upload(changes: &[(&str, &[u8])]) -> Result<RecordedRequest> {
     Ok(stub.requests().remove(0))
 }
 
-const JSON: &[u8] = br#"{"Region": " r1", "access_key_id": "id", "secretAccessKey": "secret", "roleARN": null, "sseKmsKeyID": null}"#;
+const JSON: &[u8] = br#"{"Region": " r1", "access_key_id": "id", "secretAccessKey": "secret",
+    "sseCustomerKey": "", "roleARN": null, "sseKmsKeyID": null}"#;
 
 #[tokio::test]
 async fn stray_characters_and_unset_values_change_nothing() {
@@ -78,6 +79,7 @@ async fn errors_name_the_key_and_the_cause_but_not_the_value() {
         ("trustedCaCert", b"hidden", "PEM"),
         ("sseCustomerKey", b"hidden\xff", "32 bytes"),
         ("sseCustomerKey", b"<no value>", "32 bytes"),
+        ("sseCustomerAlgorithm", b"AES256", "without sseCustomerKey"),
         ("sseKmsKeyID", b"null", "placeholder"),
         ("s3.json", b"{hidden", "line 1"),
     ] {
@@ -99,7 +101,7 @@ async fn every_form_of_a_customer_key_encrypts() {
         key,
         format!("\u{feff}{encoded}\n").into_bytes(),
     ] {
-        let files = [("sseCustomerKey", &form[..]), ("s3.json", JSON)];
+        let files = [("sse_customer_key", &form[..]), ("s3.json", JSON)];
         for files in [&files[..1], &files] {
             let request = upload(files).await.unwrap();
             assert_eq!(

@@ -128,3 +128,10 @@ async fn azure_takes_the_account_from_the_endpoint() {
     }
     signs_in(Provider::Azure, &[], "Bearer managed").await;
 }
+
+#[tokio::test]
+async fn a_profile_is_not_replaced_by_the_role_of_the_node() {
+    let (listed, requests) = list(Provider::S3, &[("AWS_PROFILE", "backup")]).await;
+    assert!(listed.unwrap_err().to_string().contains("AWS_PROFILE"));
+    assert_eq!(requests.len(), 0);
+}
