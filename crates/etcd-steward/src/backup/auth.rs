@@ -41,7 +41,15 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             "users, roles or authentication have changed, taking a full snapshot"
         );
         context.begin_new_chain().await;
-        sleep(pauses.next_wait()).await;
+        let pause_ends = Instant::now() + pauses.next_wait();
+        // A switch of authentication doesn't wait.
+        while Instant::now() < pause_ends
+            && context
+                .auth_state()
+                .is_none_or(|now| now.enabled == current.enabled)
+        {
+            sleep(CHECK_INTERVAL).await;
+        }
         last_change = Instant::now();
     }
 }

@@ -18,7 +18,7 @@ const EVICTION_PERCENT: u64 = 10;
 pub(super) fn limit(settings: &BackupSettings) -> Option<u64> {
     // A kubelet that doesn't account for ephemeral storage reports 0.
     let limit = settings.ephemeral_storage_limit.filter(|limit| *limit > 0)?;
-    let (size, available) = statvfs(&settings.temp).map_or((0, 0), |disk| {
+    let (size, available) = statvfs(&settings.temp).map_or((0, u64::MAX), |disk| {
         let block = disk.fragment_size();
         (disk.blocks() * block, disk.blocks_available() * block)
     });
@@ -27,11 +27,9 @@ pub(super) fn limit(settings: &BackupSettings) -> Option<u64> {
 
 fn room(limit: u64, disk_size: u64, available: u64) -> u64 {
     let in_pod = limit - RESERVED_BYTES.min(limit / 2);
-    match available.saturating_sub(disk_size / 100 * EVICTION_PERCENT) {
-        // The pod still runs, so this node has another threshold.
-        0 => in_pod,
-        on_node => on_node.min(in_pod),
-    }
+    let above_threshold = available.saturating_sub(disk_size / 100 * EVICTION_PERCENT);
+    // A node with little space left on which the pod still runs may have a lower threshold.
+    above_threshold.max(available / 4).min(in_pod)
 }
 
 /// Removes the snapshots that a killed steward has left. The volume outlives its container.
@@ -54,8 +52,8 @@ mod tests {
         for (limit, available, expected) in [
             (1024, 9000, 896),
             (16, 9000, 8),
-            (9000, 1200, 200),
-            (1024, 500, 896),
+            (9000, 1500, 500),
+            (1024, 500, 125),
         ] {
             assert_eq!(room(limit << 20, 10_000 << 20, available << 20) >> 20, expected);
         }

@@ -90,3 +90,16 @@ async fn data_comes_back_open_only_with_consent() -> anyhow::Result<()> {
     ensure!(rig.members[0].count_keys("/hidden").await? == 1);
     Ok(())
 }
+
+#[tokio::test]
+async fn authentication_that_no_snapshot_has_seen_is_not_dropped() -> anyhow::Result<()> {
+    let mut rig = start().await?;
+    let mut client = rig.client().await?;
+    client.user_add("root", "secret", None).await?;
+    client.user_grant_role("root", "root").await?;
+    rig.take_full_snapshot().await?;
+    rig.members[0].kill_steward();
+    client.auth_enable().await?;
+    lose_volume(&mut rig)?;
+    rig.wait_for_condition("Initialized", "AuthenticationLost").await
+}

@@ -18,10 +18,12 @@ pub(super) fn check(
     let restored = AuthState::of_data_dir(data_dir)
         .map_err(|error| RestoreError::Aborted(format!("read the restored database: {error}")))?;
     let auth = RestoredAuth::of(restored, newest);
+    // With users, authentication may have been enabled after the last snapshot.
+    let is_never_used = auth == RestoredAuth::Current && restored == AuthState::INITIAL;
     let cause = match auth {
         _ if restored.enabled || source.may_lose_auth => return Ok(auth.warning()),
         RestoredAuth::Lost => "the cluster enabled it later",
-        RestoredAuth::Unproven if context.connector.authenticates() => "the Etcd has spec.etcd.authSecretRef",
+        _ if !is_never_used && context.connector.authenticates() => "the Etcd has spec.etcd.authSecretRef",
         _ => return Ok(auth.warning()),
     };
     volume::remove(data_dir)?;

@@ -31,6 +31,8 @@ struct Answer {
     ordinal: u32,
     /// Whether clients may have reached an etcd in the pod.
     may_serve: bool,
+    /// Whether its etcd has passed the readiness probe a moment ago.
+    has_served: bool,
     response: Result<HoldEtcdResponse, StewardError>,
 }
 
@@ -50,6 +52,7 @@ pub(super) async fn change_hold(
             Answer {
                 ordinal,
                 may_serve: may_serve(&pod),
+                has_served: running_container(&pod, "etcd").is_some_and(|etcd| etcd.ready),
                 response: ctx.stewards.hold_etcd(&steward.target, action).await,
             }
         });
@@ -79,6 +82,14 @@ fn assess(answers: &[Answer]) -> Hold {
             "an etcd that may accept writes can't be stopped: {}",
             error_chain(error)
         ));
+    }
+    // The others may have its last writes only in their logs, until they run again.
+    let was_killed = |answer: &Answer| {
+        let response = answer.response.as_ref();
+        answer.has_served && response.is_ok_and(|response| response.stopped && response.database.is_none())
+    };
+    if answers.iter().any(was_killed) {
+        return Hold::Failed("an etcd that has just served didn't stop cleanly: see its log".to_owned());
     }
     let responses = || {
         answers
@@ -123,6 +134,7 @@ mod tests {
         Answer {
             ordinal: 0,
             may_serve: true,
+            has_served: false,
             response: Ok(HoldEtcdResponse {
                 stopped: true,
                 database,
@@ -135,6 +147,7 @@ mod tests {
         Answer {
             ordinal: 0,
             may_serve,
+            has_served: false,
             response: Err(StewardError::Call {
                 address: String::new(),
                 status,
@@ -144,7 +157,16 @@ mod tests {
 
     #[test]
     fn the_newest_database_counts_only_if_no_other_member_can_have_more() {
+        let killed = Answer {
+            has_served: true,
+            ..stopped(1, 0)
+        };
         for (case, answers, expected) in [
+            (
+                "one was just killed",
+                [stopped(1, 8), killed, stopped(1, 7)],
+                None,
+            ),
             ("all", [stopped(1, 8), stopped(1, 9), stopped(1, 7)], Some(9)),
             (
                 "one is down",
