@@ -183,7 +183,7 @@ impl QuorumLossRecovery {
         };
         let known = *result
             .known_revision
-            .insert(known.unwrap_or_else(|| remains.highest_revision()));
+            .insert(known.unwrap_or_else(|| remains.known_revision()));
         let written = summarize(&result.options);
         result.options = remains.options();
         progress.message = summarize(&result.options);
@@ -334,7 +334,8 @@ fn deadline(task: &EtcdOpsTask) -> Timestamp {
     lifecycle::deadline(task, TIMEOUT, Timestamp::now())
 }
 
-/// The highest revision that the user was shown, if the last recovery task of this Etcd had no source.
+/// The highest revision that the user was shown, by a task without a source. It counts until a task has
+/// recovered the cluster, or has reported newer data.
 fn revision_shown_before(etcd: &Etcd, tasks: &[EtcdOpsTask]) -> Option<i64> {
     let of_etcd = tasks
         .iter()
@@ -342,6 +343,10 @@ fn revision_shown_before(etcd: &Etcd, tasks: &[EtcdOpsTask]) -> Option<i64> {
     let ended = of_etcd.filter_map(|task| {
         let result = task.status.as_ref()?.result.quorum_loss_recovery.as_ref()?;
         let is_look = config(task).ok()?.source.is_none();
+        let has_reported = task.status.as_ref()?.progress.as_deref() == Some(plan::NEWER_DATA_FOUND);
+        if !is_look && !has_reported && result.cluster_id.is_none() {
+            return None;
+        }
         Some((
             lifecycle::ended_at(task)?,
             result.known_revision.filter(|_| is_look),

@@ -19,7 +19,7 @@ use super::{
 use crate::task::TaskError;
 
 pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";
-const NEWER_DATA_FOUND: &str = "NewerDataFound";
+pub(crate) const NEWER_DATA_FOUND: &str = "NewerDataFound";
 
 /// What is left of a cluster.
 #[derive(Debug, Clone, Copy)]
@@ -120,7 +120,7 @@ impl<'a> Remains<'a> {
 
     /// Fails if a source has a later revision than the `known` one.
     pub(crate) fn check_none_beyond(self, known: i64) -> Result<(), TaskError> {
-        let now = self.highest_revision();
+        let now = self.known_revision();
         if now > known {
             let message = format!(
                 "revision {now} has turned up, beyond the {known} that the choice was made for: {}",
@@ -290,8 +290,23 @@ impl<'a> Remains<'a> {
         })
     }
 
+    /// The highest revision of any source, without what a check has found to be beyond repair.
+    pub(crate) fn known_revision(self) -> i64 {
+        let databases = self.members.iter().filter_map(|member| {
+            let data = member.database()?;
+            let is_damaged = Offer::of_database(member, data).is_err_and(|error| !error.retryable);
+            (!is_damaged).then_some(data.revision)
+        });
+        let backups = match Offer::of_backups(self.members) {
+            Ok(offer) => offer.revision,
+            Err(error) if error.retryable => self.highest_revision(),
+            Err(_) => 0,
+        };
+        databases.fold(backups, i64::max)
+    }
+
     /// The highest revision that any database or snapshot has, whether it can be restored or not.
-    pub(crate) fn highest_revision(self) -> i64 {
+    fn highest_revision(self) -> i64 {
         let databases = self
             .members
             .iter()

@@ -288,3 +288,13 @@ fn a_member_that_serves_another_cluster_has_not_joined() {
         );
     }
 }
+
+#[test]
+fn revisions_after_a_gap_do_not_hide_a_returning_survivor() {
+    let (mut before, mut after) = (members("- ? -"), members("- 100/3 -"));
+    before[0].state.backups_check = Some(checked(50, "a gap"));
+    after[0].state.backups_check = Some(checked(50, "a gap"));
+    let known = remains(&before).known_revision();
+    remains(&before).check_none_beyond(known).unwrap();
+    assert!(remains(&after).check_none_beyond(known).is_err());
+}
