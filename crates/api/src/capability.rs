@@ -21,6 +21,8 @@ pub enum Capability {
     JobsByEtcdUid,
     /// Leaves `defragmentationSchedule` to the opstask-controller.
     DefragmentByTask,
+    /// Stops etcd before the final snapshot.
+    HoldEtcd,
 }
 
 impl Capability {
@@ -36,7 +38,9 @@ impl Capability {
 
     /// The names that a steward of this release reports.
     pub fn reported() -> Vec<String> {
-        let all = Self::UNREPORTED.iter().chain(&[Self::DefragmentByTask]);
+        let all = Self::UNREPORTED
+            .iter()
+            .chain(&[Self::DefragmentByTask, Self::HoldEtcd]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
 
@@ -50,6 +54,7 @@ impl Capability {
             Self::Recover => "Recover",
             Self::JobsByEtcdUid => "JobsByEtcdUID",
             Self::DefragmentByTask => "DefragmentByTask",
+            Self::HoldEtcd => "HoldEtcd",
         }
     }
 

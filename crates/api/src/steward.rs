@@ -47,7 +47,7 @@ pub fn store_location(store: &StoreSpec, secret: Option<&str>) -> Option<String>
         endpoint.unwrap_or_default(),
         secret.unwrap_or_default(),
         store.container().unwrap_or_default(),
-        store.prefix
+        store.portable_prefix()
     ))
 }
 
@@ -274,6 +274,7 @@ mod tests {
         assert_eq!(before.as_deref(), Some("S3 with Secret keys: bkp/p"));
         for same in [
             json!({"provider": "aws"}),
+            json!({"prefix": "/p"}),
             json!({"immutability": {"retentionType": "bucket"}}),
         ] {
             assert_eq!(location(same, Some("keys")), before);

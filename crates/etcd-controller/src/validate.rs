@@ -148,6 +148,10 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
     let portable = |schedule: Option<&CronSchedule>| schedule.map(CronSchedule::without_wrapping_ranges);
     let mut backup = etcd.spec.backup.clone();
     backup.full_snapshot_schedule = portable(backup.full_snapshot_schedule.as_ref());
+    let secondary = backup.secondary.as_mut().map(|secondary| &mut secondary.store);
+    for store in backup.store.iter_mut().chain(secondary) {
+        store.prefix = String::from(store.portable_prefix());
+    }
     StewardOptions {
         backup,
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),

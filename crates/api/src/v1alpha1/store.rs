@@ -182,6 +182,14 @@ impl StoreSpec {
             .or_else(local)
     }
 
+    /// The prefix as stewards and Jobs get it. In a bucket, those of earlier releases refuse a slash at its start.
+    pub fn portable_prefix(&self) -> &str {
+        match self.provider() {
+            Ok(Some(provider)) if provider != StoreProvider::Local => self.prefix.trim_start_matches('/'),
+            _ => &self.prefix,
+        }
+    }
+
     /// Whether the connection to the store is unencrypted: an explicit `http://` in the Etcd allows that.
     pub fn is_plain_http(&self) -> bool {
         self.endpoint_override

@@ -84,14 +84,16 @@ async fn edits_reach_the_files_of_an_earlier_release() {
 }
 
 #[tokio::test]
-async fn stewards_get_schedules_that_every_release_parses() {
+async fn stewards_get_settings_that_every_release_parses() {
     let server = recorded("539ee5f");
     edit(&server, |spec| {
         spec["etcd"]["defragmentationSchedule"] = json!("0 23-1 * * *");
         spec["backup"]["fullSnapshotSchedule"] = json!("0 4 * * sat-sun");
+        spec["backup"]["store"]["prefix"] = json!("/slashed");
     })
     .await;
     let text = file(&server, FILE);
+    assert!(text.contains("prefix: slashed"), "{text}");
     assert!(
         text.contains("0 23,0,1 * * *") && text.contains("0 4 * * 6,0"),
         "{text}"
@@ -171,4 +173,22 @@ async fn no_pod_is_replaced_while_an_old_steward_may_restart_its_etcd() {
         member["metadata"]["annotations"][annotation::WANTED_CONFIG_HASH].clone();
     server.put::<EtcdMember>(member);
     assert_eq!(roll(&server, &stewards).await, ["main-1"]);
+}
+
+#[tokio::test]
+async fn old_pods_are_replaced_before_a_final_snapshot() {
+    for release in RELEASES {
+        let server = recorded(release);
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let mut set = json!(server.get::<StatefulSet>("main").unwrap());
+        set["status"] = json!({
+            "replicas": 3, "readyReplicas": 3, "updatedReplicas": 0, "observedGeneration": set["metadata"]["generation"],
+        });
+        server.put::<StatefulSet>(set);
+        edit(&server, |spec| spec["replicas"] = json!(0)).await;
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        let description = status.last_operation.unwrap().description;
+        assert!(description.contains("replaced first"), "{release}: {description}");
+        assert!(!is_pending(&server), "{release}");
+    }
 }

@@ -29,7 +29,7 @@ impl StewardJob {
         for (name, value) in [
             ("provider", provider.map(StoreProvider::as_str)),
             ("container", container),
-            ("prefix", Some(spec.prefix.as_str())),
+            ("prefix", Some(spec.portable_prefix())),
             ("endpoint", spec.endpoint_override.as_deref()),
         ] {
             self.args

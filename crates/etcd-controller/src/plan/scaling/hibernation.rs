@@ -11,7 +11,7 @@ mod hold;
 
 use std::time::Duration;
 
-use api::{labels::of_member_pods, names, v1alpha1::Etcd};
+use api::{capability::Capability, labels::of_member_pods, names, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use operator::RequestError;
 use service::error_chain;
@@ -21,6 +21,7 @@ use steward_proto::v1::HoldAction;
 use self::hold::{Hold, change_hold};
 use crate::{
     context::StepContext,
+    pending_update::has_outdated_pods,
     plan::snapshot::{
         Purpose, attempts::SnapshotAttempts, require_snapshot, required_store, while_snapshot_runs,
     },
@@ -30,7 +31,7 @@ use crate::{
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
-/// The longest wait for the periodic delta of a steward that takes no snapshot on request.
+/// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
 const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
 
 /// What has to be applied for a hibernation now.
@@ -53,6 +54,11 @@ pub(in crate::plan) async fn hibernate(
         Progress::Done
     } else if let Some(cause) = attempts.recent_failure(&uid) {
         failed(&cause)
+    } else if has_clients && gets_newer_stewards(ctx, etcd) {
+        Progress::UnderWay(
+            "the stewards are too old for a final snapshot, so the pods are replaced first. To hibernate without one, \
+             set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
+        )
     } else if has_clients {
         check_backups(ctx, attempts, etcd).await?
     } else {
@@ -80,6 +86,17 @@ pub(in crate::plan) async fn hibernate(
         keeps_clients,
         keeps_pods,
     })
+}
+
+/// Whether a steward can't stop its etcd, and the rollout is about to replace it.
+fn gets_newer_stewards(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let members = ctx.caches.formed_members(etcd);
+    etcd.spec.backup.image.is_none()
+        && Capability::HoldEtcd.lacked_by(&members).is_some()
+        && ctx
+            .caches
+            .stateful_set(etcd)
+            .is_some_and(|set| has_outdated_pods(&set))
 }
 
 /// Lets etcd start again if a hibernation is taken back before the pods are gone.
@@ -179,7 +196,7 @@ async fn await_periodic_delta(ctx: StepContext<'_>, attempts: &SnapshotAttempts,
         .flatten()
         .unwrap_or_default();
     let waited = attempts.await_delta(&etcd.uid().unwrap_or_default(), etcd.metadata.generation);
-    if waited < period.saturating_mul(2).min(MAX_DELTA_WAIT) {
+    if waited < period.saturating_add(period.min(MAX_DELTA_WAIT)) {
         return Progress::Preparing("the members store their last delta snapshot".to_owned());
     }
     warn_of_old_stewards(ctx, etcd, "take a final snapshot").await;
