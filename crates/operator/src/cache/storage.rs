@@ -17,7 +17,7 @@ use kube::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{children::controller_of, reconcile::Guarded};
+use crate::reconcile::Guarded;
 
 /// How many objects of a kind stay decoded: those of the reconciles that run at one time.
 const MAX_DECODED: usize = 64;
@@ -75,7 +75,7 @@ impl<K: Cacheable> Cache<K> {
         self.contents().get(&format!("{namespace}/{name}"))
     }
 
-    /// The objects whose labels or controller have this name as their owner's, in the order of their own names.
+    /// The objects whose labels or owner references name this owner, in the order of their own names.
     pub fn owned_by(&self, namespace: &str, owner: &str) -> Vec<Arc<Guarded<K>>> {
         let (prefix, mut contents) = (format!("{namespace}/{owner}/"), self.contents());
         let indexed = contents.by_owner.range(prefix.clone()..);
@@ -214,15 +214,12 @@ fn key(object: &impl Resource) -> String {
 
 fn index_entries(object: &impl Resource) -> impl Iterator<Item = String> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-    let controller = controller_of(object).map(|controller| &controller.name);
-    let owners = [
-        object.labels().get(OWNED_BY),
-        object.labels().get(PART_OF),
-        controller,
-    ];
-    owners
+    let labeled = [OWNED_BY, PART_OF].map(|label| object.labels().get(label));
+    let referenced = object.owner_references().iter().map(|owner| &owner.name);
+    labeled
         .into_iter()
         .flatten()
+        .chain(referenced)
         .map(move |owner| format!("{namespace}/{owner}/{name}"))
 }
 
