@@ -65,7 +65,7 @@ impl Storage<EtcdOpsTask> for TaskCache {
                         .state()
                         .iter()
                         .filter_map(|task| index_entry(task))
-                        .collect()
+                        .collect();
                 }
                 Event::Init | Event::InitApply(_) => {}
             }
@@ -104,18 +104,14 @@ mod tests {
                 .unwrap()
         };
         let (cache, mut write) = TaskCache::with_writer();
-        for event in [
-            Event::Init,
-            Event::InitApply(task("ns", "main", "a")),
-            Event::InitApply(task("ns", "main", "b")),
-            Event::InitDone,
-            Event::Apply(task("ns", "main", "c")),
-            Event::Apply(task("other", "main", "d")),
-            Event::Delete(task("ns", "main", "b")),
-            Event::Apply(task("ns", "main-2", "b")),
-        ] {
-            write(&event);
-        }
+        write(&Event::Init);
+        write(&Event::InitApply(task("ns", "main", "a")));
+        write(&Event::InitApply(task("ns", "main", "b")));
+        write(&Event::InitDone);
+        write(&Event::Apply(task("ns", "main", "c")));
+        write(&Event::Apply(task("other", "main", "d")));
+        write(&Event::Delete(task("ns", "main", "b")));
+        write(&Event::Apply(task("ns", "main-2", "b")));
         let names: String = cache
             .queue("ns", "main")
             .iter()
