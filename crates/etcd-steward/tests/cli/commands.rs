@@ -99,6 +99,7 @@ fn json_documents_about_results_have_their_fields() {
         "dbSize",
         "leases",
         "alarmsDropped",
+        "authentication",
     ];
     assert_fields(&restored, &fields);
     assert_fields(
