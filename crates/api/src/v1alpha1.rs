@@ -8,6 +8,7 @@ mod copy;
 mod etcd;
 mod member;
 mod operation;
+mod restore_point;
 mod snapshot;
 mod store;
 mod task;
@@ -21,6 +22,7 @@ pub use copy::{
 pub use etcd::*;
 pub use member::*;
 pub use operation::{LastError, LastOperation, LastOperationState, LastOperationType};
+pub use restore_point::RestorePoint;
 pub use snapshot::SnapshotInfo;
 pub use store::{
     ImmutabilitySpec, RetentionType, SecretReference, StoreProvider, StoreSpec, UnknownStoreProvider,
