@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use api::v1alpha1;
 use etcd_backup::catalog::{Catalog, FindError, RestorePlan, RestorePoint};
 use etcd_storage::cluster::Id;
 use snapstore::SnapshotStore;
@@ -14,6 +15,18 @@ pub struct BackupSource {
     pub bump_revision: bool,
     /// Whether the user accepts restored data without the authentication that the cluster had.
     pub may_lose_auth: bool,
+    /// The state to restore.
+    pub point: RestorePoint,
+}
+
+/// A point of the API as the catalog takes it.
+pub fn catalog_point(point: &v1alpha1::RestorePoint) -> RestorePoint {
+    match (&point.snapshot, point.revision, &point.time) {
+        (Some(name), ..) => RestorePoint::Snapshot(name.clone()),
+        (_, Some(revision), _) => RestorePoint::Revision(revision),
+        (.., Some(time)) => RestorePoint::Time(time.0),
+        (None, None, None) => RestorePoint::Latest,
+    }
 }
 
 /// The snapshots that a restore for the Etcd with this UID chooses from.

@@ -314,12 +314,12 @@ async fn restore_backups(
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let store = &source.store;
     loop {
-        let mut found = catalog.find_plan(store, &RestorePoint::Latest, false).await;
+        let mut found = catalog.find_plan(store, &source.point, false).await;
         if let Err(FindError::Plan(PlanError::Damaged(damage))) = &found
             && let (Some(fallback), Some(end)) = (damage.fallback, accepted_end)
             && fallback.revision >= end
         {
-            found = catalog.find_plan(store, &RestorePoint::Latest, true).await;
+            found = catalog.find_plan(store, &source.point, true).await;
         }
         let plan = match found {
             Ok(plan) => plan,
@@ -351,8 +351,16 @@ async fn restore_plan(
     let chain = Source {
         chain: catalog.open(&source.store, &plan.chain, &Handle::current()),
         end: plan.chain.end,
+        target: plan.target,
         covered_until: from.covered_until,
         overrides: IntegrityOverrides::default(),
+    };
+    let first_revision = match first_revision {
+        // Clients have seen the revisions after the point, and later restores choose backups by their revisions.
+        FirstRevision::Raised(seen) if source.point != RestorePoint::Latest => {
+            FirstRevision::Raised(seen.max(Some(catalog.last_revision())))
+        }
+        other => other,
     };
     let new = write_data_dir(context, chain, first_revision).await?;
     from.auth_warning = auth::check(context, source, &new.path, newest_auth)?;

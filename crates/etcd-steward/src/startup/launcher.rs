@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use etcd_backup::catalog::RestorePoint;
 use nix::sys::stat::{Mode, umask};
 use snapstore::SnapshotStore;
 use steward_proto::v1::bootstrap_service_server::BootstrapServiceServer;
@@ -38,6 +39,7 @@ pub(super) fn spawn(
             endpoint,
             bump_revision: spec.raises_revision(),
             may_lose_auth: spec.restore_without_authentication == Some(true),
+            point: RestorePoint::Latest,
         }),
     };
     let service = LauncherService::new(bootstrap, setup.running_config.clone());

@@ -43,6 +43,8 @@ pub(super) struct Source {
     pub(super) end: i64,
     /// When that was written. Later writes are lost.
     pub(super) covered_until: Timestamp,
+    /// Where in the chain the restore stops.
+    pub(super) target: RestoreTarget,
     pub(super) overrides: IntegrityOverrides,
 }
 
@@ -57,6 +59,7 @@ impl Source {
                 downloaded,
             },
             end: database.revision,
+            target: RestoreTarget::Latest,
             covered_until: Timestamp::try_from(database.modified).unwrap_or_default(),
             // Only snapshots end with a checksum.
             overrides: IntegrityOverrides {
@@ -98,15 +101,20 @@ pub(super) async fn write_data_dir(
             [(member.name.clone(), member.peer_urls.clone())],
         )?,
         member: member.name.clone(),
-        target: RestoreTarget::Latest,
+        target: source.target,
         minor: None,
         newest: context.etcd.version().borrow().parse().ok(),
         bump_revision: match first_revision {
             FirstRevision::Kept => None,
             FirstRevision::Raised(seen) => {
                 let uncovered = Timestamp::now().duration_since(source.covered_until);
+                let reached_at_least = match source.target {
+                    RestoreTarget::Latest => source.end,
+                    RestoreTarget::Revision(revision) => revision,
+                    RestoreTarget::Time(_) => source.chain.objects.base.last,
+                };
                 Some(revision_bump(
-                    source.end,
+                    reached_at_least,
                     uncovered,
                     last_bumped_revision(context).max(seen),
                 ))
@@ -256,6 +264,7 @@ mod tests {
                 size: 0,
             },
             end: 30,
+            target: RestoreTarget::Latest,
             covered_until: Timestamp::now(),
             overrides: IntegrityOverrides::default(),
         }

@@ -7,7 +7,7 @@ use api::{
     v1alpha1::{BootstrapDecision, EtcdMemberStatus, Restoration, RestorationStatus, RestorationType},
 };
 use etcd_backup::catalog::{Catalog, RestorePlan, UnusableSnapshot};
-use etcd_storage::restore::Restored;
+use etcd_storage::{object::RestoreTarget, restore::Restored};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -67,6 +67,7 @@ impl RestoredFrom {
             .snapshots(&plan.chain)
             .map(|snapshot| &snapshot.name)
             .collect();
+        let last_taken = names.last().map(|name| name.created_on).unwrap_or_default();
         Self {
             full: names.first().map(ToString::to_string),
             sha256: catalog
@@ -74,7 +75,10 @@ impl RestoredFrom {
                 .map(|manifest| manifest.sha256.clone()),
             deltas: names.len().saturating_sub(1),
             left_out: plan.left_out.clone(),
-            covered_until: names.last().map(|name| name.created_on).unwrap_or_default(),
+            covered_until: match plan.target {
+                RestoreTarget::Time(time) => last_taken.min(time),
+                RestoreTarget::Latest | RestoreTarget::Revision(_) => last_taken,
+            },
             ..Self::default()
         }
     }

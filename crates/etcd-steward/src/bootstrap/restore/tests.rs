@@ -39,6 +39,7 @@ fn backups(fixture: &str) -> BackupSource {
         endpoint: None,
         bump_revision: true,
         may_lose_auth: false,
+        point: RestorePoint::Latest,
     }
 }
 
