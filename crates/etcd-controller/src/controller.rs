@@ -25,8 +25,8 @@ use crate::{
     },
     ownership::has_finalizer,
     plan::{
-        broken_spec::hibernate_despite, membership::MembershipChecks, plan,
-        snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress,
+        broken_spec::hibernate_despite, endpoints::keep_clients_without_spec, membership::MembershipChecks,
+        plan, snapshot::attempts::SnapshotAttempts, version::raft_snapshots::RaftSnapshotProgress,
     },
     progress::Progress,
     report::{
@@ -88,6 +88,7 @@ impl EtcdController {
         let (Rollout { blockage, next_step }, result) = match self.apply_spec(etcd, tls).await {
             Ok(progress) => (self.rollouts.proceed(ctx, etcd, &progress).await, Ok(progress)),
             Err(error) => {
+                keep_clients_without_spec(ctx, etcd).await;
                 let error = tls.renew_despite(error).await;
                 (
                     self.rollouts.hold(ctx, etcd),
@@ -129,6 +130,7 @@ impl EtcdController {
         tls: &mut TlsStep<'_>,
     ) -> Result<Duration, ReconcileError> {
         let ctx = self.step_context();
+        keep_clients_without_spec(ctx, etcd).await;
         let can_renew = tls.can_renew();
         let renewed = if can_renew {
             tls.request().await;

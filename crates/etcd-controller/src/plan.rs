@@ -6,7 +6,7 @@
 
 pub(crate) mod broken_spec;
 mod capabilities;
-mod endpoints;
+pub(crate) mod endpoints;
 pub(crate) mod membership;
 mod resize;
 mod scaling;
@@ -55,7 +55,7 @@ pub(crate) async fn plan(
     };
 
     let mut progress = scale(ctx, attempts, etcd, cluster, &mut plan).await?;
-    endpoints::keep_clients_connected(ctx, etcd, cluster, &mut plan).await?;
+    endpoints::keep_clients_connected(ctx, etcd, cluster.applied.as_ref(), &mut plan).await?;
     // Without members, TLS is switched when the cluster wakes up.
     if plan.replicas > 0 && cluster.tls.peer != cluster.tls.wanted_peer {
         let waiting = capabilities::wait_for(ctx, etcd, Capability::SwitchPeerTls, "a switch of peer TLS");

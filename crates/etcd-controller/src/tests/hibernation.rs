@@ -225,13 +225,42 @@ async fn clients_reach_an_etcd_whose_steward_is_down() {
     for (etcd_serves, expected) in [(true, Some(true)), (false, None)] {
         let server = cluster([("new", etcd_serves); 3]).await;
         report_members(&server);
-        for name in ["main-0", "main-1", "main-2"] {
-            let mut pod = serde_json::to_value(server.get::<Pod>(name).unwrap()).unwrap();
-            pod["status"]["initContainerStatuses"][0]["state"] =
-                json!({"waiting": {"reason": "CrashLoopBackOff"}});
-            server.put::<Pod>(pod);
-        }
+        crash_stewards(&server);
         step(&server, &stewards).await;
         assert_eq!(service(&server).publish_not_ready_addresses, expected);
+    }
+}
+
+fn crash_stewards(server: &Server) {
+    for name in ["main-0", "main-1", "main-2"] {
+        let mut pod = serde_json::to_value(server.get::<Pod>(name).unwrap()).unwrap();
+        pod["status"]["initContainerStatuses"][0]["state"] =
+            json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        server.put::<Pod>(pod);
+    }
+}
+
+#[tokio::test]
+async fn the_client_service_follows_the_stewards_while_the_spec_is_not_applied() {
+    let suspended = |value| json!({"metadata": {"annotations": {annotation::SUSPEND_SPEC_RECONCILE: value}}});
+    let invalid = |value| json!({"spec": {"etcd": {"extraOptions": {"heartbeat-interval": value}}}});
+    for (obstacle, removal) in [
+        (suspended(Some("")), suspended(None)),
+        (invalid(Some("500")), invalid(None)),
+    ] {
+        let server = cluster([("new", true); 3]).await;
+        report_members(&server);
+        crash_stewards(&server);
+        for (edit, ready, expected) in [
+            (&obstacle, 0, Some(true)),
+            (&obstacle, 1, None),
+            (&obstacle, 0, Some(true)),
+            (&removal, 1, None),
+        ] {
+            server.patch::<Etcd>("main", edit);
+            server.patch::<StatefulSet>("main", &json!({"status": {"readyReplicas": ready}}));
+            let _ = reconcile(&server, "main", Config::default()).await;
+            assert_eq!(service(&server).publish_not_ready_addresses, expected, "{edit}");
+        }
     }
 }
