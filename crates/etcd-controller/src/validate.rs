@@ -70,7 +70,7 @@ fn complete(
         ports: ports(etcd)?,
         tls: tls_material(etcd, referenced)?,
         certificate_sources: renewal::sources(etcd),
-        store: store::store_mounts(&spec.backup, referenced)?,
+        store: store::store_mounts(etcd, referenced)?,
         volume: volume(etcd)?,
         etcd: etcd_options(etcd, etcd_image)?,
         steward: steward_options(etcd),

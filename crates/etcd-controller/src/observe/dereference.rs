@@ -195,7 +195,7 @@ fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
     }
 }
 
-/// Names of the Secrets that pods mount as they are: if one is missing, no pod starts.
+/// Names of the Secrets that pods mount as they are.
 fn mounted_secrets(etcd: &Etcd) -> BTreeSet<String> {
     let backup = &etcd.spec.backup;
     let stores = stores(etcd).filter_map(StoreSpec::secret_name);

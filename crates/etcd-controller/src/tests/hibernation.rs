@@ -264,3 +264,31 @@ async fn the_client_service_follows_the_stewards_while_the_spec_is_not_applied()
         }
     }
 }
+
+#[tokio::test]
+async fn an_etcd_wakes_up_without_the_secrets_that_its_backups_had() {
+    let (server, stewards) = (hibernating("new").await, Arc::default());
+    let name_secret = |replicas, name: &str| {
+        want(&server, replicas, |etcd| {
+            etcd["spec"]["backup"]["store"]["secretRef"] = json!({"name": name});
+            etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": name}});
+        });
+    };
+    server.put::<Secret>(json!({"kind": "Secret", "metadata": {"name": "store", "namespace": "ns"}}));
+    name_secret(0, "store");
+    for _ in 0..2 {
+        advance(&server, &stewards, OperationState::Succeeded).await;
+    }
+    server.remove::<Secret>("store");
+
+    name_secret(3, "mistyped");
+    assert_eq!(refused(&server, "main").await.0, "SecretNotFound");
+    assert_eq!(replicas(&server), 0);
+    name_secret(3, "store");
+    assert_eq!(
+        advance(&server, &stewards, OperationState::Succeeded).await,
+        (true, 0, 3)
+    );
+    assert_eq!(refused(&server, "main").await.0, "SecretNotFound");
+    assert_eq!(replicas(&server), 3);
+}

@@ -1,20 +1,25 @@
 //! Checks the Secrets of the backup stores.
 
-use api::v1alpha1::{BackupSpec, StoreSpec};
+use api::v1alpha1::{Etcd, StoreProvider, StoreSpec};
 use k8s_openapi::api::core::v1::Secret;
 use operator::store::{StoreMounts, StoreRole};
 
-use crate::{error::ValidateError, observe::dereference::Referenced};
+use crate::{
+    error::ValidateError,
+    observe::{dereference::Referenced, stateful_set::replicas},
+};
 
 /// What the members' pods need to use the stores of the backups.
-pub(crate) fn store_mounts(
-    backup: &BackupSpec,
-    referenced: &Referenced,
-) -> Result<StoreMounts, ValidateError> {
+pub(crate) fn store_mounts(etcd: &Etcd, referenced: &Referenced) -> Result<StoreMounts, ValidateError> {
+    let backup = &etcd.spec.backup;
     let mounts = |store: &StoreSpec, role, field| {
-        let secret = match store.provider()?.and_then(|_| store.secret_name()) {
-            Some(name) => Some(referenced.secret(field, name)?),
-            None => None,
+        let secret = match store.provider()?.zip(store.secret_name()) {
+            // Running pods would never get the content of these Secrets.
+            Some((StoreProvider::Local | StoreProvider::Ecs, name)) => Some(referenced.secret(field, name)?),
+            Some((_, name)) if !wakes_up_with(etcd, referenced, name) => {
+                Some(referenced.secret(field, name)?)
+            }
+            _ => None,
         };
         let host_path = secret.and_then(|secret| text(secret, "hostPath"));
         Ok::<_, ValidateError>(StoreMounts::of_store(store, role, host_path.as_deref())?)
@@ -28,12 +33,26 @@ pub(crate) fn store_mounts(
         all = all.and(mounts(&secondary.store, StoreRole::Secondary, field)?);
     }
     if let Some(signing) = &backup.signing {
-        if let Some(name) = signing.secret_name() {
+        if let Some(name) = signing.secret_name()
+            && !wakes_up_with(etcd, referenced, name)
+        {
             referenced.secret("spec.backup.signing.secretRef", name)?;
         }
         all = all.and(StoreMounts::of_signing(signing));
     }
     Ok(all.with_optional_secrets())
+}
+
+/// Whether the cluster wakes up, and has mounted this Secret before. It may be missing then: etcd serves without it, and
+/// the next reconcile reports it.
+fn wakes_up_with(etcd: &Etcd, referenced: &Referenced, secret: &str) -> bool {
+    let hibernated = referenced.stateful_set.as_ref().filter(|set| replicas(set) == 0);
+    let volumes = hibernated.and_then(|set| set.spec.as_ref()?.template.spec.as_ref()?.volumes.as_ref());
+    let mut mounted = volumes
+        .into_iter()
+        .flatten()
+        .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref());
+    etcd.spec.replicas > 0 && referenced.has_formed(etcd) && mounted.any(|name| name == secret)
 }
 
 fn text(secret: &Secret, key: &str) -> Option<String> {
