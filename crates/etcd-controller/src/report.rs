@@ -3,7 +3,10 @@
 pub(crate) mod status;
 mod warnings;
 
-use api::v1alpha1::{Condition, Etcd};
+use api::{
+    capability::Capability,
+    v1alpha1::{Condition, Etcd},
+};
 use kube::ResourceExt as _;
 use operator::{Context, cache::decoded};
 use service::{Reason as _, error_chain};
@@ -33,6 +36,7 @@ pub(crate) async fn report(
     tls_ready: Option<Condition>,
 ) -> Result<(), ReconcileError> {
     let outcome = match result {
+        Ok(Progress::Done) if hibernates_unproven(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
         Ok(Progress::Done) => status::outcome_of_members(&decoded(ctx.caches.members_of(etcd))),
         Ok(progress) => ReconcileOutcome::Unfinished(progress.clone()),
         Err(error) => ReconcileOutcome::Failed {
@@ -45,6 +49,14 @@ pub(crate) async fn report(
         report_error(ctx.operator, etcd, code, description).await;
     }
     write_status(ctx, config, etcd, &outcome, diagnosis, tls_ready).await
+}
+
+fn hibernates_unproven(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    etcd.spec.replicas == 0
+        && matches!(etcd.spec.backup_store(), Ok(Some(_)))
+        && Capability::HoldEtcd
+            .lacked_by(&ctx.caches.formed_members(etcd))
+            .is_some()
 }
 
 /// Publishes an Event for an error, unless the status has the error already.

@@ -46,6 +46,8 @@ const MAX_DESCRIPTION: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReconcileOutcome {
     Succeeded,
+    /// The Etcd hibernates, but its stewards couldn't stop etcd for the final snapshot.
+    HibernatedUnproven,
     /// The Etcd is being deleted, and its pods still run.
     Deleting,
     /// The spec must not be reconciled now. Only conditions may have changed.
@@ -83,6 +85,7 @@ impl ReconcileOutcome {
     pub(crate) fn error(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::Succeeded
+            | Self::HibernatedUnproven
             | Self::Deleting
             | Self::Skipped
             | Self::RolloutResumed
@@ -147,6 +150,7 @@ pub(crate) fn status(
         ReconcileOutcome::Succeeded
             | ReconcileOutcome::ConfigurationRefused { .. }
             | ReconcileOutcome::RolloutBlocked(_)
+            | ReconcileOutcome::HibernatedUnproven
     );
     let members = members.map_or_else(BTreeSet::new, |mut members| {
         if is_finished {
@@ -206,6 +210,11 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
     };
     let (state, description) = match outcome {
         ReconcileOutcome::Succeeded => (LastOperationState::Succeeded, "all objects match the spec"),
+        ReconcileOutcome::HibernatedUnproven => (
+            LastOperationState::Succeeded,
+            "the stewards were too old to stop etcd for a final snapshot, so the backups may lack the last writes: \
+             keep the volumes",
+        ),
         ReconcileOutcome::RolloutResumed => (LastOperationState::Succeeded, "nothing blocks the rollout"),
         ReconcileOutcome::Deleting => (
             LastOperationState::Processing,

@@ -152,6 +152,12 @@ async fn an_etcd_with_old_stewards_hibernates_with_a_warning() {
                 .iter()
                 .any(|request| request.body["reason"] == "FinalSnapshotUnproven")
         );
+        // The Event expires.
+        server.patch::<EtcdMember>("main-1", &json!({"status": {"capabilities": ["ScaleIn"]}}));
+        step(&server, &stewards).await;
+        let (state, description) = last_operation(&server);
+        assert_eq!(state, "Succeeded");
+        assert!(description.contains("keep the volumes"), "{description}");
     }
 }
 
