@@ -17,7 +17,7 @@ use snapstore::{
 };
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tracing::{info, warn};
 
@@ -32,6 +32,8 @@ use super::{
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
+/// The longest that the second store delays a hibernation.
+const LAST_COPY_TIMEOUT: Duration = Duration::from_mins(3);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(secondary) = &context.secondary else {
@@ -57,6 +59,23 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         sync.report(context, result).await;
         sleep(delay).await;
     }
+}
+
+/// Copies once more before the cluster hibernates, after which no steward runs. A failure is only reported.
+pub(super) async fn copy_before_hibernation(context: &BackupContext) {
+    let Some(secondary) = &context.secondary else {
+        return;
+    };
+    let sync = SecondarySync::default();
+    let cause = match timeout(LAST_COPY_TIMEOUT, sync.copy(context, secondary)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(failure)) => failure.message,
+        Err(_) => format!("the copy took more than {LAST_COPY_TIMEOUT:?}"),
+    };
+    let note = format!(
+        "the second store may lack the final snapshot; copy it with an etcdCopyBackups task: {cause}"
+    );
+    context.report_warning("SecondaryBackupBehind", &note).await;
 }
 
 /// What is reported of a failure.

@@ -1,6 +1,6 @@
 //! The last snapshot of a cluster has every acknowledged write.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
@@ -108,5 +108,35 @@ async fn the_last_writes_are_stored_when_the_pod_ends() -> anyhow::Result<()> {
     ensure!(rig.hash().await? == before, "{:?}", rig.snapshots()?);
     let restored = rig.client().await?.lease_time_to_live(lease, None).await?;
     ensure!(restored.granted_ttl() == 3600);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_second_store_gets_the_final_snapshot_but_can_not_fail_it() -> anyhow::Result<()> {
+    let mut setup = Setup::single();
+    setup.backup["secondary"] = json!({"syncPeriod": "1h"});
+    let mut rig = Rig::new(setup)?;
+    fs::create_dir(rig.secondary_store())?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.wait_for_condition("SecondaryBackupReady", "has all backups")
+        .await?;
+    let revision = rig.put("/last/", 3).await?;
+    rig.wait_until("etcd has stopped", async || {
+        rig.members[0]
+            .hold_etcd(HoldAction::Hold)
+            .await?
+            .database
+            .context("it runs")
+    })
+    .await?;
+    let (status, answer) = rig.members[0].call("POST", FINAL).await?;
+    ensure!(status == 200, "{status}: {answer}");
+    ensure!(last_revision(&restore_and_dump(&rig.secondary_store())?) == Some(revision));
+
+    fs::remove_dir_all(rig.secondary_store())?;
+    fs::write(rig.secondary_store(), "not a folder")?;
+    let (status, answer) = rig.members[0].call("POST", FINAL).await?;
+    ensure!(status == 200, "{status}: {answer}");
     Ok(())
 }

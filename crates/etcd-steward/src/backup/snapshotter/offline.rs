@@ -29,7 +29,7 @@ use crate::{
         delta::Delta,
         fence::Fence,
         prefix::PrefixClusters,
-        scratch,
+        scratch, secondary,
         settings::BackupSettings,
         upload::{ReadBack, Upload, upload},
     },
@@ -68,9 +68,13 @@ impl OfflineSnapshots {
             self.store_full(database, &chain, marks).await
         };
         let backups = self.context.handle();
-        tokio::select! {
+        let stored = tokio::select! {
             taken = Box::pin(take) => taken,
             error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
+            () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),
+        }?;
+        tokio::select! {
+            () = Box::pin(secondary::copy_before_hibernation(&self.context)) => Ok(stored),
             () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),
         }
     }
