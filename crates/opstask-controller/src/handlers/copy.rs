@@ -1,6 +1,8 @@
 //! Task type `etcdCopyBackups`: a Job copies backups from one store to another. It skips what the target has, so it goes
 //! on where an earlier pod has ended.
 
+mod finality;
+
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
@@ -59,7 +61,12 @@ impl Handler for EtcdCopyBackups {
                 .await?
             {
                 ControlFlow::Break(running) => running,
-                ControlFlow::Continue(Some(JobReport::Copied(copied))) => done(copied, progress),
+                ControlFlow::Continue(Some(JobReport::Copied(mut copied))) => {
+                    if copied.has_final {
+                        copied.has_final = finality::confirm(config, &self.etcds(task).await?)?;
+                    }
+                    done(copied, progress)
+                }
                 ControlFlow::Continue(_) => done_without_report(progress),
             },
         )
@@ -121,12 +128,7 @@ impl EtcdCopyBackups {
         config: &EtcdCopyBackupsConfig,
     ) -> Result<(), TaskError> {
         let client = &self.0.client;
-        let api = Api::<Guarded<Etcd>>::namespaced(client.clone(), &task.namespace().unwrap_or_default());
-        let listed = api
-            .list(&ListParams::default())
-            .await
-            .map_err(request_error("list the Etcds"))?;
-        let etcds: Vec<_> = listed.into_iter().filter_map(|etcd| etcd.0.ok()).collect();
+        let etcds = self.etcds(task).await?;
         job.avoided_selectors = etcds.iter().flat_map(member_selectors).collect();
         // The source comes last, and wins.
         for store in [&config.target_store, &config.source_store] {
@@ -139,6 +141,17 @@ impl EtcdCopyBackups {
             }
         }
         Ok(())
+    }
+
+    /// The Etcds in the namespace of the task.
+    async fn etcds(&self, task: &EtcdOpsTask) -> Result<Vec<Etcd>, TaskError> {
+        let api =
+            Api::<Guarded<Etcd>>::namespaced(self.0.client.clone(), &task.namespace().unwrap_or_default());
+        let listed = api
+            .list(&ListParams::default())
+            .await
+            .map_err(request_error("list the Etcds"))?;
+        Ok(listed.into_iter().filter_map(|etcd| etcd.0.ok()).collect())
     }
 
     /// The ServiceAccount of the Job: the one that the task names, or a new one. The namespace's default

@@ -27,7 +27,7 @@ use crate::{
     task::{Execution, TaskError, TaskProgress},
 };
 
-const ERROR_CODE: &str = "ERR_JOB";
+pub(crate) const ERROR_CODE: &str = "ERR_JOB";
 /// How often a Job's failed pod is replaced. Kubernetes waits 10 seconds at first, and twice as long each
 /// time.
 const RETRIES: i32 = 6;
