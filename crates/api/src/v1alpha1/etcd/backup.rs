@@ -50,8 +50,8 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
     pub resources: Option<ResourceRequirements>,
-    /// A volume for the temporary files of each member and each Job. Default: an `emptyDir`, which counts as the
-    /// pod's ephemeral storage.
+    /// A volume for the temporary files of each member and each compaction Job. Default: an `emptyDir`, which counts
+    /// as the pod's ephemeral storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_volume: Option<ScratchVolumeSpec>,
     /// When stored snapshots are compacted by a Job, and with which resources.
