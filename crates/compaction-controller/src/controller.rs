@@ -373,8 +373,10 @@ impl CompactionController {
     /// Returns the Job's pod, after stopping it if only sidecars are left. That ends the Job, which has no retries.
     async fn tend_pod(&self, job: &Job) -> Result<Option<Pod>, RequestError> {
         let pod = pods_of(&self.context.client, job).await?.pop();
-        if let Some(pod) = &pod {
-            stop_sidecars(&self.context.client, job, pod).await?;
+        if let Some(pod) = &pod
+            && stop_sidecars(&self.context.client, job, pod).await?
+        {
+            self.disruptions.remember(pod.clone());
         }
         Ok(pod)
     }

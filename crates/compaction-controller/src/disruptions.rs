@@ -1,5 +1,5 @@
-//! Remembers pods of compaction Jobs that were evicted or preempted. Only the pod says why its Job has failed, and it is
-//! deleted at once.
+//! Remembers pods of compaction Jobs that were evicted, preempted or stopped. Only the pod says how its Job has ended, and it
+//! may be deleted at once.
 
 use std::{
     collections::VecDeque,
@@ -43,7 +43,7 @@ impl Disruptions {
         }
     }
 
-    fn remember(&self, mut pod: Pod) {
+    pub(crate) fn remember(&self, mut pod: Pod) {
         (pod.spec, pod.metadata.managed_fields) = (None, None);
         let mut pods = self.pods();
         pods.retain(|known| known.metadata.uid != pod.metadata.uid);

@@ -16,7 +16,9 @@ use api::{
 };
 use k8s_openapi::{
     api::{
-        batch::v1::{Job, JobSpec},
+        batch::v1::{
+            Job, JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule,
+        },
         core::v1::{Container, PodSpec, PodTemplateSpec, ResourceRequirements, VolumeMount},
     },
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
@@ -27,7 +29,7 @@ use service::job_report;
 pub use self::{
     placement::{leader_of, member_selectors, node_of_leader, place_at_local_store},
     pods::{Blocked, STARTUP_TIME, blocked, is_pod_of, is_ready, pods_of},
-    result::{JobResult, is_disrupted, is_running, report_of},
+    result::{JobResult, deciding_pod, is_disrupted, is_running, report_of},
     stop::{stop, stop_sidecars},
     store::{JobStore, host_path},
 };
@@ -98,6 +100,7 @@ impl StewardJob {
                     .deadline
                     .and_then(|deadline| deadline.as_secs().try_into().ok()),
                 backoff_limit: Some(self.retries),
+                pod_failure_policy: (self.retries > 0).then(|| self.failure_policy()),
                 completions: Some(1),
                 template: PodTemplateSpec {
                     metadata: Some(ObjectMeta {
@@ -120,6 +123,20 @@ impl StewardJob {
             requests: Some([request("cpu", "100m"), request("memory", "192Mi")].into()),
             ..ResourceRequirements::default()
         })
+    }
+
+    /// A controller that stops the Job after a permanent failure may come later than the next pod.
+    fn failure_policy(&self) -> PodFailurePolicy {
+        let rule = PodFailurePolicyRule {
+            action: "FailJob".to_owned(),
+            on_exit_codes: Some(PodFailurePolicyOnExitCodesRequirement {
+                container_name: self.args.first().cloned(),
+                operator: "In".to_owned(),
+                values: job_report::PERMANENT_EXIT_CODES.to_vec(),
+            }),
+            ..PodFailurePolicyRule::default()
+        };
+        PodFailurePolicy { rules: vec![rule] }
     }
 
     fn into_pod(self) -> PodSpec {

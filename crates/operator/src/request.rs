@@ -18,6 +18,13 @@ pub fn request_error(action: impl Into<String>) -> impl FnOnce(kube::Error) -> R
     }
 }
 
+impl RequestError {
+    /// Whether the API server or its admission has said no, and so would again.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(&*self.source, kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422))
+    }
+}
+
 impl Reason for RequestError {
     fn reason(&self) -> &'static str {
         "ApiServer"

@@ -267,10 +267,16 @@ impl TaskController {
     /// Stops what still runs for a task that has finished or is being deleted, and removes its finalizer.
     async fn release(&self, task: &EtcdOpsTask) -> Result<(), ReconcileError> {
         self.operations.stop(&task_ref(task));
-        let state = lifecycle::state(task);
-        let may_run = lifecycle::has_finalizer(task)
-            && !matches!(state, Some(TaskState::Succeeded | TaskState::Rejected));
-        let Some(handler) = self.handlers.of(task).ok().filter(|_| may_run) else {
+        let handler = self
+            .handlers
+            .of(task)
+            .ok()
+            .filter(|handler| match lifecycle::state(task) {
+                Some(TaskState::Rejected) => false,
+                Some(TaskState::Succeeded) => handler.cancels_after_success(),
+                _ => true,
+            });
+        let Some(handler) = handler.filter(|_| lifecycle::has_finalizer(task)) else {
             if !lifecycle::has_cleanup_ended(task) {
                 self.report_cleanup(task, LastOperationState::Completed, "nothing runs for the task")
                     .await?;

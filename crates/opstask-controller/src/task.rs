@@ -37,6 +37,11 @@ pub(crate) trait Handler: Send + Sync {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError>;
 
+    /// Whether something may still run when the task has succeeded, as the sidecar of a Job does.
+    fn cancels_after_success(&self) -> bool {
+        false
+    }
+
     /// Stops what still runs, because the task has failed or is being deleted. The next task of the Etcd waits for it.
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError>;
 

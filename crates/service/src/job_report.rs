@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const PATH_ENV: &str = "DRUID_JOB_REPORT";
 /// The reason of a failure because of damaged or missing snapshots.
 pub const DAMAGED: &str = "Damaged";
+/// The exit codes after which Kubernetes must not try a Job's command again.
+pub const PERMANENT_EXIT_CODES: [i32; 3] = [2, 3, 4];
 /// The kubelet keeps 4096 bytes, and JSON may need escapes.
 const MAX_MESSAGE_BYTES: usize = 1500;
 

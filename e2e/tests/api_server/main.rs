@@ -1,6 +1,7 @@
 //! Scenarios of the controllers. Each starts an API server of its own, without nodes.
 
 mod authority;
+mod jobs;
 mod kept_pods;
 mod lost_volumes;
 mod other_controllers;

@@ -52,6 +52,11 @@ async fn controllers_follow_what_is_reported() -> anyhow::Result<()> {
         with_heartbeats(&client, "pods", the_status_follows_the_pods),
         with_heartbeats(&client, "compaction", a_failed_compaction_is_reported),
         with_heartbeats(&client, "tasks", tasks_wait_for_each_other),
+        with_heartbeats(
+            &client,
+            "sidecar",
+            crate::jobs::finished_work_counts_and_its_job_ends
+        ),
         with_heartbeats(&client, "lock", a_lock_dies_with_its_task),
         an_undecodable_etcd_is_not_ready(&undecodable),
     )?;

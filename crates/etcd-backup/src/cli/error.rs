@@ -111,7 +111,7 @@ impl CliError {
             _ => match self.exit() {
                 Exit::Usage => "Usage",
                 Exit::Damaged => service::job_report::DAMAGED,
-                Exit::Done | Exit::Failed => "Failed",
+                Exit::Done | Exit::Failed | Exit::FailedPermanently => "Failed",
             },
         }
     }

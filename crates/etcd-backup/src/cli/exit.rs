@@ -11,6 +11,8 @@ pub enum Exit {
     Usage = 2,
     /// Snapshots or a database are damaged, or revisions are missing.
     Damaged = 3,
+    /// Only in Druid's Jobs, in place of `Failed`: another attempt would fail too. Kubernetes reads no report.
+    FailedPermanently = 4,
 }
 
 impl From<Exit> for ExitCode {

@@ -224,5 +224,10 @@ pub(super) fn print_error(error: &CliError, format: Format) -> Exit {
         // If nobody reads the document, the exit code still says what happened.
         let _ = written.and_then(|()| io::stdout().lock().write_all(text.as_bytes()));
     }
-    error.exit()
+    match error.exit() {
+        Exit::Failed if !error.is_retryable() && env::var_os(job_report::PATH_ENV).is_some() => {
+            Exit::FailedPermanently
+        }
+        exit => exit,
+    }
 }

@@ -1,7 +1,8 @@
 //! A `copy` that succeeds leaves a target that restores what was selected.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
+use service::job_report;
 use tempfile::{TempDir, tempdir};
 
 use crate::{
@@ -56,6 +57,20 @@ async fn a_copy_of_nothing_fails_with_its_cause() {
             .exits(1)
             .prints(&["NothingToCopy", cause]);
     }
+}
+
+#[tokio::test]
+async fn a_permanent_failure_in_a_job_has_an_exit_code_that_ends_the_job() {
+    let (source, target) = (store(&[]).await, store(&[]).await);
+    let output = Command::new(env!("CARGO_BIN_EXE_etcd-steward"))
+        .args(["copy", "--source-store-provider=Local", "--store-provider=Local"])
+        .arg(format!("--source-store-container={}", source.path().display()))
+        .arg(format!("--store-container={}", target.path().display()))
+        .env(job_report::PATH_ENV, target.path().join("report"))
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+    assert!(job_report::PERMANENT_EXIT_CODES.contains(&4));
 }
 
 #[tokio::test]

@@ -8,6 +8,9 @@ use k8s_openapi::api::{
 };
 use service::job_report::{self, JobReport};
 
+/// The `activeDeadlineSeconds` with which Druid stops a Job or a pod.
+pub(super) const STOP_DEADLINE: i64 = 1;
+
 /// The result of a finished Job.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobResult {
@@ -26,6 +29,13 @@ pub struct JobResult {
 /// Whether the Job hasn't finished yet.
 pub fn is_running(job: &Job) -> bool {
     JobResult::of(job, None, Timestamp::UNIX_EPOCH).is_none()
+}
+
+/// The pod whose command has succeeded, or else the last one. A sidecar can fail a pod that has done its work, and Kubernetes
+/// then starts another.
+pub fn deciding_pod<'a>(job: &Job, pods: &'a [Pod]) -> Option<&'a Pod> {
+    let has_succeeded = |pod: &&Pod| terminated_state(job, pod).is_some_and(|state| state.exit_code == 0);
+    pods.iter().find(has_succeeded).or_else(|| pods.last())
 }
 
 impl JobResult {
@@ -73,9 +83,12 @@ fn failure(job: &Job, failed: &JobCondition, pod: Option<&Pod>, now: Timestamp) 
         finished_at,
         seconds: seconds_since_start(job, finished_at),
     };
+    let limit = job.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    let ended = pod.and_then(|pod| terminated_state(job, pod)?.finished_at.as_ref());
+    let was_stopped_after_end =
+        limit == Some(STOP_DEADLINE) && ended.is_some_and(|ended| ended.0 <= failed_at);
     // A pod that was killed at the deadline has an exit code too, so the deadline is checked first.
-    if failed.reason.as_deref() == Some("DeadlineExceeded") {
-        let limit = job.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    if failed.reason.as_deref() == Some("DeadlineExceeded") && !was_stopped_after_end {
         let message = format!("the Job wasn't done within {} seconds", limit.unwrap_or_default());
         return result(
             condition::DEADLINE_EXCEEDED,
@@ -273,6 +286,14 @@ mod tests {
             assert_eq!(found, want, "{conditions} {pod:?}");
             assert_eq!(result.succeeded, result.failure_reason == "none");
         }
+    }
+
+    #[test]
+    fn a_job_that_was_stopped_for_its_sidecar_has_the_failure_of_its_command() {
+        let mut job = job(&failed("DeadlineExceeded"));
+        job.spec.as_mut().unwrap().active_deadline_seconds = Some(STOP_DEADLINE);
+        let result = JobResult::of(&job, Some(&crashed()), now()).unwrap();
+        assert_eq!(result.reason, "ProcessFailure");
     }
 
     #[test]

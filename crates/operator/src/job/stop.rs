@@ -10,7 +10,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 
-use super::result::{is_running, terminated_state};
+use super::result::{STOP_DEADLINE, is_running, terminated_state};
 use crate::{
     apply::Applicable,
     request::{RequestError, request_error},
@@ -27,15 +27,26 @@ pub async fn stop(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<(), R
     // With a lower limit the Job would fail at once, and its pod be deleted.
     let failed = job.status.as_ref().and_then(|status| status.failed).unwrap_or(0);
     patch_spec(client, job, json!({"backoffLimit": failed})).await?;
-    expire(client, pod).await
+    expire_pod(client, job, pod).await
 }
 
-/// Stops a pod whose command has ended, if a container that was injected would keep it running for ever.
-pub async fn stop_sidecars(client: &Client, job: &Job, pod: &Pod) -> Result<(), RequestError> {
-    if is_active(pod) && terminated_state(job, pod).is_some() && exit_codes(pod).any(|code| code.is_none()) {
-        expire(client, pod).await?;
+/// Stops a pod whose command has ended, if a container that was injected would keep it running for ever. Returns whether it
+/// did. The pod, and with it the result, may be gone afterwards.
+pub async fn stop_sidecars(client: &Client, job: &Job, pod: &Pod) -> Result<bool, RequestError> {
+    let lingers =
+        is_active(pod) && terminated_state(job, pod).is_some() && exit_codes(pod).any(|code| code.is_none());
+    if lingers {
+        expire_pod(client, job, pod).await?;
     }
-    Ok(())
+    Ok(lingers)
+}
+
+/// A deadline moves the pod into the scope `Terminating`, whose quota may refuse it. Then the Job ends, at the cost of the log.
+async fn expire_pod(client: &Client, job: &Job, pod: &Pod) -> Result<(), RequestError> {
+    match expire(client, pod).await {
+        Err(error) if error.is_refusal() => expire(client, job).await,
+        result => result,
+    }
 }
 
 /// The containers tell this a moment before the pod's phase does.
@@ -60,7 +71,7 @@ fn is_active(pod: &Pod) -> bool {
 }
 
 async fn expire(client: &Client, object: &impl Applicable) -> Result<(), RequestError> {
-    patch_spec(client, object, json!({"activeDeadlineSeconds": 1})).await
+    patch_spec(client, object, json!({"activeDeadlineSeconds": STOP_DEADLINE})).await
 }
 
 /// The UID makes the patch fail for another object of the same name.

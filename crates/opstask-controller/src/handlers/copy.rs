@@ -72,6 +72,10 @@ impl Handler for EtcdCopyBackups {
         )
     }
 
+    fn cancels_after_success(&self) -> bool {
+        true
+    }
+
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
         self.0.cancel(&context.task).await
     }

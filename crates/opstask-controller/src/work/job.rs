@@ -14,8 +14,8 @@ use kube::{Api, Client, ResourceExt as _};
 use operator::{
     children::{create, delete, is_controlled_by},
     job::{
-        JobResult, STARTUP_TIME, StewardJob, blocked, is_ready, is_running, pods_of, report_of, stop,
-        stop_sidecars,
+        JobResult, STARTUP_TIME, StewardJob, blocked, deciding_pod, is_ready, is_running, pods_of, report_of,
+        stop, stop_sidecars,
     },
     platform::Platform,
     request_error,
@@ -75,21 +75,25 @@ impl TaskJobs {
             }
             return Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME)));
         };
+        let pods = pods_of(&self.client, &job).await?;
+        let pod = deciding_pod(&job, &pods);
+        let transient = match end_of(&job, pod) {
+            Some(Err(error)) if error.retryable => Some(error),
+            // `cancel` stops what is left, once the result is safe in the status of the task.
+            Some(ended) => return ended.map(ControlFlow::Continue),
+            None => None,
+        };
+        if let Some(pod) = pod {
+            stop_sidecars(&self.client, &job, pod).await?;
+        }
+        if let Some(error) = transient {
+            return Err(error);
+        }
         if is_ready(&job) {
             activity.clone_into(&mut progress.message);
             return Ok(ControlFlow::Break(Execution::Waiting(RUNNING_RESYNC)));
         }
-        let pod = pods_of(&self.client, &job).await?.pop();
-        if let Some(pod) = &pod {
-            stop_sidecars(&self.client, &job, pod).await?;
-        }
-        if let Some(ended) = end_of(&job, pod.as_ref()) {
-            if ended.is_ok() {
-                stop(&self.client, &job, pod.as_ref()).await?;
-            }
-            return ended.map(ControlFlow::Continue);
-        }
-        match blocked(&self.client, &job, pod.as_ref()).await? {
+        match blocked(&self.client, &job, pod).await? {
             Some(blocked) => Err(TaskError::transient(ERROR_CODE, blocked.reason, blocked.message)),
             None => Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME))),
         }

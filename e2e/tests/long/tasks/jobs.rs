@@ -16,11 +16,12 @@ use kube::ResourceExt as _;
 use operator::job::{is_running, pods_of};
 use serde_json::json;
 
-/// Waits until a Job has ended, and returns its first pod. Kubernetes may have begun a retry before the Job was stopped.
-async fn first_pod(ns: &TestNamespace, job: &str) -> anyhow::Result<Pod> {
+/// Waits until a Job has ended, and returns its only pod.
+async fn only_pod(ns: &TestNamespace, job: &str) -> anyhow::Result<Pod> {
     let job = ns.wait_until(job, "end", |job: &Job| !is_running(job)).await?;
-    let pods = pods_of(&ns.client, &job).await?;
-    pods.into_iter().next().context("no pod is left")
+    let mut pods = pods_of(&ns.client, &job).await?;
+    ensure!(pods.len() == 1, "{} has {} pods", job.name_any(), pods.len());
+    Ok(pods.remove(0))
 }
 
 #[tokio::test]
@@ -45,7 +46,7 @@ async fn jobs_run_at_a_local_store_in_spite_of_anti_affinity_and_hibernation() -
         let stores = json!({"sourceStore": manifest["spec"]["backup"]["store"], "targetStore": ns.store(Store::S3, "s3").await?});
         ns.run_task("copy", &json!({"etcdCopyBackups": stores})).await?;
         for job in ["awake-worker", "asleep-worker", "copy-worker"] {
-            let spec = json!(first_pod(&ns, job).await?.spec);
+            let spec = json!(only_pod(&ns, job).await?.spec);
             ensure!(spec["nodeName"] == node && spec["affinity"].to_string().contains(&node), "{job}: {spec}");
         }
         Ok(())
@@ -65,7 +66,7 @@ async fn a_task_that_fails_or_times_out_ends_its_job_and_keeps_the_log() -> anyh
             manifest["spec"]["timeoutSeconds"] = json!(if waits { 45 } else { 600 });
             ns.apply::<EtcdOpsTask>(&manifest).await?;
             ns.wait_for_task(name, TaskState::Failed, reason).await?;
-            let pod = first_pod(&ns, &format!("{name}-worker")).await?;
+            let pod = only_pod(&ns, &format!("{name}-worker")).await?;
             ensure!(!ns.log(&pod.name_any(), "copy").await?.is_empty(), "{name} has no log");
         }
         Ok(())

@@ -1,0 +1,54 @@
+//! The Job of a task, for which the test creates pods and reports their state.
+
+use anyhow::ensure;
+use api::v1alpha1::EtcdOpsTask;
+use e2e::{TestNamespace, simulation::ETCD, tasks::task};
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    batch::v1::Job,
+    core::v1::{Pod, ResourceQuota},
+};
+use kube::api::{Patch, PatchParams, PostParams};
+use serde_json::json;
+
+/// A sidecar has failed the pod that did the work, a retry runs, and a quota refuses the deadline that would stop it.
+pub(crate) async fn finished_work_counts_and_its_job_ends(ns: &TestNamespace) -> anyhow::Result<()> {
+    let (params, none) = (PatchParams::default(), json!({"pods": "0", "limits.cpu": "0"}));
+    let quota = json!({
+        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "full"},
+        "spec": {"hard": none, "scopes": ["Terminating"]},
+    });
+    ns.apply::<ResourceQuota>(&quota).await?;
+    let counted = Patch::Merge(json!({"status": {"hard": none, "used": none}}));
+    ns.api::<ResourceQuota>()
+        .patch_status("full", &params, &counted)
+        .await?;
+
+    let mut manifest = task("compact", &json!({"onDemandSnapshotCompaction": {}}));
+    manifest["spec"]["etcdName"] = json!(ETCD);
+    ns.apply::<EtcdOpsTask>(&manifest).await?;
+    let job = ns
+        .wait_until("compact-worker", "be created", |_: &Job| true)
+        .await?;
+    let (pods, mut pod) = (ns.api::<Pod>(), json!(job.spec)["template"].take());
+    for name in ["first", "retry"] {
+        pod["metadata"]["name"] = json!(name);
+        pods.create(&PostParams::default(), &serde_json::from_value(pod.clone())?)
+            .await?;
+    }
+    for (name, phase, state) in [
+        ("retry", "Running", json!({"running": {}})),
+        ("first", "Failed", json!({"terminated": {"exitCode": 0}})),
+    ] {
+        let containers = json!([{"name": "compact", "state": state}]);
+        let status = json!({"phase": phase, "startTime": Timestamp::now(), "containerStatuses": containers});
+        pods.patch_status(name, &params, &Patch::Merge(json!({"status": status})))
+            .await?;
+    }
+
+    let is_stopped = |job: &Job| json!(job.spec)["activeDeadlineSeconds"] == 1;
+    ns.wait_until("compact-worker", "be stopped", is_stopped).await?;
+    let status = json!(ns.api::<EtcdOpsTask>().get("compact").await?.status);
+    ensure!(status["state"] == "Succeeded", "{status}");
+    Ok(())
+}
