@@ -40,11 +40,11 @@ use crate::{
 /// Runs the controller until the process shuts down.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (client, readiness) = (context.watch_client.clone(), &context.readiness);
-    let (etcds, etcd_changes) = cache::watch_changes(
+    let (etcds, etcd_changes) = cache::watch_trimmed(
         Api::all(client.clone()),
         cache::everything(),
         readiness,
-        watched_part,
+        cache::trim_last_applied::<Etcd>,
     );
     let (members, member_changes) =
         cache::watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
@@ -54,6 +54,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (jobs, job_changes) =
         cache::watch::<Job, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
 
+    let etcd_changes = etcd_changes.predicate_filter(etcd_hash, PredicateConfig::default());
     let member_changes = member_changes.predicate_filter(snapshots_hash, PredicateConfig::default());
     let controller = Controller::for_stream(etcd_changes, etcds)
         .watches_stream(member_changes, etcd_of)
@@ -79,15 +80,19 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The part of an Etcd whose changes wake this controller.
-fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
+/// A hash of the part of an Etcd whose changes wake this controller.
+fn etcd_hash(etcd: &Guarded<Etcd>) -> Option<u64> {
     let etcd = etcd.0.as_ref().ok()?;
-    Some((
+    let watched = (
+        &etcd.metadata.uid,
         etcd.metadata.generation,
         etcd.recovery().is_some(),
-        operator::job::leader_of(etcd).map(str::to_owned),
+        operator::job::leader_of(etcd),
         retention::hibernates_since(etcd),
-    ))
+    );
+    let mut hasher = DefaultHasher::new();
+    watched.hash(&mut hasher);
+    Some(hasher.finish())
 }
 
 /// A hash of what a member reports about snapshots. Its other changes trigger no reconcile.

@@ -31,7 +31,9 @@ use kube::{
 use operator::{
     Context,
     apply::{ApplyError, Change},
-    cache::{Cache, everything, managed, managed_component, watch, watch_changes, watch_trimmed},
+    cache::{
+        Cache, everything, managed, managed_component, trim_last_applied, watch, watch_changes, watch_trimmed,
+    },
     reconcile::{Guarded, Reconciler},
 };
 use service::{Reason, backoff};
@@ -56,7 +58,12 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(1);
 /// Runs the custodian until the process stops.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (client, readiness) = (&context.watch_client, &context.readiness);
-    let (etcds, etcd_stream) = watch::<Etcd, Store<_>>(Api::all(client.clone()), everything(), readiness);
+    let (etcds, etcd_stream) = watch_trimmed::<Etcd, Store<_>>(
+        Api::all(client.clone()),
+        everything(),
+        readiness,
+        trim_last_applied,
+    );
     let (members, member_stream) =
         watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), everything(), readiness);
     let pods_of_members = managed_component(component::STATEFUL_SET);

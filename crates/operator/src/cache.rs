@@ -184,6 +184,14 @@ fn watch_news<K: Cacheable, S: Storage<K>>(
     (reader, news)
 }
 
+/// For [`watch_trimmed`]: removes the copy of the manifest that `kubectl apply` keeps in an annotation.
+pub fn trim_last_applied<K: Resource>(object: &mut K) {
+    object.meta_mut().annotations.take_if(|annotations| {
+        annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        annotations.is_empty()
+    });
+}
+
 fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
     object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {

@@ -15,14 +15,14 @@ use operator::{
     request_error,
 };
 use service::{Reason, Retry, backoff::until};
-use tokio::sync::Mutex;
 
 use crate::{
     dereference::{live_queue, live_task, task_context},
     handlers::Handlers,
+    keyed_mutex::KeyedMutex,
     metrics::TaskMetrics,
     preconditions,
-    queue::{blocked_by, is_recovery},
+    queue::{self, blocked_by, is_recovery},
     status::{intents, lifecycle, report, transition::Transition},
     task::{API_SERVER_ERROR, Execution, Handler, TaskContext, TaskError, TaskProgress},
     task_cache::TaskCache,
@@ -77,8 +77,10 @@ pub(crate) struct TaskController {
     pub(crate) members: Cache<EtcdMember>,
     pub(crate) operations: OperationWatcher,
     pub(crate) metrics: TaskMetrics,
-    /// Held while a task is admitted, so that two tasks of one Etcd never start at the same time.
-    pub(crate) admission: Mutex<()>,
+    /// By queue. Held while a task is admitted, so that two tasks of one queue never start at the same time.
+    pub(crate) admission: KeyedMutex,
+    /// By namespace. Held while the records of [`intents`] are read and written, which several queues share.
+    pub(crate) intents: KeyedMutex,
 }
 
 #[async_trait]
@@ -140,11 +142,17 @@ impl TaskController {
         if let Some(blocked_by) = self.blocked_by_cached(&task) {
             return self.wait_for(&task, blocked_by).await;
         }
-        let admission = self.admission.lock().await;
+        let namespace = task.metadata.namespace.clone().unwrap_or_default();
+        let queue = queue::name(&task).unwrap_or_default();
+        let admission = self.admission.lock(format!("{namespace}/{queue}")).await;
         let others = live_queue(&self.context.client, &task).await?;
         if let Some(blocked_by) = blocked_by(&task, &others) {
             return self.wait_for(&task, blocked_by).await;
         }
+        let records = match task.spec.intent_generation {
+            Some(_) => Some(self.intents.lock(namespace).await),
+            None => None,
+        };
         let context = task_context(&self.context.client, &self.members, task).await?;
         // A task that is rejected below has had its turn too. Otherwise it would start on some later day, when its
         // preconditions are met.
@@ -153,6 +161,7 @@ impl TaskController {
                 .reject(&context.task, condition::ALREADY_RUN, vec![error])
                 .await;
         }
+        drop(records);
         let errors = handler.unmet_preconditions(&context);
         let errors = handler.confirm_unmet(&context, errors).await;
         if !errors.is_empty() {

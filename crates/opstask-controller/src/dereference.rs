@@ -6,12 +6,14 @@ use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{
     RequestError,
-    cache::{self, Cache},
+    cache::{self, Cache, Cacheable},
     reconcile::Guarded,
     request_error,
 };
 
-use crate::{status::lifecycle::belongs_to, task::TaskContext};
+use crate::{queue::is_same_queue, status::lifecycle::belongs_to, task::TaskContext};
+
+const PAGE_SIZE: u32 = 50;
 
 /// The task as the API server has it. The cache may lack the status that was written last, and the next step
 /// depends on it. `None`: it is gone.
@@ -24,7 +26,7 @@ pub(crate) async fn live_task(
     task.map_err(request_error("read the task"))
 }
 
-/// The tasks that may be in the same queue, this one included, as the API server has them.
+/// The tasks of the same queue, this one included, as the API server has them.
 pub(crate) async fn live_queue(
     client: &Client,
     task: &EtcdOpsTask,
@@ -35,10 +37,31 @@ pub(crate) async fn live_queue(
         Some(_) => ListParams::default(),
         None => ListParams::default().fields(&format!("spec.etcdName={etcd}")),
     };
-    let tasks = api.list(&of_etcd).await;
-    let tasks = tasks.map_err(request_error("list the tasks of the Etcd"))?.items;
     // Tasks that can't be decoded never run, so they block no others.
-    Ok(tasks.into_iter().filter_map(|task| task.0.ok()).collect())
+    let tasks = list_filtered(&api, of_etcd, |other| is_same_queue(task, other)).await;
+    tasks.map_err(request_error("list the tasks of the queue"))
+}
+
+/// The objects that can be decoded and that `keep` accepts. They are read in pages, because a namespace may have thousands.
+pub(crate) async fn list_filtered<K: Cacheable>(
+    api: &Api<Guarded<K>>,
+    params: ListParams,
+    mut keep: impl FnMut(&K) -> bool,
+) -> kube::Result<Vec<K>> {
+    let (mut params, mut kept) = (params.limit(PAGE_SIZE), Vec::new());
+    loop {
+        let page = api.list(&params).await?;
+        kept.extend(
+            page.items
+                .into_iter()
+                .filter_map(|object| object.0.ok())
+                .filter(&mut keep),
+        );
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(kept);
+        }
+    }
 }
 
 /// The task with its Etcd and the cached members of that.

@@ -6,6 +6,7 @@ mod copy_backups_controller;
 mod defragmentation;
 mod dereference;
 mod handlers;
+mod keyed_mutex;
 mod lock_controller;
 mod metrics;
 mod preconditions;
@@ -46,6 +47,7 @@ use crate::{
     copy_backups_controller::CopyBackupsController,
     defragmentation::{DefragmentationController, EtcdTrigger},
     handlers::Handlers,
+    keyed_mutex::KeyedMutex,
     metrics::TaskMetrics,
     status::lifecycle,
     task_cache::TaskCache,
@@ -81,7 +83,8 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         members,
         operations: OperationWatcher::new(Arc::new(stewards), trigger),
         metrics: TaskMetrics::new(&context.metrics.registry),
-        admission: tokio::sync::Mutex::default(),
+        admission: KeyedMutex::default(),
+        intents: KeyedMutex::default(),
         context: context.clone(),
     };
     let (copies, copy_changes) = cache::watch(

@@ -8,7 +8,9 @@ use std::{ops::ControlFlow, time::Duration};
 use api::{
     quantity,
     steward::store_location,
-    v1alpha1::{CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout},
+    v1alpha1::{
+        CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout, StoreSpec,
+    },
 };
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PodSpec, ServiceAccount};
@@ -26,6 +28,7 @@ use operator::{
 use service::job_report::{Copied, JobReport};
 
 use crate::{
+    dereference::list_filtered,
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     work::job::{TaskJobs, done_without_report, job_name},
 };
@@ -63,7 +66,10 @@ impl Handler for EtcdCopyBackups {
                 ControlFlow::Break(running) => running,
                 ControlFlow::Continue(Some(JobReport::Copied(mut copied))) => {
                     if copied.has_final {
-                        copied.has_final = finality::confirm(config, &self.etcds(task).await?)?;
+                        let owners = self
+                            .etcds(task, |etcd| backs_up_to(etcd, &config.source_store))
+                            .await?;
+                        copied.has_final = finality::confirm(config, &owners)?;
                     }
                     done(copied, progress)
                 }
@@ -132,14 +138,15 @@ impl EtcdCopyBackups {
         config: &EtcdCopyBackupsConfig,
     ) -> Result<(), TaskError> {
         let client = &self.0.client;
-        let etcds = self.etcds(task).await?;
-        job.avoided_selectors = etcds.iter().flat_map(member_selectors).collect();
         // The source comes last, and wins.
-        for store in [&config.target_store, &config.source_store] {
-            let owner = etcds.iter().find(|etcd| {
-                let own = etcd.spec.backup.store.as_ref();
-                own.is_some_and(|own| store_location(own, None) == store_location(store, None))
-            });
+        let stores = [&config.target_store, &config.source_store];
+        let owners = self.etcds(task, |etcd| {
+            job.avoided_selectors.extend(member_selectors(etcd));
+            stores.iter().any(|store| backs_up_to(etcd, store))
+        });
+        let owners = owners.await?;
+        for store in stores {
+            let owner = owners.iter().find(|etcd| backs_up_to(etcd, store));
             if let Some(etcd) = owner.filter(|_| config.node_selector.is_empty()) {
                 place_at_local_store(client, etcd, &mut job.pod).await?;
             }
@@ -147,15 +154,16 @@ impl EtcdCopyBackups {
         Ok(())
     }
 
-    /// The Etcds in the namespace of the task.
-    async fn etcds(&self, task: &EtcdOpsTask) -> Result<Vec<Etcd>, TaskError> {
+    /// The Etcds in the namespace of the task that `keep` accepts.
+    async fn etcds(
+        &self,
+        task: &EtcdOpsTask,
+        keep: impl FnMut(&Etcd) -> bool,
+    ) -> Result<Vec<Etcd>, TaskError> {
         let api =
             Api::<Guarded<Etcd>>::namespaced(self.0.client.clone(), &task.namespace().unwrap_or_default());
-        let listed = api
-            .list(&ListParams::default())
-            .await
-            .map_err(request_error("list the Etcds"))?;
-        Ok(listed.into_iter().filter_map(|etcd| etcd.0.ok()).collect())
+        let listed = list_filtered(&api, ListParams::default(), keep).await;
+        Ok(listed.map_err(request_error("list the Etcds"))?)
     }
 
     /// The ServiceAccount of the Job: the one that the task names, or a new one. The namespace's default
@@ -190,6 +198,11 @@ impl EtcdCopyBackups {
         create(&self.0.client, &account).await?;
         Ok(account.name_any())
     }
+}
+
+fn backs_up_to(etcd: &Etcd, store: &StoreSpec) -> bool {
+    let own = etcd.spec.backup.store.as_ref();
+    own.is_some_and(|own| store_location(own, None) == store_location(store, None))
 }
 
 fn args(config: &EtcdCopyBackupsConfig) -> Vec<String> {

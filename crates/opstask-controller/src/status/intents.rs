@@ -33,7 +33,7 @@ struct Entry {
     intent: TaskIntent,
 }
 
-/// Records that the task has its turn, or returns why it gets none. Call it for one task at a time.
+/// Records that the task has its turn, or returns why it gets none. Call it for one task of a namespace at a time.
 pub(crate) async fn take_turn(
     client: &Client,
     context: &TaskContext,
