@@ -112,6 +112,8 @@ impl ApiServer {
             format!("--service-account-signing-key-file={}", file("tokens.key")),
             format!("--cert-dir={}", file("certificates")),
             format!("--audit-policy-file={}", file("audit.yaml")),
+            // In MB. The reader of the log doesn't follow a rotation.
+            "--audit-log-maxsize=100000".to_owned(),
             format!("--audit-log-path={}", self.audit_log().display()),
         ];
         let processes = [

@@ -106,11 +106,11 @@ impl Controllers {
         Ok(Duration::from_secs(1) * ticks / u32::try_from(ticks_per_second)?)
     }
 
-    /// The resident memory of each, in MiB.
+    /// The most resident memory that each has had, in MiB.
     pub fn memory(&self) -> Result<Vec<u64>> {
         let resident = |process: &Child| {
             let status = fs::read_to_string(format!("/proc/{}/status", process.id()))?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
             let line = line.context("a controller has exited")?;
             let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
             ensure!(kib > 0, "a controller has exited");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use api::{
+    capability::Capability,
     conditions::member::{READY, SERVING},
     labels::{self, annotation},
     names,
@@ -42,9 +43,11 @@ pub async fn create(ns: &TestNamespace) -> Result<()> {
     let store = json!({
         "provider": "S3", "container": "backups", "prefix": ns.name, "secretRef": {"name": "backup"},
     });
+    // The members report their backups once, and those must not become overdue.
+    let backup = json!({"store": store, "deltaSnapshotPeriod": "1h", "fullSnapshotSchedule": "0 0 1 1 *"});
     let etcd = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {"name": ETCD},
-        "spec": {"replicas": MEMBERS, "backup": {"store": store}},
+        "spec": {"replicas": MEMBERS, "backup": backup},
     });
     ns.apply::<Etcd>(&etcd).await?;
     ns.wait_until(ETCD, "be observed", observed).await?;
@@ -104,6 +107,7 @@ async fn report_member(ns: &TestNamespace, ordinal: usize) -> Result<()> {
     let mut status = json!({
         "id": format!("a{ordinal}"), "clusterID": CLUSTER_ID, "memberName": name, "role": role(ordinal),
         "state": "Started", "etcdVersion": "3.6.6", "raftTerm": 2, "peerTLSEnabled": false, "clientTLSEnabled": false,
+        "capabilities": Capability::reported(),
         "observedConfigHash": member.annotations().get(annotation::WANTED_CONFIG_HASH),
         "conditions": [
             {"type": READY, "status": "True", "reason": SERVING, "message": "", "lastTransitionTime": now},
@@ -128,11 +132,17 @@ pub async fn send_heartbeats(namespaces: Vec<TestNamespace>) -> Result<()> {
     loop {
         ticks.tick().await;
         for ns in &namespaces {
-            for ordinal in 0..MEMBERS {
-                send_heartbeat(ns, ordinal).await?;
-            }
+            renew_leases(ns).await?;
         }
     }
+}
+
+/// Sends one heartbeat of each member.
+pub async fn renew_leases(ns: &TestNamespace) -> Result<()> {
+    for ordinal in 0..MEMBERS {
+        send_heartbeat(ns, ordinal).await?;
+    }
+    Ok(())
 }
 
 async fn send_heartbeat(ns: &TestNamespace, ordinal: usize) -> Result<()> {

@@ -20,7 +20,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Service;
 use kube::{ResourceExt as _, api::DeleteParams};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::report::{Phase, Report};
 
@@ -30,14 +30,20 @@ const REPAIRS: usize = 20;
 /// Requests of the bench itself at the same time.
 const PARALLEL: usize = 10;
 
+/// The heartbeats of a member in a minute. Their number is fixed, since a small machine can't keep up their rate for a large fleet.
+const HEARTBEATS: usize = 6;
+/// The controllers are at rest if they use less CPU time in [`REST_TIME`].
+const REST_CPU: Duration = Duration::from_millis(100);
+const REST_TIME: Duration = Duration::from_secs(2);
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(5);
+
 #[tokio::main]
 async fn main() -> Result<()> {
     let number = env::args().skip(1).find(|argument| argument != "--bench");
     let number = number.map_or(Ok(200), |number| number.parse())?;
     let mut bench = Bench::start(number).await?;
-    bench.run().await?;
-    println!("{}", bench.report);
-    Ok(())
+    print!("{}", bench.report);
+    bench.run().await
 }
 
 struct Bench {
@@ -64,29 +70,29 @@ impl Bench {
         Ok(Self {
             namespaces,
             audit: AuditLog::new(api.audit_log()),
-            controllers: Controllers::start(&api, &[])?,
-            report: Report {
-                etcds: number,
-                phases: Vec::new(),
-            },
+            controllers: start_controllers(&api)?,
+            report: Report { etcds: number },
             api,
         })
     }
 
     async fn run(&mut self) -> Result<()> {
-        self.audit.wait_until_quiet().await?;
+        self.settle().await?;
         let namespaces = self.namespaces.clone();
         self.measure("create", for_each(&namespaces, simulation::create))
             .await?;
         self.idle("idle, members don't run").await?;
         self.measure("all members start", for_each(&namespaces, simulation::start))
             .await?;
-        let heartbeats = tokio::spawn(simulation::send_heartbeats(namespaces.clone()));
-        self.idle("idle, members serve").await?;
+        let rounds = vec![namespaces.clone(); HEARTBEATS].concat();
+        self.measure(
+            "a minute's heartbeats",
+            for_each(&rounds, simulation::renew_leases),
+        )
+        .await?;
         let repaired = self.namespaces.iter().take(REPAIRS).cloned().collect::<Vec<_>>();
         self.measure("Services deleted", repair(&repaired)).await?;
         self.restart().await?;
-        heartbeats.abort();
         self.api.start_controllers(&[GARBAGE_COLLECTOR])?;
         self.measure("delete", for_each(&namespaces, delete)).await
     }
@@ -95,8 +101,27 @@ impl Bench {
     async fn measure(&mut self, name: &'static str, work: impl Future<Output = Result<()>>) -> Result<()> {
         let (begin, cpu) = (Timestamp::now(), self.controllers.cpu()?);
         work.await.with_context(|| format!("phase {name:?}"))?;
-        let end = self.audit.wait_until_quiet().await?;
+        let end = self.settle().await?;
         self.add_phase(name, end.duration_since(begin), cpu)
+    }
+
+    /// Waits until the controllers neither send nor compute: a reconcile that changes nothing makes no request. Returns the time
+    /// of their last request.
+    async fn settle(&mut self) -> Result<Timestamp> {
+        let settled = timeout(SETTLE_TIMEOUT, async {
+            loop {
+                let end = self.audit.wait_until_quiet().await?;
+                let cpu = self.controllers.cpu()?;
+                sleep(REST_TIME).await;
+                if self.controllers.cpu()?.saturating_sub(cpu) < REST_CPU {
+                    return anyhow::Ok(end);
+                }
+            }
+        });
+        settled.await.unwrap_or_else(|_| {
+            eprintln!("the next row is cut off: the controllers still work after {SETTLE_TIMEOUT:?}");
+            Ok(Timestamp::now())
+        })
     }
 
     /// Measures a minute in which nothing happens.
@@ -111,8 +136,8 @@ impl Bench {
         self.controllers.stop().await?;
         self.audit.skip()?;
         let begin = Timestamp::now();
-        self.controllers = Controllers::start(&self.api, &[])?;
-        let end = self.audit.wait_until_quiet().await?;
+        self.controllers = start_controllers(&self.api)?;
+        let end = self.settle().await?;
         self.add_phase("restart", end.duration_since(begin), Duration::ZERO)
     }
 
@@ -125,9 +150,21 @@ impl Bench {
             cpu: self.controllers.cpu()?.saturating_sub(cpu),
             memory: self.controllers.memory()?,
         };
-        self.report.phases.push(phase);
+        println!("{}", self.report.row(&phase));
         Ok(())
     }
+}
+
+/// Neither they nor the members may lose their Leases while the machine is busy with a long phase.
+fn start_controllers(api: &ApiServer) -> Result<Controllers> {
+    let mut settings = vec![("custodian", "controller.unknownThreshold=24h")];
+    for setting in [
+        "leaderElection.leaseDuration=120s",
+        "leaderElection.renewDeadline=90s",
+    ] {
+        settings.extend(CONTROLLERS.map(|name| (name, setting)));
+    }
+    Controllers::start(api, &settings)
 }
 
 async fn for_each<'a, F>(namespaces: &'a [TestNamespace], work: impl Fn(&'a TestNamespace) -> F) -> Result<()>
@@ -165,6 +202,6 @@ async fn repair(namespaces: &[TestNamespace]) -> Result<()> {
     }
     let mean = times.iter().sum::<Duration>() / u32::try_from(times.len())?;
     let longest = times.iter().max().context("no Service was deleted")?;
-    println!("a deleted Service is back after {mean:.0?}, at the latest after {longest:.0?}");
+    eprintln!("a deleted Service is back after {mean:.0?}, at the latest after {longest:.0?}");
     Ok(())
 }

@@ -10,9 +10,9 @@ use std::{
 use e2e::audit::Request;
 use jiff::SignedDuration;
 
+/// Displays as the head of the table. Each row is printed when its phase ends, so that a later failure loses none.
 pub(crate) struct Report {
     pub(crate) etcds: usize,
-    pub(crate) phases: Vec<Phase>,
 }
 
 /// What the controllers did in a phase.
@@ -22,7 +22,7 @@ pub(crate) struct Phase {
     pub(crate) wall: SignedDuration,
     pub(crate) requests: Vec<Request>,
     pub(crate) cpu: Duration,
-    /// Of each controller at the end, in MiB.
+    /// The peak of each controller since its start, in MiB.
     pub(crate) memory: Vec<u64>,
 }
 
@@ -30,38 +30,31 @@ impl Display for Report {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         writeln!(
             f,
-            "| {} Etcds | requests | per Etcd | CPU | time | memory | requests by kind |",
+            "| {} Etcds | requests | per Etcd | CPU | time | peak memory | requests by kind |",
             self.etcds
         )?;
-        writeln!(f, "|---|---|---|---|---|---|---|")?;
-        for phase in &self.phases {
-            phase.write_row(f, self.etcds)?;
-        }
-        Ok(())
+        writeln!(f, "|---|---|---|---|---|---|---|")
+    }
+}
+
+impl Report {
+    pub(crate) fn row(&self, phase: &Phase) -> String {
+        let requests = phase.requests.len();
+        #[expect(clippy::cast_precision_loss, reason = "these are small numbers")]
+        let per_etcd = requests as f64 / self.etcds as f64;
+        let (cpu, wall) = (phase.cpu.as_secs_f64(), phase.wall.as_secs_f64());
+        let each: Vec<_> = phase.memory.iter().map(u64::to_string).collect();
+        format!(
+            "| {} | {requests} | {per_etcd:.1} | {cpu:.1} s | {wall:.1} s | {} MiB: {} | {} |",
+            phase.name,
+            phase.memory.iter().sum::<u64>(),
+            each.join(" + "),
+            phase.kinds().join(", ")
+        )
     }
 }
 
 impl Phase {
-    fn write_row(&self, f: &mut Formatter<'_>, etcds: usize) -> Result {
-        let requests = self.requests.len();
-        #[expect(clippy::cast_precision_loss, reason = "these are small numbers")]
-        let per_etcd = requests as f64 / etcds as f64;
-        let (cpu, wall) = (self.cpu.as_secs_f64(), self.wall.as_secs_f64());
-        write!(
-            f,
-            "| {} | {requests} | {per_etcd:.1} | {cpu:.1} s | {wall:.1} s |",
-            self.name
-        )?;
-        let each: Vec<_> = self.memory.iter().map(u64::to_string).collect();
-        write!(
-            f,
-            " {} MiB: {} |",
-            self.memory.iter().sum::<u64>(),
-            each.join(" + ")
-        )?;
-        writeln!(f, " {} |", self.kinds().join(", "))
-    }
-
     /// The kinds of requests with their numbers, the most frequent first.
     fn kinds(&self) -> Vec<String> {
         let mut kinds = BTreeMap::<_, u32>::new();
