@@ -33,6 +33,7 @@ use operator::{
 };
 use service::backoff::until;
 
+pub(crate) use self::decision::is_outdated;
 use self::decision::{Decision, NEEDED_CONDITIONS, decide};
 use crate::{status::etcd::set_defragmentation, work::watch::Trigger};
 

@@ -4,21 +4,22 @@ use api::{
     capability::Capability,
     conditions::{all_members_ready, ready, task::SUCCEEDED},
     defragmentation::{MIN_GAIN_BYTES, MIN_GAIN_PERCENT, reason},
+    labels::annotation,
     quantity,
     v1alpha1::{
-        AutomaticDefragmentation, Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, MemberRole, TaskState,
-        find_condition,
+        AutomaticDefragmentation, Etcd, EtcdMemberStatus, EtcdOpsTask, MemberRole, TaskState, find_condition,
     },
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
 use operator::children::is_controlled_by;
 
 use crate::status::lifecycle;
 
 /// The conditions of the Etcd without which a task would be rejected.
 pub(super) const NEEDED_CONDITIONS: [&str; 2] = [ready::TYPE, all_members_ready::TYPE];
-/// No task is created later than this after a scheduled time, which users choose for its low load.
+/// No task starts later than this after a scheduled time, which users choose for its low load.
 const STARTING_DEADLINE: SignedDuration = SignedDuration::from_hours(2);
 /// The pause after a scheduled task has failed. It doubles with each further failure.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
@@ -63,28 +64,32 @@ pub(super) fn decide(
     if record.state == Some(TaskState::InProgress) {
         return Decision::Record(ended(record, task, now));
     }
-    if !is_healthy(etcd) {
+    if etcd.spec.replicas == 0 || etcd.metadata.deletion_timestamp.is_some() {
         return Decision::Wait(None);
     }
+    let due = due_time(etcd, now);
+    let handled = record
+        .last_schedule_time
+        .as_ref()
+        .or(etcd.metadata.creation_timestamp.as_ref());
+    let unhandled = due.filter(|due| handled.is_none_or(|handled| handled.0.as_second() < due.as_second()));
+    if let Some(obstacle) = obstacle(etcd) {
+        let missed = unhandled.map(|due| format!("{due:.0}: {obstacle}"));
+        if missed.is_none() || missed == record.missed {
+            return Decision::Wait(next);
+        }
+        return Decision::Record(AutomaticDefragmentation { missed, ..record });
+    }
     let sizes = sizes(members);
-    if let Some(due) = schedule
-        .last_until(now)
-        .filter(|due| now.duration_since(*due) < STARTING_DEADLINE)
-    {
-        let handled = record
-            .last_schedule_time
-            .as_ref()
-            .or(etcd.metadata.creation_timestamp.as_ref());
-        if handled.is_none_or(|handled| handled.0.as_second() < due.as_second()) {
-            (record.last_schedule_time, record.failures) = (Some(Time(due)), None);
-            return by_schedule(record, &sizes, now);
-        }
-        if record.failures.is_some() && record.reason.as_deref() == Some(reason::SCHEDULED) {
-            return match pause_end(&record, RETRY_DELAY, now) {
-                Some(time) => wait_until(time),
-                None => by_schedule(record, &sizes, now),
-            };
-        }
+    if let Some(due) = unhandled {
+        (record.last_schedule_time, record.failures, record.missed) = (Some(Time(due)), None, None);
+        return by_schedule(record, &sizes, now);
+    }
+    if due.is_some() && record.failures.is_some() && record.reason.as_deref() == Some(reason::SCHEDULED) {
+        return match pause_end(&record, RETRY_DELAY, now) {
+            Some(time) => wait_until(time),
+            None => by_schedule(record, &sizes, now),
+        };
     }
     let threshold = etcd.spec.defragmentation_threshold().unwrap_or(0);
     if threshold == 0 || sizes.iter().all(|size| size.reclaimable < threshold) {
@@ -97,12 +102,36 @@ pub(super) fn decide(
     }
 }
 
-fn is_healthy(etcd: &Etcd) -> bool {
-    let is_true = |type_| etcd.condition(type_).is_some_and(Condition::is_true);
-    etcd.spec.replicas > 0
-        && etcd.metadata.deletion_timestamp.is_none()
-        && etcd.recovery().is_none()
-        && NEEDED_CONDITIONS.into_iter().all(is_true)
+/// The scheduled time for which a task may start now.
+fn due_time(etcd: &Etcd, now: Timestamp) -> Option<Timestamp> {
+    let due = etcd.spec.etcd.defragmentation_schedule().ok()?.last_until(now)?;
+    (now.duration_since(due) < STARTING_DEADLINE).then_some(due)
+}
+
+fn obstacle(etcd: &Etcd) -> Option<String> {
+    if etcd.recovery().is_some() {
+        return Some("a recovery was under way".to_owned());
+    }
+    NEEDED_CONDITIONS
+        .into_iter()
+        .find_map(|type_| match etcd.condition(type_) {
+            Some(condition) if condition.is_true() => None,
+            Some(_) => Some(format!("the condition {type_} wasn't True")),
+            None => Some(format!("the custodian hadn't reported the condition {type_}")),
+        })
+}
+
+/// Whether this is an automatic task that the Etcd doesn't call for any more. It may have waited in its queue for hours.
+pub(crate) fn is_outdated(task: &EtcdOpsTask, etcd: &Etcd, now: Timestamp) -> bool {
+    match task
+        .annotations()
+        .get(annotation::DEFRAGMENTATION_REASON)
+        .map(String::as_str)
+    {
+        Some(reason::SCHEDULED) => due_time(etcd, now).is_none(),
+        Some(reason::THRESHOLD_REACHED) => etcd.spec.defragmentation_threshold().unwrap_or(0) == 0,
+        _ => false,
+    }
 }
 
 /// The database file of a member, in bytes.

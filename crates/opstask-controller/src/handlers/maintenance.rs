@@ -9,11 +9,13 @@ use api::{
     v1alpha1::{Etcd, EtcdOpsTask, MaintenanceResult, MemberMaintenanceResult, OnDemandMaintenanceConfig},
 };
 use async_trait::async_trait;
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 use steward_client::{Location, StewardClient, StewardError, locator};
 use steward_proto::v1::{CompactRequest, DefragmentRequest, MemberDefragmentation, Operation, operation};
 
 use crate::{
+    defragmentation::is_outdated,
     preconditions,
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     work::{self, operation::steward_error},
@@ -48,6 +50,7 @@ impl Handler for OnDemandMaintenance {
                     all_members_ready::NOT_ALL_READY,
                 ),
                 not_corrupt(etcd),
+                still_due(&context.task, etcd),
                 config(context).and_then(|config| no_outage(etcd, config)),
             ]
         })
@@ -199,6 +202,19 @@ fn count_failure(mut error: TaskError, progress: &mut TaskProgress) -> TaskError
 
 fn config(context: &TaskContext) -> Result<&OnDemandMaintenanceConfig, TaskError> {
     own_config(context.task.spec.config.on_demand_maintenance.as_ref())
+}
+
+fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
+    if is_outdated(task, etcd, Timestamp::now()) {
+        let message =
+            "the task has waited past its scheduled time, or the Etcd's schedule or threshold has changed";
+        return Err(TaskError::permanent(
+            ERROR_CODE,
+            "NoLongerDue",
+            message.to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {

@@ -51,6 +51,7 @@ pub(crate) async fn set_defragmentation(
     // A merge patch removes only the fields that it has as null.
     let mut fields = json!(record);
     fields["message"] = json!(record.message);
+    fields["missed"] = json!(record.missed);
     fields["failures"] = json!(record.failures);
     patch(client, etcd, json!({"defragmentation": fields})).await
 }

@@ -123,4 +123,8 @@ pub struct AutomaticDefragmentation {
     /// Tasks that have failed in a row since the last scheduled time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<i32>,
+    /// Which scheduled time after `lastScheduleTime` has got no task, and why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub missed: Option<String>,
 }

@@ -136,3 +136,36 @@ fn the_schedule_is_left_to_an_old_steward_that_leads() {
         assert_eq!(cluster.at("03:01", "Succeeded"), "");
     }
 }
+
+#[test]
+fn a_missed_time_stays_on_record_until_another_is_dealt_with() {
+    let missed = |cluster: &Cluster| json!(cluster.etcd.status)["defragmentation"]["missed"].take();
+    let mut cluster = Cluster::new(&[500]);
+    let condition = cluster.etcd.status.as_mut().unwrap().conditions.pop();
+    assert_eq!(cluster.starts("03:00 03:01", "Succeeded"), "");
+    cluster.etcd.status.as_mut().unwrap().conditions.extend(condition);
+    assert_eq!(cluster.at("05:00", "Succeeded"), "");
+    assert_eq!(
+        missed(&cluster),
+        "2026-01-02T03:00:00Z: the custodian hadn't reported the condition AllMembersReady"
+    );
+    cluster.etcd.spec.etcd.defragmentation_schedule = Some("0 6 * * *".to_owned());
+    assert_eq!(cluster.at("06:00", "Succeeded"), "Scheduled");
+    assert!(missed(&cluster).is_null());
+}
+
+#[test]
+fn a_task_that_has_waited_starts_only_while_the_spec_calls_for_it() {
+    for (members, cause, time, expected) in [
+        (1, reason::SCHEDULED, "04:59", false),
+        (1, reason::SCHEDULED, "05:00", true),
+        (3, reason::THRESHOLD_REACHED, "12:00", false),
+        (1, reason::THRESHOLD_REACHED, "12:00", true),
+        (1, "", "12:00", false),
+    ] {
+        let etcd = Cluster::new(&vec![1500; members]).etcd;
+        let task = crate::defragmentation::task(&etcd, cause.to_owned(), 0);
+        let now = format!("2026-01-02T{time}:00Z").parse().unwrap();
+        assert_eq!(is_outdated(&task, &etcd, now), expected, "{cause} at {time}");
+    }
+}
