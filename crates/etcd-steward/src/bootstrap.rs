@@ -140,7 +140,6 @@ impl Bootstrap {
             attempts.pause = attempts.pause.min(max_pause);
             self.report_blocked(&mut attempts, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
-            attempts.setbacks.blocked_for = attempts.blocked_since.elapsed();
             attempts.pause = if has_changed {
                 FIRST_PAUSE
             } else {
@@ -210,6 +209,9 @@ impl Bootstrap {
             attempts.setbacks,
         )
         .await;
+        if observation.yields_election {
+            attempts.setbacks.yields_since.get_or_insert_with(Instant::now);
+        }
         let mut decision = decide(&observation.input);
         if let (Decision::Rejoin, Some(cluster)) = (decision, &mut observation.cluster)
             && let Err(note) = cluster.confirm_quorum_without(&self.context).await

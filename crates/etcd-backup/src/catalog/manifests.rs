@@ -76,6 +76,15 @@ impl Catalog {
     /// The authentication that the cluster had last. Snapshots that a restore leaves out count too: data of an earlier
     /// revision needs the same protection.
     pub async fn newest_auth(&self, store: &SnapshotStore) -> Result<Option<AuthState>, snapstore::Error> {
+        let newest = self.newest_metadata(store).await?;
+        Ok(newest.iter().filter_map(|metadata| metadata.auth_state).max())
+    }
+
+    /// What the last few manifests of the newest cluster say, newest first, even if their snapshots form no chain.
+    pub async fn newest_metadata(
+        &self,
+        store: &SnapshotStore,
+    ) -> Result<Vec<SnapshotMetadata>, snapstore::Error> {
         let mut described: Vec<_> = self.0.iter().collect();
         described.retain(|entry| !entry.is_other_cluster && entry.stored.manifest.is_some());
         described.sort_by_key(|entry| (entry.link.last, entry.link.created_on));
@@ -88,7 +97,7 @@ impl Catalog {
         }
         let cluster = newest.first().and_then(|metadata| metadata.cluster_id.clone());
         newest.retain(|metadata| metadata.cluster_id == cluster);
-        Ok(newest.iter().filter_map(|metadata| metadata.auth_state).max())
+        Ok(newest)
     }
 
     /// The cluster by the newest manifest there is: that of the newest snapshot may be late, or may never

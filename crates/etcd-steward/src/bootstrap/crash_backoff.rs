@@ -29,7 +29,7 @@ impl CrashBackoff {
             crashes: self.crashes,
             panics: self.panics,
             was_blocked: false,
-            blocked_for: Duration::ZERO,
+            yields_since: None,
         }
     }
 

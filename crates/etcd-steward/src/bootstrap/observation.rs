@@ -18,12 +18,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use api::v1alpha1::Recovery;
 use etcd_storage::{cluster::Id, validate::DataDir};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use self::{
     data_dir_check::check_data_dir,
     data_origin::{DataOrigin, OriginInput},
+    inherited_data::{InheritedData, PEERS_TIMEOUT, compare_with_backups},
     log_position::compare_log,
     member_records::{MemberRecords, UncoveredRevisions, recorded_cluster},
     peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
@@ -65,8 +66,10 @@ pub(super) struct Observation {
     pub(super) cluster: Option<RunningCluster>,
     /// The data directory, if it is intact.
     pub(super) data_dir: Option<DataDir>,
-    /// Whether this Etcd has never run on the intact data.
-    is_inherited: bool,
+    /// Set if this Etcd has never run on the intact data.
+    inherited: Option<InheritedData>,
+    /// Whether the member leaves the first election to members with newer data.
+    pub(super) yields_election: bool,
     /// The recovery that this member takes part in.
     pub(super) recovery: Option<Recovery>,
     /// The revisions that a restore can't bring back, as far as they were reported.
@@ -84,8 +87,8 @@ pub(super) struct Setbacks {
     pub(super) panics: u32,
     /// Whether an earlier attempt hasn't led to a start.
     pub(super) was_blocked: bool,
-    /// How long the member has waited for the same reason.
-    pub(super) blocked_for: Duration,
+    /// When the member began to leave the first election to others.
+    pub(super) yields_since: Option<Instant>,
 }
 
 impl Setbacks {
@@ -105,22 +108,24 @@ pub(super) async fn observe(
 ) -> Observation {
     let mut notes = Vec::new();
     let (mut data, data_dir) = check_data_dir(context, cache, &mut notes).await;
-    let (mut position, mut is_inherited) = (DataPosition::default(), false);
+    let (mut position, mut inherited) = (DataPosition::default(), None);
     if let Some(data_dir) = &data_dir {
         (position.applied_index, position.revision) = (data_dir.consistent_index, data_dir.revision);
-        is_inherited = inherited_data::is_inherited(context, data_dir).await;
-        if is_inherited
-            && Box::pin(inherited_data::is_outdated(
-                context, backups, data_dir, &mut notes,
-            ))
-            .await
-        {
+        if inherited_data::is_inherited(context, data_dir).await {
+            let comparison = compare_with_backups(context, backups, data_dir, setbacks, &mut notes);
+            inherited = Some(Box::pin(comparison).await);
+        }
+        if inherited == Some(InheritedData::Outdated) {
             data = DataState::Outdated;
         }
     } else if data == DataState::Damaged {
         position.revision = intact_revision(context, cache).await;
     }
-    let contents = volume_contents(data, data_dir.as_ref());
+    let contents = match inherited {
+        // Other members would rely on intact data to catch up.
+        Some(InheritedData::Uncompared) => VolumeContents::Unknown,
+        _ => volume_contents(data, data_dir.as_ref()),
+    };
     context.volume_contents.set_with_position(contents, position);
     let mut observation = Observation {
         input: DecisionInput {
@@ -145,7 +150,8 @@ pub(super) async fn observe(
         data_dir: None,
         recovery: None,
         uncovered: None,
-        is_inherited,
+        inherited,
+        yields_election: false,
         notes,
     };
     match (data, &data_dir) {
@@ -154,11 +160,11 @@ pub(super) async fn observe(
                 .observe_with_data(context, backups, data_dir, setbacks)
                 .await;
             if observation.input.data == DataState::Missing {
-                observation.observe_without_data(context, backups, setbacks).await;
+                observation.observe_without_data(context, backups).await;
             }
         }
         (DataState::Missing | DataState::Damaged | DataState::Outdated, _) => {
-            observation.observe_without_data(context, backups, setbacks).await;
+            observation.observe_without_data(context, backups).await;
         }
         _ => {}
     }
@@ -168,12 +174,7 @@ pub(super) async fn observe(
 
 impl Observation {
     /// Asks the records, the store, and the other members with their stewards.
-    async fn observe_without_data(
-        &mut self,
-        context: &MemberContext,
-        backups: Option<&BackupSource>,
-        setbacks: Setbacks,
-    ) {
+    async fn observe_without_data(&mut self, context: &MemberContext, backups: Option<&BackupSource>) {
         let (records, stored, volumes) = tokio::join!(
             MemberRecords::read(context),
             stored_backups(backups, &mut self.notes),
@@ -197,10 +198,10 @@ impl Observation {
             && volumes
                 .iter()
                 .any(|volume| volume.contents == VolumeContents::Unknown)
-            && setbacks.blocked_for < inherited_data::PEERS_TIMEOUT
         {
-            self.notes
-                .push("before a restore, all members get two minutes to report".to_owned());
+            let note =
+                "before a restore, all members have to report: start them, if need be without their claims";
+            self.notes.push(note.to_owned());
             self.input.formation = ClusterFormation::Unconfirmed;
         }
         self.uncovered = records.uncovered;
@@ -305,14 +306,23 @@ impl Observation {
             DataOrigin::OtherCluster => self.found_other_cluster(context),
             DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
         }
-        let may_yield =
-            self.is_inherited && !data_cluster_runs && setbacks.blocked_for < inherited_data::PEERS_TIMEOUT;
-        if may_yield
-            && self.input.data == DataState::Valid
-            && inherited_data::yields_election(data_dir, &volumes)
-        {
+        if !data_cluster_runs && self.input.data == DataState::Valid {
+            self.hold_inherited_data(data_dir, &volumes, setbacks);
+        }
+    }
+
+    /// Keeps inherited data from starting its cluster while the store or other members may have newer data.
+    fn hold_inherited_data(&mut self, data_dir: &DataDir, volumes: &[PeerVolume], setbacks: Setbacks) {
+        self.yields_election = self.inherited == Some(InheritedData::Usable)
+            && setbacks
+                .yields_since
+                .is_none_or(|since| since.elapsed() < PEERS_TIMEOUT)
+            && inherited_data::yields_election(data_dir, volumes);
+        if self.yields_election {
             self.notes
                 .push("the members with newer data elect the first leader".to_owned());
+        }
+        if self.yields_election || self.inherited == Some(InheritedData::Uncompared) {
             self.input.data = DataState::Unconfirmed;
         }
     }

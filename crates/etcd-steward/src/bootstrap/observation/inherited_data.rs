@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use api::quorum::majority;
+use api::{quorum::majority, v1alpha1::BootstrapDecision};
 use etcd_storage::validate::DataDir;
 use service::error_chain;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::{
-    RECORDS_TIMEOUT, VOLUMES_TIMEOUT,
+    RECORDS_TIMEOUT, Setbacks, VOLUMES_TIMEOUT,
     member_records::recorded_cluster,
     peer_volumes::{PeerVolume, have_data_of, query_volumes},
 };
@@ -18,7 +18,7 @@ use crate::{
     bootstrap::backup_source::{BackupSource, catalog_of_etcd, newest_state},
     etcd::hex_id,
     member::MemberContext,
-    volume::contents::VolumeContents,
+    volume::{contents::VolumeContents, identity::ClaimedBy},
 };
 
 /// Limits how long a member with intact data waits for a listing of the store.
@@ -46,54 +46,101 @@ pub(super) async fn is_inherited(context: &MemberContext, data_dir: &DataDir) ->
     }
 }
 
-/// Whether the backups of the data's cluster have revisions that the member can get neither from its log nor from
-/// another member. A store that can't be read keeps no member down that hasn't seen newer backups in it.
-pub(super) async fn is_outdated(
+/// Whether the volume is known to come from an earlier Etcd. One that another operator has used, or whose records were
+/// deleted, is most likely current.
+fn is_of_earlier_etcd(context: &MemberContext) -> bool {
+    match context.identity().claimed_by(&context.volume) {
+        Ok(ClaimedBy::Predecessor) => true,
+        // A restore claims the volume before it replaces the data.
+        Ok(ClaimedBy::ThisMember) => {
+            let bootstrap = context.status.read(|status| status.bootstrap.clone());
+            bootstrap.is_some_and(|bootstrap| bootstrap.decision == BootstrapDecision::Restore)
+                && matches!(recorded_cluster(context), Ok(None))
+        }
+        _ => false,
+    }
+}
+
+/// How inherited data compares with the backups of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InheritedData {
+    Usable,
+    /// The backups have revisions that the member can get neither from its log nor from another member.
+    Outdated,
+    /// The data may be outdated, and the store can't be read.
+    Uncompared,
+}
+
+pub(super) async fn compare_with_backups(
     context: &MemberContext,
     source: Option<&BackupSource>,
     data_dir: &DataDir,
+    setbacks: Setbacks,
     notes: &mut Vec<String>,
-) -> bool {
+) -> InheritedData {
     let (Some(source), Some(cluster)) = (source, data_dir.cluster_id) else {
-        return false;
+        return InheritedData::Usable;
     };
-    let is_behind = has_newer_backups(context, source, data_dir)
-        .await
-        .unwrap_or_else(|error| {
-            warn!(
-                error = error_chain(&*error),
-                "failed to compare the data with the backups"
+    let needs_store =
+        is_of_earlier_etcd(context) || context.volume_contents.get() == VolumeContents::Outdated;
+    // A slow store must not keep the member waiting for ever.
+    let limit = if needs_store && setbacks.was_blocked {
+        Duration::MAX
+    } else {
+        STORE_TIMEOUT
+    };
+    let outdated = || {
+        let note = format!(
+            "the data ends at revision {}, and the backups of its cluster are newer",
+            data_dir.revision
+        );
+        (InheritedData::Outdated, note)
+    };
+    let (found, note) = match has_newer_backups(context, source, data_dir, limit).await {
+        Ok(false) => return InheritedData::Usable,
+        Ok(true) => outdated(),
+        Err(_) if context.volume_contents.get() == VolumeContents::Outdated => outdated(),
+        Err(error) => {
+            let error = error_chain(&*error);
+            warn!(error, "failed to compare the data with the backups");
+            if !needs_store {
+                return InheritedData::Usable;
+            }
+            let note = format!(
+                "the volume is of an earlier Etcd, and backup store {} may have newer data: {error}. Repair the store; \
+                 or, to go on without that data, delete identity.json on the volume",
+                source.store.location()
             );
-            context.volume_contents.get() == VolumeContents::Outdated
-        });
-    if !is_behind || have_data_of(&query_volumes(context, VOLUMES_TIMEOUT).await, &hex_id(cluster.0)) {
-        return false;
+            (InheritedData::Uncompared, note)
+        }
+    };
+    if have_data_of(&query_volumes(context, VOLUMES_TIMEOUT).await, &hex_id(cluster.0)) {
+        return InheritedData::Usable;
     }
-    notes.push(format!(
-        "the data ends at revision {}, and the backups of its cluster are newer",
-        data_dir.revision
-    ));
-    true
+    notes.push(note);
+    found
 }
 
 async fn has_newer_backups(
     context: &MemberContext,
     source: &BackupSource,
     data_dir: &DataDir,
+    limit: Duration,
 ) -> anyhow::Result<bool> {
     // An entry of the log makes at most one revision.
     let unapplied = data_dir.last_log_index.saturating_sub(data_dir.consistent_index);
     let reachable = data_dir.revision.saturating_add_unsigned(unapplied);
-    let mut catalog = timeout(
-        STORE_TIMEOUT,
-        catalog_of_etcd(&source.store, &context.cluster.uid),
-    )
-    .await??;
+    let mut catalog = timeout(limit, catalog_of_etcd(&source.store, &context.cluster.uid)).await??;
     if catalog.last_revision() <= reachable {
         return Ok(false);
     }
-    let newest = newest_state(&source.store, &mut catalog).await?;
-    Ok(newest.is_some_and(|(cluster, end)| Some(cluster) == data_dir.cluster_id && end > reachable))
+    if let Some((cluster, end)) = newest_state(&source.store, &mut catalog).await? {
+        return Ok(Some(cluster) == data_dir.cluster_id && end > reachable);
+    }
+    // Damaged backups prove later writes too. Their restore fails, and a person chooses what to give up.
+    let newest = catalog.newest_metadata(&source.store).await?;
+    let own = data_dir.cluster_id.map(|id| hex_id(id.0));
+    Ok(newest.first().is_some_and(|metadata| metadata.cluster_id == own))
 }
 
 /// Whether the members that have, or may have, entries beyond this member's log are a majority. Then the first election

@@ -88,8 +88,17 @@ impl Kubernetes {
             }
         };
         // A Lease that comes back from a backup of the namespace is seldom of the same moment as the volume.
-        let etcd_uid = lease.annotations().get(labels::annotation::RAFT_INDEX_ETCD_UID);
-        if etcd_uid.is_some() && etcd_uid != self.etcd.metadata.uid.as_ref() {
+        let is_restored = if let Some(uid) = lease.annotations().get(labels::annotation::RAFT_INDEX_ETCD_UID)
+        {
+            Some(uid) != self.etcd.metadata.uid.as_ref()
+        } else {
+            // Earlier stewards name no Etcd, but only a copy of a Lease is created after its last heartbeat.
+            let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
+            renewed
+                .zip(lease.creation_timestamp())
+                .is_some_and(|(renewed, created)| renewed.0 < created.0)
+        };
+        if is_restored {
             return None;
         }
         let text = lease.annotations().get(labels::annotation::RAFT_INDEX)?;
@@ -155,6 +164,20 @@ mod tests {
             });
             let stored = kubernetes.stored_index("t1-0").await;
             assert_eq!(stored.map(|stored| stored.to_string()).as_deref(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_index_of_an_earlier_steward_does_not_count_in_a_restored_lease() {
+        for (created, counts) in [("2026-01-01T00:00:00Z", true), ("2026-01-03T00:00:00Z", false)] {
+            let kubernetes = answering(move |_| {
+                let annotations = json!({labels::annotation::RAFT_INDEX: "1f:c0:7"});
+                json!({
+                    "metadata": {"name": "t1-0", "creationTimestamp": created, "annotations": annotations},
+                    "spec": {"renewTime": "2026-01-02T00:00:00.000000Z"},
+                })
+            });
+            assert_eq!(kubernetes.stored_index("t1-0").await.is_some(), counts);
         }
     }
 

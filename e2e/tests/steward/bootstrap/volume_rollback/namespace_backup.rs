@@ -1,6 +1,8 @@
 //! A namespace comes back from a backup: the Etcd has a new UID, and its volumes are older than its Leases and snapshots.
 
-use anyhow::ensure;
+use std::fs;
+
+use anyhow::{Context as _, ensure};
 use api::v1alpha1::EtcdMember;
 use testkit::{
     kube_api::KubeApi,
@@ -49,6 +51,42 @@ async fn newer_backups_are_restored_and_go_on() -> anyhow::Result<()> {
         rig.wait_until_stored(revision).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn an_older_volume_waits_for_a_store_that_is_unreadable_or_has_a_gap() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    rig.wait_until_backups_work().await?;
+    let (copies, revision) = copy_volumes(&rig).await?;
+    rig.wait_until_stored(revision).await?;
+    let mut deltas = rig.snapshots()?;
+    deltas.retain(|name| name.starts_with("Incr"));
+    let delta = rig.store().join("v2").join(deltas.last().context("a delta")?);
+    let revision = rig.put("/kept/last/", 1).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.kill_all();
+    let bytes = fs::read(&delta)?;
+    fs::remove_file(&delta)?;
+    roll_back_volume(&rig.members[0], &copies[0])?;
+    rig.recreate_etcd("u-2")?;
+    rig.block_store()?;
+    rig.start_all()?;
+    let waits = async |rig: &Rig, expected: &str| {
+        let (reason, message) = rig.members[0].condition("Initialized").await?;
+        ensure!(reason == expected, "{reason}: {message}");
+        Ok(())
+    };
+    rig.wait_until("it waits", async || waits(&rig, "DataUnconfirmed").await)
+        .await?;
+    // The store is missing for a moment while it is unblocked.
+    rig.kill_all();
+    rig.unblock_store()?;
+    rig.start_all()?;
+    rig.wait_until("it finds the gap", async || waits(&rig, "ChainDamaged").await)
+        .await?;
+    rig.kill_all();
+    fs::write(&delta, bytes)?;
+    come_back(&mut rig, &copies, 21).await
 }
 
 #[tokio::test]
