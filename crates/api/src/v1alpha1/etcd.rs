@@ -35,7 +35,9 @@ pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use status::{CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus};
-pub use tasks::{AutomaticDefragmentation, MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent};
+pub use tasks::{
+    AutomaticDefragmentation, KnownRevision, MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent,
+};
 pub use tls::{
     IssuerReference, ManagedTls, PeerTlsConfig, SecretKeyReference, StewardTlsConfig, TlsConfig,
     UnusedSecretReference,

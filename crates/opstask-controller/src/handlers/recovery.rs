@@ -1,6 +1,6 @@
 //! Task type `quorumLossRecovery`: one member makes a new cluster of the backups or of its own data, and the others join it.
 //!
-//! The task changes nothing but `status.recovery` of the Etcd. The etcd-controller passes that on to the members, and their
+//! The task changes nothing but the status of the Etcd. The etcd-controller passes `status.recovery` on to the members, and their
 //! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
 
 mod offer;
@@ -31,9 +31,11 @@ use self::{
 };
 use super::snapshot;
 use crate::{
-    dereference::live_queue,
     preconditions,
-    status::{etcd::set_recovery, lifecycle},
+    status::{
+        etcd::{known_revisions, set_known_revisions, set_recovery},
+        lifecycle,
+    },
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     work::{self, operation::steward_error},
 };
@@ -123,6 +125,7 @@ impl Handler for QuorumLossRecovery {
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
+            set_known_revisions(&self.client, etcd, &[]).await?;
             return wait_for_joins(&recovery, &members, progress);
         }
         self.unlock(task, etcd).await?;
@@ -139,10 +142,16 @@ impl Handler for QuorumLossRecovery {
     }
 
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
-        match &context.etcd {
-            Some(etcd) => self.unlock(&context.task, etcd).await,
-            None => Ok(()),
+        let Some(etcd) = &context.etcd else {
+            return Ok(());
+        };
+        self.unlock(&context.task, etcd).await?;
+        let status = context.task.status.as_ref();
+        if status.and_then(|status| status.progress.as_deref()) == Some(plan::NEWER_DATA_FOUND) {
+            // The failure has told the user of the newer data, so the next task is a new choice.
+            set_known_revisions(&self.client, etcd, &[]).await?;
         }
+        Ok(())
     }
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
@@ -176,14 +185,11 @@ impl QuorumLossRecovery {
         let members = survey::sources(&self.stewards, etcd, &task.uid().unwrap_or_default()).await;
         let remains = remains(context, &members);
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
-        let known = match (&config.source, result.known_revision) {
-            (None, _) => None,
-            (Some(_), None) => revision_shown_before(etcd, &live_queue(&self.client, task).await?),
-            (Some(_), known) => known,
+        let known = match config.source {
+            Some(_) => remains.known_at_choice(&result.known_revisions, known_revisions(etcd)),
+            None => remains.known_revisions(),
         };
-        let known = *result
-            .known_revision
-            .insert(known.unwrap_or_else(|| remains.known_revision()));
+        result.known_revisions.clone_from(&known);
         let written = summarize(&result.options);
         result.options = remains.options();
         progress.message = summarize(&result.options);
@@ -203,12 +209,17 @@ impl QuorumLossRecovery {
                 deadline: Some(Time(deadline(task))),
                 ..remains.plan(task, config)?
             };
-            // What the chosen source has itself isn't lost.
-            remains.check_none_beyond(known.max(recovery.min_revision))?;
+            match remains.check_none_beyond(&known, recovery.min_revision) {
+                // The names of unchecked backups may promise more than they restore.
+                Err(_) if remains.is_checking(Some(&RecoverySource::Backup)) => return Ok(WAIT_FOR_MEMBERS),
+                checked => checked?,
+            }
             if written != progress.message {
                 return Ok(Execution::Waiting(Duration::ZERO));
             }
             set_recovery(&self.client, etcd, Some(&recovery)).await?;
+        } else {
+            set_known_revisions(&self.client, etcd, &known).await?;
         }
         Ok(progress.complete(format!("{}; {}", describe(&members), progress.message)))
     }
@@ -222,7 +233,10 @@ impl QuorumLossRecovery {
     ) -> Result<Execution, TaskError> {
         let recovery = held_lock(&context.task, etcd)?;
         let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
-        remains(context, &members).check_unchanged(recovery)?;
+        let remains = remains(context, &members);
+        remains.check_unchanged(recovery)?;
+        let result = progress.result.quorum_loss_recovery.get_or_insert_default();
+        remains.check_none_beyond(&result.known_revisions, recovery.min_revision)?;
         let stopping: Vec<_> = recovery.members.iter().map(|name| find(&members, name)).collect();
         Ok(wait_for(
             stopping.iter(),
@@ -334,27 +348,6 @@ fn deadline(task: &EtcdOpsTask) -> Timestamp {
     lifecycle::deadline(task, TIMEOUT, Timestamp::now())
 }
 
-/// The highest revision that the user was shown, by a task without a source. It counts until a task has
-/// recovered the cluster, or has reported newer data.
-fn revision_shown_before(etcd: &Etcd, tasks: &[EtcdOpsTask]) -> Option<i64> {
-    let of_etcd = tasks
-        .iter()
-        .filter(|task| task.creation_timestamp() >= etcd.creation_timestamp());
-    let ended = of_etcd.filter_map(|task| {
-        let result = task.status.as_ref()?.result.quorum_loss_recovery.as_ref()?;
-        let is_look = config(task).ok()?.source.is_none();
-        let has_reported = task.status.as_ref()?.progress.as_deref() == Some(plan::NEWER_DATA_FOUND);
-        if !is_look && !has_reported && result.cluster_id.is_none() {
-            return None;
-        }
-        Some((
-            lifecycle::ended_at(task)?,
-            result.known_revision.filter(|_| is_look),
-        ))
-    });
-    ended.max()?.1
-}
-
 fn summarize(options: &[RecoveryOption]) -> String {
     let sources = options
         .iter()
@@ -455,6 +448,3 @@ fn wait_for_restore(
         reason => Err(TaskError::transient(ERROR_CODE, reason, message)),
     }
 }
-
-#[cfg(test)]
-mod tests;

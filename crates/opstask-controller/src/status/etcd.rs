@@ -1,7 +1,7 @@
-//! The fields of an Etcd's status that tasks write: the lock of a recovery, the intent generations already run, and the last
-//! automatic defragmentation.
+//! The fields of an Etcd's status that tasks write: the lock and the known revisions of a recovery, the intent generations
+//! already run, and the last automatic defragmentation.
 
-use api::v1alpha1::{AutomaticDefragmentation, Etcd, MAX_TASK_INTENTS, Recovery, TaskIntent};
+use api::v1alpha1::{AutomaticDefragmentation, Etcd, KnownRevision, MAX_TASK_INTENTS, Recovery, TaskIntent};
 use kube::{
     Api, Client, ResourceExt as _,
     api::{Patch, PatchParams},
@@ -41,6 +41,23 @@ pub(crate) async fn set_recovery(
         }
         version = current.resource_version();
     }
+}
+
+pub(crate) fn known_revisions(etcd: &Etcd) -> &[KnownRevision] {
+    etcd.status.as_ref().map_or(&[], |status| &status.known_revisions)
+}
+
+/// Records what a person was shown. The task that has shown it may be deleted before they choose.
+pub(crate) async fn set_known_revisions(
+    client: &Client,
+    etcd: &Etcd,
+    known: &[KnownRevision],
+) -> Result<(), RequestError> {
+    if known_revisions(etcd) == known {
+        return Ok(());
+    }
+    let known = (!known.is_empty()).then_some(known);
+    patch(client, etcd, json!({"knownRevisions": known})).await
 }
 
 pub(crate) async fn set_defragmentation(

@@ -45,6 +45,7 @@ async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) 
         options.iter().all(|option| option.timestamp.is_some()),
         "{options:?}"
     );
+    ns.delete_task("look").await?;
     ns.start_task(
         "demanding",
         &json!({"quorumLossRecovery": {"source": "Backup", "minRevision": loss.last_revision}}),
@@ -53,6 +54,10 @@ async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) 
     ns.wait_for_task("demanding", Failed, "RevisionNotReached")
         .await?;
     let etcd = ns.wait_for_reason("Ready", "QuorumLost").await?;
+    ensure!(
+        json!(etcd.status)["knownRevisions"][0]["revision"] == loss.last_revision,
+        "a deleted or failed task has erased what was shown: {etcd:?}"
+    );
     ensure!(
         etcd.recovery().is_none() && last_start().await? == before,
         "something has happened: {etcd:?}"

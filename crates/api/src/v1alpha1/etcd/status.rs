@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, MAX_TASK_INTENTS, Recovery, TaskIntent,
+    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, KnownRevision, MAX_TASK_INTENTS, Recovery,
+    TaskIntent,
 };
 use crate::{
     open_enum::open_enum,
@@ -16,7 +17,7 @@ use crate::{
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
 /// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`),
-/// opstask-controller (`recovery`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one
+/// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -102,6 +103,10 @@ pub struct EtcdStatus {
     /// Set while a task recovers the cluster from the loss of its quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// What the last `quorumLossRecovery` without a source has found. The next recovery gives up no later revisions.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub known_revisions: Vec<KnownRevision>,
     /// The newest tasks with `spec.intentGeneration`, oldest first. They don't run again if they are created again.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_TASK_INTENTS))]

@@ -48,9 +48,9 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Whether a member that doesn't take part has a later revision than any that the choice was made for.
+    /// Whether a member that doesn't take part has a later revision than the chosen source.
     pub fn overlooks(&self, member: &str, revision: i64) -> bool {
-        revision > self.highest_revision && !self.members.iter().any(|name| name == member)
+        revision > self.min_revision && !self.members.iter().any(|name| name == member)
     }
 
     /// Whether the consent to a new cluster holds for the Etcd with this UID.
@@ -68,6 +68,17 @@ impl Recovery {
     pub fn from_annotation(value: &str) -> Option<Self> {
         serde_json::from_str(value).ok()
     }
+}
+
+/// How far a source of a recovery was known to reach.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct KnownRevision {
+    /// The member that has the database. Unset for the backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub member: Option<String>,
+    /// Its last revision.
+    pub revision: i64,
 }
 
 open_enum! {

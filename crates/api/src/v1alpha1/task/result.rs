@@ -5,7 +5,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::RecoverySource;
-use crate::{tolerant::null_as_default, v1alpha1::SnapshotInfo};
+use crate::{
+    tolerant::null_as_default,
+    v1alpha1::{KnownRevision, SnapshotInfo},
+};
 
 /// The result of a task: at most one field is set, that of the task's type.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -87,9 +90,10 @@ pub struct QuorumLossRecoveryResult {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub options: Vec<RecoveryOption>,
-    /// The highest revision that was known when the source was chosen. The task fails rather than give up a later one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub known_revision: Option<i64>,
+    /// What each source had when one was chosen. The task fails rather than give up later revisions.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub known_revisions: Vec<KnownRevision>,
     /// The last revision of the data that was recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,

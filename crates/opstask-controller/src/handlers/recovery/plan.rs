@@ -6,7 +6,8 @@ use api::{
     conditions::member::CHAIN_DAMAGED,
     quorum::majority,
     v1alpha1::{
-        EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption, RecoveryPhase, RecoverySource,
+        EtcdOpsTask, KnownRevision, QuorumLossRecoveryConfig, Recovery, RecoveryOption, RecoveryPhase,
+        RecoverySource,
     },
 };
 use kube::ResourceExt as _;
@@ -104,7 +105,6 @@ impl<'a> Remains<'a> {
     /// Fails if the cluster has had a quorum since the recovery was planned, or a member has come back with data.
     pub(crate) fn check_unchanged(self, recovery: &Recovery) -> Result<(), TaskError> {
         self.check_none_serves()?;
-        self.check_none_beyond(recovery.highest_revision)?;
         if let Some((member, _)) = self
             .survivors()
             .find(|(member, _)| !recovery.members.contains(&member.name))
@@ -118,15 +118,21 @@ impl<'a> Remains<'a> {
         Ok(())
     }
 
-    /// Fails if a source has a later revision than the `known` one.
-    pub(crate) fn check_none_beyond(self, known: i64) -> Result<(), TaskError> {
-        let now = self.known_revision();
-        if now > known {
-            let message = format!(
-                "revision {now} has turned up, beyond the {known} that the choice was made for: {}",
-                describe(self.members)
-            );
-            return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
+    /// Fails if a source has more than it was `known` to have, and more than the `chosen` revision. Each source is
+    /// compared with itself: the higher revision of another one may be damaged, or of another cluster.
+    pub(crate) fn check_none_beyond(self, known: &[KnownRevision], chosen: i64) -> Result<(), TaskError> {
+        for KnownRevision { member, revision } in self.known_revisions() {
+            let was_known = known
+                .iter()
+                .any(|known| known.member == member && known.revision >= revision);
+            if revision > chosen && !was_known {
+                let message = format!(
+                    "{} has revision {revision}, which wasn't known when the source with revision {chosen} was chosen: {}",
+                    member.as_deref().unwrap_or("the store"),
+                    describe(self.members)
+                );
+                return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
+            }
         }
         Ok(())
     }
@@ -140,7 +146,7 @@ impl<'a> Remains<'a> {
             return Ok(());
         };
         let message = format!(
-            "{} has come back with revision {}, which no option had",
+            "{} has come back with revision {}, which the chosen source lacks",
             member.name, data.revision
         );
         Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message))
@@ -290,19 +296,43 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// The highest revision of any source, without what a check has found to be beyond repair.
-    pub(crate) fn known_revision(self) -> i64 {
+    /// How far each database and the backups reach. Never empty.
+    pub(crate) fn known_revisions(self) -> Vec<KnownRevision> {
         let databases = self.members.iter().filter_map(|member| {
-            let data = member.database()?;
-            let is_damaged = Offer::of_database(member, data).is_err_and(|error| !error.retryable);
-            (!is_damaged).then_some(data.revision)
+            Some(KnownRevision {
+                member: Some(member.name.clone()),
+                revision: member.database()?.revision,
+            })
         });
-        let backups = match Offer::of_backups(self.members) {
+        let revision = match Offer::of_backups(self.members) {
             Ok(offer) => offer.revision,
-            Err(error) if error.retryable => self.highest_revision(),
+            Err(error) if error.retryable => self.last_stored_revision(),
             Err(_) => 0,
         };
-        databases.fold(backups, i64::max)
+        databases
+            .chain([KnownRevision {
+                member: None,
+                revision,
+            }])
+            .collect()
+    }
+
+    /// What a task's consent covers: what it has `recorded`, else what was `shown` before it, else what it finds now.
+    pub(crate) fn known_at_choice(
+        self,
+        recorded: &[KnownRevision],
+        shown: &[KnownRevision],
+    ) -> Vec<KnownRevision> {
+        match (recorded, shown) {
+            ([], []) => self.known_revisions(),
+            ([], known) | (known, _) => known.to_vec(),
+        }
+    }
+
+    /// The last revision of the backups, by their names.
+    fn last_stored_revision(self) -> i64 {
+        let chains = self.members.iter().filter_map(Member::chain);
+        chains.map(|(_, last)| last.end_revision).fold(0, i64::max)
     }
 
     /// The highest revision that any database or snapshot has, whether it can be restored or not.
@@ -312,12 +342,7 @@ impl<'a> Remains<'a> {
             .iter()
             .filter_map(Member::database)
             .map(|data| data.revision);
-        let backups = self
-            .members
-            .iter()
-            .filter_map(Member::chain)
-            .map(|(_, last)| last.end_revision);
-        databases.chain(backups).fold(0, i64::max)
+        databases.fold(self.last_stored_revision(), i64::max)
     }
 
     fn survivors(self) -> impl Iterator<Item = (&'a Member, &'a Database)> {

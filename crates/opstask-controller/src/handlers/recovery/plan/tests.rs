@@ -202,11 +202,11 @@ fn offered(members: &[Member]) -> Value {
 fn silent_members_are_listed_and_their_return_ends_the_consent() {
     let before = members("? - -");
     assert_eq!(offered(&before), json!([[null, 100], ["m0", null]]));
-    let known = remains(&before).highest_revision();
+    let known = remains(&before).known_revisions();
     let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
     for (states, holds) in [("100/3 - -", true), ("101/3 - -", false)] {
         let members = members(states);
-        assert_eq!(remains(&members).check_none_beyond(known).is_ok(), holds);
+        assert_eq!(remains(&members).check_none_beyond(&known, 100).is_ok(), holds);
         assert_eq!(remains(&members).check_none_overlooked(&recovery).is_ok(), holds);
     }
     // The restoring member has the new cluster.
@@ -294,7 +294,29 @@ fn revisions_after_a_gap_do_not_hide_a_returning_survivor() {
     let (mut before, mut after) = (members("- ? -"), members("- 100/3 -"));
     before[0].state.backups_check = Some(checked(50, "a gap"));
     after[0].state.backups_check = Some(checked(50, "a gap"));
-    let known = remains(&before).known_revision();
-    remains(&before).check_none_beyond(known).unwrap();
-    assert!(remains(&after).check_none_beyond(known).is_err());
+    let known = remains(&before).known_revisions();
+    remains(&before).check_none_beyond(&known, 50).unwrap();
+    assert!(remains(&after).check_none_beyond(&known, 50).is_err());
+}
+
+#[test]
+fn data_of_another_cluster_does_not_hide_a_returning_survivor() {
+    let before = members("x900/3 - ?");
+    let known = remains(&before).known_revisions();
+    let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
+    for (states, holds) in [("x900/3 - 100/3", true), ("x900/3 - 101/3", false)] {
+        let members = members(states);
+        assert_eq!(remains(&members).check_none_beyond(&known, 100).is_ok(), holds);
+        assert_eq!(remains(&members).check_none_overlooked(&recovery).is_ok(), holds);
+    }
+}
+
+#[test]
+fn consent_covers_what_was_known_first() {
+    let (before, after) = (members("? - -"), members("120/3 - -"));
+    let (before, after) = (remains(&before), remains(&after));
+    let (earlier, now) = (before.known_revisions(), after.known_revisions());
+    assert_eq!(after.known_at_choice(&[], &earlier), earlier);
+    assert_eq!(after.known_at_choice(&earlier, &now), earlier);
+    assert_eq!(after.known_at_choice(&[], &[]), now);
 }
