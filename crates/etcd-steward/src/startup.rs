@@ -112,7 +112,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         store_location: setup.store_location(),
         maintenance,
         operations,
-        source_checks: SourceChecks::default(),
+        source_checks: SourceChecks::new(setup.config.backup.restore_without_authentication == Some(true)),
         running_config: setup.running_config.clone(),
         registry,
     };

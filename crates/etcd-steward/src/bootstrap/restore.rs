@@ -1,6 +1,6 @@
 //! Restores the backups into a new data directory, which replaces the old one when it is complete.
 
-mod auth;
+pub(super) mod auth;
 mod damaged_data;
 mod engine;
 mod progress;

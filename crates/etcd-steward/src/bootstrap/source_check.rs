@@ -20,7 +20,8 @@ use steward_proto::v1::SourceCheck;
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::backup_source::catalog_of_etcd;
+use super::{backup_source::catalog_of_etcd, restore::auth};
+use crate::member::MemberContext;
 
 /// How long a caller waits for the result. Small sources need no second call.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,9 +31,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct SourceChecks {
     database: Arc<LatestCheck<(String, i64)>>,
     backups: Arc<LatestCheck<String>>,
+    may_lose_auth: bool,
 }
 
 impl SourceChecks {
+    /// `may_lose_auth`: whether the user accepts restored data without the authentication that the cluster had.
+    pub fn new(may_lose_auth: bool) -> Self {
+        Self {
+            may_lose_auth,
+            ..Self::default()
+        }
+    }
+
     pub async fn database(
         &self,
         recovery_uid: &str,
@@ -49,10 +59,11 @@ impl SourceChecks {
         &self,
         recovery_uid: &str,
         store: Arc<SnapshotStore>,
-        etcd_uid: String,
+        context: &MemberContext,
     ) -> SourceCheck {
+        let check = check_backups(store, context.clone(), self.may_lose_auth);
         self.backups
-            .result(recovery_uid.to_owned(), Box::pin(check_backups(store, etcd_uid)))
+            .result(recovery_uid.to_owned(), Box::pin(check))
             .await
     }
 }
@@ -128,9 +139,10 @@ pub(super) async fn check_database(
 /// Plans again without each snapshot that turns out to be damaged, until all snapshots of the plan are intact.
 pub(super) async fn check_backups(
     store: Arc<SnapshotStore>,
-    etcd_uid: String,
+    context: MemberContext,
+    may_lose_auth: bool,
 ) -> anyhow::Result<SourceCheck> {
-    let mut catalog = catalog_of_etcd(&store, &etcd_uid).await?;
+    let mut catalog = catalog_of_etcd(&store, &context.cluster.uid).await?;
     let mut verified = BTreeSet::new();
     'plan: loop {
         let chain = match catalog.find_plan(&store, &RestorePoint::Latest, true).await {
@@ -155,6 +167,17 @@ pub(super) async fn check_backups(
                     continue 'plan;
                 }
                 Verdict::Unknown { reason } => bail!("read {}: {reason}", stored.name),
+            }
+        }
+        let base = catalog.manifest(&chain.base).filter(|_| !may_lose_auth);
+        if let Some(stored) = base.and_then(|base| base.metadata.stored_auth()) {
+            let newest = catalog.newest_auth(&store).await?;
+            if let Some(refusal) = auth::refusal(stored, newest, context.connector.authenticates()) {
+                return Ok(SourceCheck {
+                    damage: refusal.to_string(),
+                    authentication_lost: true,
+                    ..done()
+                });
             }
         }
         let gap = catalog.plan(&RestorePoint::Latest, false).err();

@@ -60,10 +60,10 @@ impl Api {
 
     async fn check_backups(&self, request: &GetRecoveryStateRequest) -> Option<SourceCheck> {
         let backups = self.backups.as_ref().filter(|_| request.check_backups)?;
-        let (store, etcd_uid) = (Arc::clone(&backups.store), self.context.cluster.uid.clone());
+        let store = Arc::clone(&backups.store);
         Some(
             self.source_checks
-                .backups(&request.recovery_uid, store, etcd_uid)
+                .backups(&request.recovery_uid, store, &self.context)
                 .await,
         )
     }

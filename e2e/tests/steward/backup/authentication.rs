@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use etcd_client::{Client, ConnectOptions};
 use serde_json::json;
+use steward_proto::v1::{GetRecoveryStateRequest, members_service_client::MembersServiceClient};
 use testkit::{
     member::run_steward,
     rig::{Rig, Setup, put_key, restore_and_dump, restore_and_dump_with},
@@ -72,6 +73,18 @@ async fn data_comes_back_open_only_with_consent() -> anyhow::Result<()> {
     lose_volume(&mut rig)?;
     rig.wait_for_condition("Initialized", "AuthenticationLost")
         .await?;
+    rig.wait_until("a recovery wouldn't offer the backups", async || {
+        let request = GetRecoveryStateRequest {
+            check_backups: true,
+            ..GetRecoveryStateRequest::default()
+        };
+        let mut steward = MembersServiceClient::new(rig.members[0].channel().await?);
+        let state = steward.get_recovery_state(request).await?.into_inner();
+        let check = state.backups_check.context("a check")?;
+        ensure!(check.authentication_lost && check.revision == 0, "{check:?}");
+        Ok(())
+    })
+    .await?;
 
     // A compaction doesn't hide it.
     let (store, work) = (rig.store(), tempfile::tempdir()?);

@@ -17,15 +17,28 @@ pub(super) fn check(
 ) -> Result<Option<&'static str>, RestoreError> {
     let restored = AuthState::of_data_dir(data_dir)
         .map_err(|error| RestoreError::Aborted(format!("read the restored database: {error}")))?;
+    if !source.may_lose_auth
+        && let Some(error) = refusal(restored, newest, context.connector.authenticates())
+    {
+        volume::remove(data_dir)?;
+        return Err(error);
+    }
+    Ok(RestoredAuth::of(restored, newest).warning())
+}
+
+/// Why data with the `restored` state has lost its protection, if it has. `authenticates`: whether the steward has a password.
+pub(in crate::bootstrap) fn refusal(
+    restored: AuthState,
+    newest: Option<AuthState>,
+    authenticates: bool,
+) -> Option<RestoreError> {
     let auth = RestoredAuth::of(restored, newest);
     // With users, authentication may have been enabled after the last snapshot.
     let is_never_used = auth == RestoredAuth::Current && restored == AuthState::INITIAL;
     let cause = match auth {
-        _ if restored.enabled || source.may_lose_auth => return Ok(auth.warning()),
         RestoredAuth::Lost => "the cluster enabled it later",
-        _ if !is_never_used && context.connector.authenticates() => "the Etcd has spec.etcd.authSecretRef",
-        _ => return Ok(auth.warning()),
+        _ if !restored.enabled && !is_never_used && authenticates => "the Etcd has spec.etcd.authSecretRef",
+        _ => return None,
     };
-    volume::remove(data_dir)?;
-    Err(RestoreError::AuthenticationLost(cause))
+    Some(RestoreError::AuthenticationLost(cause))
 }

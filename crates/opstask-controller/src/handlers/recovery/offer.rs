@@ -1,6 +1,8 @@
 //! How far each source can be restored, by the checks of the stewards. Pure.
 
-use api::conditions::member::{CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE};
+use api::conditions::member::{
+    AUTHENTICATION_LOST, CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use steward_proto::v1::{Database, SourceCheck};
 
@@ -86,6 +88,13 @@ impl<'a> Offer<'a> {
                 ERROR_CODE,
                 "RecoverySourceUnchecked",
                 message,
+            ));
+        }
+        if check.authentication_lost {
+            return Err(TaskError::permanent(
+                ERROR_CODE,
+                AUTHENTICATION_LOST,
+                format!("{damage:.1000}"),
             ));
         }
         if check.revision == 0 {

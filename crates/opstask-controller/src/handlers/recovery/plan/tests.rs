@@ -320,3 +320,15 @@ fn consent_covers_what_was_known_first() {
     assert_eq!(after.known_at_choice(&earlier, &now), earlier);
     assert_eq!(after.known_at_choice(&[], &[]), now);
 }
+
+#[test]
+fn backups_that_would_lose_their_authentication_are_not_offered() {
+    let mut members = members("-");
+    members[0].state.backups_check = Some(SourceCheck {
+        authentication_lost: true,
+        ..checked(0, "open to all")
+    });
+    assert_eq!(offered(&members), json!([[null, null]]));
+    let error = plan(&members, &json!({"source": "Backup"})).unwrap_err();
+    assert_eq!(error.reason, "AuthenticationLost");
+}
