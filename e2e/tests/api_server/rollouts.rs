@@ -96,6 +96,7 @@ async fn the_only_pod_stays_until_its_successor_is_admitted() -> anyhow::Result<
         for (field, value, cause) in [
             ("priorityClassName", json!("no-such-class"), "no-such-class"),
             ("etcd", large, "exceeded quota"),
+            ("etcd", json!({"image": "typo"}), "the preflight pod is refused"),
         ] {
             let mut refused = plain.clone();
             refused["spec"][field] = value;

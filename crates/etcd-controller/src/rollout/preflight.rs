@@ -1,5 +1,7 @@
-//! Tries new images, resources and scheduling rules in a short-lived pod before an only member is stopped for them. A
-//! dry run involves neither the scheduler nor a kubelet. In a larger cluster, the first new pod is that trial.
+//! Tries new images, resources, volumes and scheduling rules in a short-lived pod before an only member is stopped for
+//! them. A dry run involves neither the scheduler nor a kubelet. In a larger cluster, the first new pod is that trial.
+
+mod placement;
 
 use std::time::Duration;
 
@@ -10,11 +12,8 @@ use api::{
 };
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::core::v1::{Container, Pod, PodSpec, ResourceRequirements},
-    apimachinery::pkg::{
-        api::resource::Quantity,
-        apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
-    },
+    api::core::v1::{Container, Pod, PodSpec},
+    apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
 };
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
@@ -25,9 +24,8 @@ use operator::{
     children::{delete, is_controlled_by},
     request_error,
 };
-use tracing::warn;
 
-use super::{quota::millis, successor::POD_NAME_LABEL};
+use super::successor::{POD_NAME_LABEL, try_create};
 use crate::{diagnose::pod_fault, observe::pods::container_statuses};
 
 /// The containers that are tried, with a command that ends at once.
@@ -35,7 +33,7 @@ const COMMANDS: [(&str, [&str; 2]); 2] = [
     ("etcd", ["etcd", "--version"]),
     ("etcd-steward", ["/etcd-steward", "--help"]),
 ];
-/// When a pod that has failed is created again. Its node may have been the cause.
+/// When a pod that has failed or fits nowhere is created again. The nodes may have been the cause.
 const REPEAT_AFTER: Duration = Duration::from_mins(5);
 
 pub(super) enum Verdict {
@@ -58,24 +56,44 @@ pub(super) async fn check(
     if demands(before) == demands(after) {
         return Ok(Verdict::Clear);
     }
+    let anywhere = spec(&old.name_any(), before, after);
+    let with = |spec| Pod {
+        metadata: metadata(etcd, old, new),
+        spec: Some(spec),
+        status: None,
+    };
     let Some(pod) = read(client, etcd).await? else {
-        let pod = Pod {
-            metadata: metadata(etcd, old, new),
-            spec: Some(spec(&old.name_any(), before, after)),
-            status: None,
-        };
-        return start(client, etcd, pod).await;
+        let candidates = placement::candidates(anywhere, before)
+            .into_iter()
+            .map(with)
+            .collect();
+        return start(client, etcd, candidates).await;
     };
     let now = Timestamp::now();
     let is_current = is_controlled_by(&pod, old)
         && pod.labels().get(labels::POD_REVISION) == new.labels().get(labels::POD_REVISION);
-    let has_failed = pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Failed");
+    let misfit = placement::misfit(&pod);
+    let has_failed =
+        misfit.is_some() || pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Failed");
     let age = pod
         .creation_timestamp()
         .map(|created| now.duration_since(created.0).unsigned_abs());
     if !is_current || (has_failed && age > Some(REPEAT_AFTER)) {
         delete(client, &pod).await?;
         return Ok(Verdict::Pending);
+    }
+    if let Some(misfit) = misfit.filter(|_| placement::pins(pod.spec.as_ref()) > placement::pins(Some(after)))
+    {
+        let elsewhere = with(anywhere);
+        if let Some(refusal) = try_create(&pods(client, etcd), &elsewhere, true).await? {
+            return Ok(Verdict::Failed(format!(
+                "the new one doesn't fit on its node ({misfit}), and for other nodes {}",
+                refused(&refusal)
+            )));
+        }
+        // A pod without a node is gone at once.
+        delete(client, &pod).await?;
+        return start(client, etcd, vec![elsewhere]).await;
     }
     // The phase doesn't count: an injected sidecar may run for ever.
     let exit_code = |name: &str| {
@@ -109,36 +127,30 @@ async fn read(client: &Client, etcd: &Etcd) -> Result<Option<Pod>, RequestError>
     }))
 }
 
-/// Creates the pod, without its resources if a LimitRange or a quota refuses those. A refusal says nothing about the
-/// member's new pod, which has passed its dry run.
-async fn start(client: &Client, etcd: &Etcd, pod: Pod) -> Result<Verdict, RequestError> {
-    let mut plain = pod.clone();
-    let spec = plain.spec.get_or_insert_default();
-    for container in spec
-        .init_containers
-        .iter_mut()
-        .flatten()
-        .chain(&mut spec.containers)
-    {
-        container.resources = None;
-    }
-    for pod in [&pod, &plain] {
-        match pods(client, etcd).create(&PostParams::default(), pod).await {
-            Ok(_) => return Ok(Verdict::Pending),
-            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
-                warn!(refusal = status.message, "the preflight pod is refused");
-            }
-            Err(error) => return Err(request_error("create the preflight pod")(error)),
+/// Creates the first of the pods that the API server admits.
+async fn start(client: &Client, etcd: &Etcd, candidates: Vec<Pod>) -> Result<Verdict, RequestError> {
+    let mut first_refusal = None;
+    for pod in &candidates {
+        match try_create(&pods(client, etcd), pod, false).await? {
+            None => return Ok(Verdict::Pending),
+            refusal => first_refusal = first_refusal.or(refusal),
         }
     }
-    Ok(Verdict::Clear)
+    Ok(Verdict::Failed(refused(&first_refusal.unwrap_or_default())))
+}
+
+fn refused(refusal: &str) -> String {
+    format!(
+        "the preflight pod is refused ({refusal}): make room for it in the quota or policy, or delete the member's pod \
+         to replace it untried"
+    )
 }
 
 fn pods(client: &Client, etcd: &Etcd) -> Api<Pod> {
     Api::namespaced(client.clone(), &etcd.namespace().unwrap_or_default())
 }
 
-/// What a pod asks of the scheduler and of registries.
+/// What a pod asks of the scheduler, of registries and of provisioners.
 fn demands(spec: &PodSpec) -> impl PartialEq {
     let containers =
         COMMANDS.map(|(name, _)| container(spec, name).map(|found| (&found.image, &found.resources)));
@@ -150,8 +162,11 @@ fn demands(spec: &PodSpec) -> impl PartialEq {
             .as_ref()
             .is_some_and(|key| key.starts_with("node.kubernetes.io/"))
     });
+    let volumes = spec.volumes.iter().flatten();
+    let ephemeral: Vec<_> = volumes.filter_map(|volume| volume.ephemeral.as_ref()).collect();
     (
         containers,
+        ephemeral,
         container(spec, "install").map(|found| &found.image),
         tolerations,
         &spec.affinity,
@@ -191,13 +206,12 @@ fn metadata(etcd: &Etcd, old: &Pod, new: &Pod) -> ObjectMeta {
 fn spec(old_name: &str, old: &PodSpec, new: &PodSpec) -> PodSpec {
     let containers = COMMANDS.iter().filter_map(|(name, command)| {
         let wanted = container(new, name)?.clone();
-        let freed = container(old, name).and_then(|old| old.resources.as_ref());
         Some(Container {
             name: wanted.name,
             image: wanted.image,
             image_pull_policy: wanted.image_pull_policy,
             command: Some(command.map(str::to_owned).into()),
-            resources: wanted.resources.map(|resources| increase(resources, freed)),
+            resources: wanted.resources,
             security_context: wanted.security_context,
             termination_message_policy: wanted.termination_message_policy,
             ..Container::default()
@@ -227,9 +241,10 @@ fn spec(old_name: &str, old: &PodSpec, new: &PodSpec) -> PodSpec {
         ..new.clone()
     };
     // The scheduler chooses a node that can mount the claim, and the kubelet skips a volume that no container uses.
-    spec.volumes
-        .get_or_insert_default()
-        .retain(|volume| volume.persistent_volume_claim.is_some());
+    spec.volumes.get_or_insert_default().retain(|volume| {
+        let is_new = old.volumes.iter().flatten().all(|before| before != volume);
+        volume.persistent_volume_claim.is_some() || (volume.ephemeral.is_some() && is_new)
+    });
     let anti_affinity = spec
         .affinity
         .as_mut()
@@ -255,26 +270,26 @@ fn spec(old_name: &str, old: &PodSpec, new: &PodSpec) -> PodSpec {
     spec
 }
 
-/// The wanted resources, without the requests that the old container frees.
-fn increase(mut wanted: ResourceRequirements, freed: Option<&ResourceRequirements>) -> ResourceRequirements {
-    // A limit without a request is requested too.
-    let mut requests = wanted.limits.clone().unwrap_or_default();
-    requests.extend(wanted.requests.unwrap_or_default());
-    for (name, amount) in &mut requests {
-        let freed = freed.and_then(|freed| millis(&freed.requests.as_ref()?.get(name)?.0));
-        if let (Some(needed), Some(freed)) = (millis(&amount.0), freed) {
-            *amount = Quantity(format!("{}m", needed.saturating_sub(freed)));
-        }
-    }
-    wanted.requests = Some(requests);
-    wanted
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_changed_scratch_volume_is_tried() {
+        let pod = |class: &str| -> PodSpec {
+            let claim = json!({"volumeClaimTemplate": {"spec": {"storageClassName": class}}});
+            serde_json::from_value(
+                json!({"volumes": [{"name": "temp", "ephemeral": claim}], "containers": []}),
+            )
+            .unwrap()
+        };
+        let (old, new) = (pod("fast"), pod("typo"));
+        assert!(demands(&old) != demands(&new));
+        assert_eq!(spec("main-0", &old, &new).volumes, new.volumes);
+        assert_eq!(spec("main-0", &old, &old).volumes, Some(Vec::new()));
+    }
 
     #[test]
     fn the_launcher_beside_a_pinned_steward_is_tried_too() {

@@ -21,18 +21,26 @@ pub(super) async fn refusal(
     ordinal: u32,
 ) -> Result<Option<String>, RequestError> {
     let new = successor(set, ordinal);
+    let api = Api::<Pod>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
+    let refusal = try_create(&api, &new, true).await?;
+    Ok(refusal.filter(|refusal| !fits_in_place_of(old, &new, refusal)))
+}
+
+/// Returns why validation or admission refuses the pod, if one does.
+pub(super) async fn try_create(
+    api: &Api<Pod>,
+    pod: &Pod,
+    dry_run: bool,
+) -> Result<Option<String>, RequestError> {
     let params = PostParams {
-        dry_run: true,
+        dry_run,
         ..PostParams::default()
     };
-    let api = Api::<Pod>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
-    match api.create(&params, &new).await {
+    match api.create(&params, pod).await {
         Ok(_) => Ok(None),
         // The name is checked last, after validation and admission.
-        Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => Ok(None),
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
-            Ok((!fits_in_place_of(old, &new, &status.message)).then_some(status.message))
-        }
+        Err(kube::Error::Api(status)) if dry_run && status.reason == "AlreadyExists" => Ok(None),
+        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Some(status.message)),
         Err(error) => Err(request_error("check the new pod")(error)),
     }
 }

@@ -21,6 +21,7 @@ async fn blocked() -> Arc<Server> {
     );
     let template = server.get::<StatefulSet>("main").unwrap().spec.unwrap().template;
     server.patch::<Pod>("main-0", &json!({"spec": template.spec}));
+    server.patch::<Pod>("main-0", &json!({"spec": {"nodeName": "a"}}));
     let spec = json!({"replicas": 1, "etcd": {"image": "typo", "resources": {"requests": {"cpu": "1"}}}});
     server.patch::<Etcd>("main", &json!({"metadata": {"generation": 3}, "spec": spec}));
     assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
@@ -63,4 +64,23 @@ async fn the_preflight_pod_goes_when_the_edit_is_taken_back() {
         &json!({"status": {"updatedReplicas": 1, "updateRevision": "old"}}),
     );
     assert_eq!(roll(&server, &Arc::default()).await, ["main-preflight"]);
+}
+
+#[tokio::test]
+async fn another_node_needs_room_for_all_requests() {
+    let server = blocked().await;
+    for (cause, cpu, is_pinned) in [
+        ("pod has unbound immediate PersistentVolumeClaims", "950m", true),
+        ("1 Insufficient cpu", "1", false),
+    ] {
+        let message = format!("0/3 nodes are available: {cause}. preemption: none");
+        let condition =
+            json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message});
+        server.patch::<Pod>("main-preflight", &json!({"status": {"conditions": [condition]}}));
+        roll(&server, &Arc::default()).await;
+        let spec = &json!(server.get::<Pod>("main-preflight"))["spec"];
+        assert_eq!(spec["containers"][0]["resources"]["requests"]["cpu"], cpu);
+        assert_eq!(spec["affinity"]["nodeAffinity"].is_object(), is_pinned);
+        assert!(server.get::<Pod>("main-0").is_some());
+    }
 }
