@@ -1,6 +1,7 @@
 //! Options of etcd that the spec sets by their name in etcd's configuration file. etcd ignores options of that file
 //! that it doesn't know, so they are checked here.
 
+pub(crate) mod in_pod;
 mod rules;
 mod table;
 

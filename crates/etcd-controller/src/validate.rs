@@ -17,6 +17,7 @@ use crate::{
     etcd_version::{EtcdVersion, MemberVersions},
     extra_options,
     observe::dereference::Referenced,
+    operation::is_observed,
     tls::{material::tls_material, renewal},
 };
 
@@ -137,8 +138,12 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
         },
     );
     let options = converted.collect::<Result<_, _>>()?;
-    extra_options::check(&options, version)
-        .map_err(|(name, source)| ValidateError::Option { name, source })?;
+    let refused = |(name, source)| ValidateError::Option { name, source };
+    extra_options::check(&options, version).map_err(refused)?;
+    // Members that an earlier release has started with this spec may have files that a webhook adds.
+    if !is_observed(etcd) {
+        extra_options::in_pod::check(&options, &etcd.spec).map_err(refused)?;
+    }
     Ok(options)
 }
 

@@ -2,7 +2,7 @@
 //! parsers of single options. They are checked before a configuration reaches the pods, because any restart of etcd
 //! takes it up. A test compares them with each version of etcd. Pure.
 
-use api::steward::path;
+use api::{duration::GoDuration, steward::path};
 use serde_json::{Map, Value};
 
 use super::OptionError;
@@ -143,13 +143,39 @@ fn check_text(name: &str, text: &str, options: &Options) -> Result<(), String> {
                 parts.all(|part| part.matches('=').count() == 1),
                 "must have settings of the form key=value",
             )?;
-            require(
-                kind != "jwt" || (text.contains("sign-method=") && text.contains("-key=")),
-                "needs sign-method and a key for jwt",
-            )
+            if kind == "jwt" { check_jwt(text) } else { Ok(()) }
         }
         _ => Ok(()),
     }
+}
+
+/// The value of a setting in `auth-token`. etcd treats an empty one as absent.
+pub(super) fn token_setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let value = text
+        .split(',')
+        .find_map(|part| part.strip_prefix(key)?.strip_prefix('='));
+    value.filter(|value| !value.is_empty())
+}
+
+fn check_jwt(text: &str) -> Result<(), String> {
+    let setting = |key| token_setting(text, key);
+    let method = setting("sign-method").unwrap_or_default();
+    require(
+        method == "EdDSA"
+            || matches!(
+                method.split_at_checked(2),
+                Some(("ES" | "HS" | "PS" | "RS", "256" | "384" | "512"))
+            ),
+        "needs a sign-method like RS256 or ES256 for jwt",
+    )?;
+    require(
+        setting("ttl").is_none_or(|ttl| GoDuration::new(ttl).parse().is_ok()),
+        "needs a ttl like 5m",
+    )?;
+    require(
+        setting("priv-key").is_some() || (setting("pub-key").is_some() && !method.starts_with("HS")),
+        "needs a priv-key for jwt",
+    )
 }
 
 fn is_origin(url: &str) -> bool {

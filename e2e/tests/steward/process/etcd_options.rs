@@ -74,6 +74,11 @@ const CONFIGURATIONS: &[&str] = &[
     "cors:https://example.com",
     "cors:https://example.com:443",
     "auth-token:jwt",
+    // Any file will do as the secret of an HMAC.
+    "auth-token:jwt,sign-method=HS256,priv-key=/proc/version,ttl=5m",
+    "auth-token:jwt,sign-method=HS256,priv-key=/proc/version,ttl=5",
+    "auth-token:jwt,sign-method=HS256,pub-key=/proc/version",
+    "auth-token:jwt,sign-method=hs256,priv-key=/proc/version",
     "auth-token:simple",
     "max-concurrent-streams:4294967296",
     "compact-hash-check-time:0s",
