@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use k8s_openapi::{
     api::{
         apps::v1::StatefulSet,
-        core::v1::{Event, Pod},
+        core::v1::{Event, PersistentVolumeClaim, Pod},
     },
     apimachinery::pkg::apis::meta::v1::Time,
 };
@@ -26,7 +26,7 @@ use tracing::warn;
 
 use crate::{
     context::StepContext,
-    observe::{pods::list_pods, stateful_set::replicas},
+    observe::{pods::read_pods, stateful_set::replicas},
     progress::{Blockage, RETRY_AFTER},
 };
 
@@ -89,7 +89,10 @@ pub(crate) async fn diagnose(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Diagno
         return Ok(Diagnosis::default());
     }
 
-    let (pods, now) = (list_pods(ctx.client(), etcd).await?, Timestamp::now());
+    let (pods, now) = (
+        read_pods(ctx.client(), etcd, wanted, status.replicas).await?,
+        Timestamp::now(),
+    );
     let mut findings: Vec<_> = pods
         .iter()
         .filter_map(|pod| pod::overdue_termination(pod, now))
@@ -162,21 +165,27 @@ pub(crate) async fn pod_fault(client: &Client, pod: &Pod, now: Timestamp) -> Opt
         let last = events.last().filter(|last| is_warning(last))?;
         return Some(pod::not_started(&name, message(last)));
     }
-    for claim in spec
-        .volumes
-        .iter()
-        .flatten()
-        .filter_map(|volume| volume.persistent_volume_claim.as_ref())
-    {
-        let claim = &claim.claim_name;
-        let selector = format!("involvedObject.kind=PersistentVolumeClaim,involvedObject.name={claim}");
+    let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace);
+    for volume in spec.volumes.iter().flatten() {
+        let (claim, field) = match &volume.persistent_volume_claim {
+            Some(source) => (source.claim_name.clone(), "storageCapacity"),
+            None if volume.ephemeral.is_some() => (format!("{name}-{}", volume.name), "scratchVolume"),
+            None => continue,
+        };
+        let selector = match claims.get_opt(&claim).await {
+            // The API server goes through all Events of the namespace, so they aren't listed for a bound claim.
+            Ok(Some(found)) if is_bound(&found) => continue,
+            // The refusal of an ephemeral volume's claim is an Event of the pod.
+            Ok(None) if volume.ephemeral.is_some() => format!("involvedObject.uid={}", pod.uid()?),
+            _ => format!("involvedObject.kind=PersistentVolumeClaim,involvedObject.name={claim}"),
+        };
         let mut events = events(client, &namespace, &selector).await;
         events.retain(|event| seen_at(event) >= pod.creation_timestamp().map(|created| created.0));
         if let Some(cause) = binding_problem(&events) {
             return Some(Blockage {
                 code: member_fault::VOLUME_NOT_BOUND,
                 description: format!(
-                    "PersistentVolumeClaim {claim} gets no volume ({}): correct storageCapacity, or check the storage \
+                    "PersistentVolumeClaim {claim} gets no volume ({}): correct {field}, or check the storage \
                      class and its provisioner",
                     excerpt(cause)
                 ),
@@ -184,6 +193,10 @@ pub(crate) async fn pod_fault(client: &Client, pod: &Pod, now: Timestamp) -> Opt
         }
     }
     fault
+}
+
+fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
 }
 
 /// Why a claim with these Events isn't bound. The provisioner's error says more than the wait for it.

@@ -94,7 +94,8 @@ fn of_condition(name: &str, condition: &Condition) -> Finding {
         )),
         reason::NO_LEADER | reason::NO_QUORUM => Finding::NeedsOthers(fault(
             member_fault::MEMBER_NOT_SERVING,
-            "; check the other members, and the network between them",
+            "; check the other members, and the network between them. On the volumes of a larger Etcd, begin with its \
+             number of replicas",
         )),
         reason::QUORUM_MISSING
         | reason::CORRUPT_ALARM

@@ -1,7 +1,7 @@
 //! The pods of an Etcd's members. They aren't cached: this controller deletes some of them, and a cache may not have the
 //! last deletion yet.
 
-use api::{labels, v1alpha1::Etcd};
+use api::{labels, names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, request_error};
@@ -15,6 +15,27 @@ pub(crate) async fn list_pods(client: &Client, etcd: &Etcd) -> Result<Vec<Pod>, 
         .await
         .map_err(request_error("list the members' pods"))?;
     Ok(pods.items)
+}
+
+/// The pods of the `wanted` members by name, since a list makes the API server go through the whole namespace. They are
+/// only listed if all are to go, or if the StatefulSet has `counted` another number.
+pub(crate) async fn read_pods(
+    client: &Client,
+    etcd: &Etcd,
+    wanted: u32,
+    counted: i32,
+) -> Result<Vec<Pod>, RequestError> {
+    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let mut pods = Vec::new();
+    for ordinal in 0..wanted {
+        let pod = api.get_opt(&names::pod(&etcd.name_any(), ordinal)).await;
+        pods.extend(pod.map_err(request_error("read a member's pod"))?);
+    }
+    if wanted > 0 && usize::try_from(counted) == Ok(pods.len()) {
+        Ok(pods)
+    } else {
+        list_pods(client, etcd).await
+    }
 }
 
 pub(crate) fn pod_condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {

@@ -1,6 +1,6 @@
 //! What the status says about members that don't serve.
 
-use k8s_openapi::api::core::v1::{Event, Pod};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 
 use super::{rollouts::cluster, *};
 
@@ -84,9 +84,11 @@ async fn faults_in_the_status_of_a_pod_are_named() {
 #[tokio::test]
 async fn faults_that_only_events_show_are_named() {
     let claim = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]});
+    let scratch = json!({"volumes": [{"name": "temp", "ephemeral": {}}]});
     let refusal = "Create Pod main-2 in StatefulSet main failed error: why";
     for (spec, reason, message, code) in [
         (None, "FailedCreate", refusal, "PodNotCreated"),
+        (Some(scratch), "FailedBinding", "why", "VolumeNotBound"),
         (Some(claim), "ProvisioningFailed", "why", "VolumeNotBound"),
         (
             Some(json!({"nodeName": "a"})),
@@ -132,5 +134,22 @@ async fn what_a_steward_reports_comes_and_goes_also_while_suspended() {
                 (state, errors)
             );
         }
+    }
+}
+
+/// When a zone fails, all Etcds are in this state at once.
+#[tokio::test]
+async fn nothing_is_listed_for_a_pod_that_only_lacks_a_node() {
+    let unscheduled = json!({"type": "PodScheduled", "status": "False", "message": "no node"});
+    let server = with_pod(&json!({"phase": "Pending", "conditions": [unscheduled]})).await;
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]);
+    server.patch::<Pod>("main-2", &json!({"spec": {"volumes": volumes}}));
+    server.put::<PersistentVolumeClaim>(
+        json!({"metadata": {"name": "c", "namespace": "ns"}, "status": {"phase": "Bound"}}),
+    );
+    assert_reported(&server, "Unschedulable", "no node").await;
+    for request in server.requests().iter().filter(|request| request.method == "GET") {
+        let path = &request.path;
+        assert!(!path.ends_with("/pods") && !path.ends_with("/events"), "{path}");
     }
 }
