@@ -22,6 +22,8 @@ const AFTER_QUORUM: [&str; 6] = [
     ready::NO_ENDPOINTS,
     shared::UNDECODABLE,
 ];
+/// Ends the message while another reason takes the place of `QuorumLost`. The status is all that the custodian remembers.
+const HAD_QUORUM: &str = "; the cluster had a quorum before";
 /// Reasons of members that can't vote again, because their data is gone.
 const DATA_GONE: [&str; 5] = [
     member_condition::NEWER_DATABASE,
@@ -65,7 +67,13 @@ pub(crate) fn assess(
         not_serving(cluster, members)
     );
     if members.iter().filter(|member| may_serve(member)).count() < quorum {
-        condition(False, why_no_quorum(cluster, members, previous), message)
+        let reason = why_no_quorum(cluster, members, previous);
+        let hides_loss = had_quorum(previous) && !matches!(reason, ready::QUORUM_LOST | ready::STOPPING);
+        condition(
+            False,
+            reason,
+            if hides_loss { message + HAD_QUORUM } else { message },
+        )
     } else if !has_endpoint {
         let message = format!("no pod is ready, so the client Service leads to no member; {message}");
         condition(False, ready::NO_ENDPOINTS, message)
@@ -119,10 +127,12 @@ fn why_no_quorum<'a>(
     if is_stopping(cluster) {
         return ready::STOPPING;
     }
-    if members
+    let voters = voters(cluster, members);
+    let without_data = members
         .iter()
-        .any(|member| DATA_GONE.contains(&member.reason.as_str()))
-    {
+        .filter(|member| !member.joins_as_learner() && DATA_GONE.contains(&member.reason.as_str()))
+        .count();
+    if without_data > voters.saturating_sub(majority(voters)) {
         return ready::QUORUM_LOST;
     }
     // With this alarm, all members fail their probes, although they vote.
@@ -133,12 +143,21 @@ fn why_no_quorum<'a>(
     {
         return no_alarms::CORRUPT;
     }
-    let had_quorum = previous.is_none_or(|previous| AFTER_QUORUM.contains(&previous.reason.as_str()));
     match cluster.member_fault() {
-        Some(fault) if !had_quorum || CORRECTABLE.contains(&fault.code.as_str()) => &fault.code,
-        _ if had_quorum => ready::QUORUM_LOST,
+        Some(fault) if !had_quorum(previous) || CORRECTABLE.contains(&fault.code.as_str()) => &fault.code,
+        // After a correction, members without a fault are starting.
+        fault if fault.is_some() || previous.is_none_or(follows_quorum) => ready::QUORUM_LOST,
         _ => cluster
             .reconcile_error()
             .map_or(ready::STARTING, |error| &error.code),
     }
+}
+
+fn follows_quorum(previous: &Condition) -> bool {
+    AFTER_QUORUM.contains(&previous.reason.as_str())
+}
+
+/// Whether a majority has served since the cluster was created or woke up.
+fn had_quorum(previous: Option<&Condition>) -> bool {
+    previous.is_none_or(|previous| follows_quorum(previous) || previous.message.ends_with(HAD_QUORUM))
 }

@@ -39,6 +39,47 @@ fn only_a_cluster_that_had_a_quorum_and_lacks_voters_has_lost_it() {
     }
 }
 
+/// Members that don't serve for these reasons, and the fault that the etcd-controller has found.
+fn without_quorum(reasons: [&str; 3], fault: Option<&str>) -> TestCluster {
+    let mut cluster = TestCluster::new(3);
+    for (ordinal, reason) in reasons.into_iter().enumerate() {
+        let not_ready = json!([{"type": "Ready", "status": "False", "reason": reason}]);
+        cluster = cluster.set(ordinal, "/etcdMember/status/conditions", not_ready);
+    }
+    cluster.etcd_status["lastErrors"] = fault
+        .iter()
+        .map(|code| json!({"code": code, "description": ""}))
+        .collect();
+    cluster
+}
+
+#[test]
+fn empty_volumes_cost_the_quorum_only_if_no_majority_is_left() {
+    for (second, expected) in [
+        ("NotServing", "ImageNotPulled"),
+        ("PeersUnreachable", "QuorumLost"),
+    ] {
+        let cluster = without_quorum(["PeersUnreachable", second, "NotServing"], Some("ImageNotPulled"));
+        assert_condition(&cluster.status(), ready::TYPE, ("False", expected));
+    }
+}
+
+#[test]
+fn a_lost_quorum_is_named_again_after_a_passing_fault() {
+    let mut status = TestCluster::new(3).status();
+    for (fault, expected) in [
+        (Some("NodeNotReady"), "QuorumLost"),
+        (Some("ContainerFailing"), "ContainerFailing"),
+        (None, "Starting"),
+        (Some("NodeNotReady"), "QuorumLost"),
+    ] {
+        status = without_quorum(["NoLeader"; 3], fault)
+            .report(&status, now())
+            .status;
+        assert_condition(&status, ready::TYPE, ("False", expected));
+    }
+}
+
 #[test]
 fn ready_agrees_with_what_clients_see() {
     let with_pod = |containers: &str, pod: &str, etcd: bool| {
