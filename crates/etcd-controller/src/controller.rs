@@ -16,11 +16,11 @@ use crate::{
     config::Config,
     context::StepContext,
     deletion::{ensure_finalizer, finalize},
-    diagnose::diagnose,
+    diagnose::{Diagnosis, diagnose},
     error::ReconcileError,
     observe::{caches::Caches, dereference::dereference, pod_defaults::pod_defaults},
     operation::{
-        clear_operation_annotation, is_suspended, may_reconcile_spec, observed_generation,
+        clear_operation_annotation, is_observed, is_suspended, may_reconcile_spec, observed_generation,
         requested_operation,
     },
     ownership::has_finalizer,
@@ -35,7 +35,7 @@ use crate::{
         write_status,
     },
     requeue::{no_later_than, requeue_after},
-    rollout::{Rollout, Rollouts, may_roll_out},
+    rollout::{Rollout, Rollouts, may_roll_out, stage},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
     validate::validate,
 };
@@ -96,7 +96,7 @@ impl EtcdController {
                 )
             }
         };
-        let diagnosis = diagnose(ctx, etcd).await?;
+        let diagnosis = self.diagnosis(etcd, !is_observed(etcd)).await?;
         report(
             ctx,
             &self.config,
@@ -151,7 +151,7 @@ impl EtcdController {
         if let Some((code, description)) = outcome.error() {
             report_error(&self.context, etcd, code, description).await;
         }
-        let diagnosis = diagnose(ctx, etcd).await?;
+        let diagnosis = self.diagnosis(etcd, false).await?;
         if observed_generation(etcd).is_some() || can_renew || outcome != ReconcileOutcome::Skipped {
             write_status(ctx, &self.config, etcd, &outcome, &diagnosis, tls.condition()).await?;
         }
@@ -159,6 +159,14 @@ impl EtcdController {
         let has_tls_fault = can_renew && tls.has_fault();
         let delay = requeue_after(etcd, &Progress::Done, has_tls_fault, next_step?);
         no_later_than(Ok(delay), diagnosis.recheck_after)
+    }
+
+    /// The faults of the members, and what else keeps the operation from having succeeded.
+    async fn diagnosis(&self, etcd: &Etcd, has_new_spec: bool) -> Result<Diagnosis, ReconcileError> {
+        let mut diagnosis = diagnose(self.step_context(), etcd).await?;
+        let of_rollout = || stage::description(etcd, &self.caches.stateful_set(etcd)?, has_new_spec);
+        diagnosis.delay = diagnosis.delay.or_else(of_rollout);
+        Ok(diagnosis)
     }
 
     /// Takes the objects of the cluster one step towards the spec.

@@ -12,6 +12,7 @@ pub(crate) mod obstacle;
 mod offline_resize;
 mod preflight;
 mod quota;
+pub(crate) mod stage;
 mod successor;
 
 use std::{
@@ -35,7 +36,7 @@ use tracing::info;
 
 use self::{
     decision::{RolloutStep, next_step},
-    limit::{Cause, RolloutLimit},
+    limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, add_answers, may_restart, observe},
     obstacle::{Obstacle, Obstacles},
@@ -51,7 +52,7 @@ use crate::{
         pods::{is_ready, list_pods, runs_steward, waiting_reason},
     },
     operation::{is_observed, is_suspended},
-    pending_update::{Due, due, has_outdated_pods, is_marked},
+    pending_update::{Due, due, has_outdated_pods},
     plan::version::can_run_template,
     progress::{Blockage, Progress},
 };
@@ -182,6 +183,13 @@ async fn take_step(
     etcd: &Etcd,
     replaces_serving: bool,
 ) -> Result<Attempt, ReconcileError> {
+    if ctx
+        .caches
+        .stateful_set(etcd)
+        .is_some_and(|set| stage::is_queued(limit, etcd, &set))
+    {
+        return Ok(Attempt::Continue(Some(OTHER_ROLLOUTS_INTERVAL)));
+    }
     let Some(Observed { set, pods }) = observe_rollout(ctx, etcd).await? else {
         pause_rollout(ctx.caches, limit, etcd);
         if !is_observed(etcd) && ctx.caches.formed_members(etcd).len() == 1 {
@@ -321,14 +329,9 @@ fn permission(
         Due::At(time) => return Ok(Permission::Later(Some(backoff::until(time)))),
         Due::OnRequest => return Ok(Permission::Later(None)),
     }
-    let cause = if is_marked(set) {
-        Cause::DruidUpdate
-    } else {
-        Cause::Request
-    };
     let is_under_way = members.iter().any(|member| !member.is_outdated);
     let uid = etcd.uid().unwrap_or_default();
-    if limit.start(&uid, cause, is_under_way) {
+    if limit.start(&uid, stage::cause(set), is_under_way) {
         return Ok(Permission::Now);
     }
     info!("a rollout waits for those of other clusters");

@@ -13,6 +13,7 @@ mod mounts;
 mod platforms;
 mod preflight;
 mod release;
+mod rollout_stages;
 mod rollouts;
 mod scaling;
 mod take_back;

@@ -283,7 +283,13 @@ fn state_of_members<'a>(
         is_observed(etcd) && previous.is_some_and(|last| last.state == LastOperationState::Processing);
     let was_of_members = *outcome == ReconcileOutcome::Skipped && (kept.is_some() || was_delayed);
     match &diagnosis.delay {
-        Some(delay) if was_of_members || *outcome == ReconcileOutcome::Succeeded => {
+        Some(delay)
+            if was_of_members
+                || matches!(
+                    outcome,
+                    ReconcileOutcome::Succeeded | ReconcileOutcome::RolloutResumed
+                ) =>
+        {
             Some((LastOperationState::Processing, delay))
         }
         _ => was_of_members.then_some((LastOperationState::Succeeded, "no member has a fault")),

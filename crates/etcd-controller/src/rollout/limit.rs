@@ -1,7 +1,10 @@
 //! Limits how many clusters have their pods replaced at the same time. If a new version of Druid or a common change of
 //! many Etcds breaks clusters, it stops after so many of them.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
 use crate::per_etcd::PerEtcd;
 
@@ -43,17 +46,32 @@ impl RolloutLimit {
     /// of Druid needs a place all the same, because each drained node gives new pods to clusters that wait for their window.
     pub(crate) fn start(&self, uid: &str, cause: Cause, is_under_way: bool) -> bool {
         let mut rollouts = self.rollouts.lock();
-        let others = rollouts.iter().filter(|(other, rollout)| {
-            let is_stale = rollout.cause == Cause::Request && rollout.last_step.elapsed() >= STALE_AFTER;
-            *other != uid && !is_stale
-        });
-        let continues = is_under_way && cause == Cause::Request;
-        if !continues && !rollouts.contains_key(uid) && others.count() >= self.limit {
+        if !self.admits(&rollouts, uid, cause, is_under_way) {
             return false;
         }
         let last_step = Instant::now();
         rollouts.insert(uid.to_owned(), Rollout { cause, last_step });
         true
+    }
+
+    /// What [`start`](Self::start) would answer, without taking a place.
+    pub(super) fn may_start(&self, uid: &str, cause: Cause, is_under_way: bool) -> bool {
+        self.admits(&self.rollouts.lock(), uid, cause, is_under_way)
+    }
+
+    fn admits(
+        &self,
+        rollouts: &HashMap<String, Rollout>,
+        uid: &str,
+        cause: Cause,
+        is_under_way: bool,
+    ) -> bool {
+        let others = rollouts.iter().filter(|(other, rollout)| {
+            let is_stale = rollout.cause == Cause::Request && rollout.last_step.elapsed() >= STALE_AFTER;
+            *other != uid && !is_stale
+        });
+        let continues = is_under_way && cause == Cause::Request;
+        continues || rollouts.contains_key(uid) || others.count() < self.limit
     }
 
     /// Frees the place of a cluster whose pods are up to date and serve, or whose Etcd is deleted.

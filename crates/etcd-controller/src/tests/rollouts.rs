@@ -461,7 +461,7 @@ async fn a_pod_stays_while_its_successor_would_be_refused() {
 #[tokio::test]
 async fn a_blocked_rollout_is_reported_without_automatic_reconciles() {
     let server = cluster([("old", true), ("old", true), ("old", true)]).await;
-    for (refusal, state) in [(Some("denied"), "Error"), (None, "Succeeded")] {
+    for (refusal, state) in [(Some("denied"), "Error"), (None, "Processing")] {
         *server.refusal.lock().unwrap() = refusal;
         let manual = Config {
             auto_reconcile: false,

@@ -1,0 +1,55 @@
+//! How far a rollout is, by the cached StatefulSet alone. No request is made.
+
+use api::{labels::annotation::APPLIED_GENERATION, v1alpha1::Etcd};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt as _;
+
+use super::limit::{Cause, RolloutLimit};
+use crate::pending_update::{Due, due, has_outdated_pods, is_marked};
+
+const UPDATING: &str = "the pods are brought up to date";
+
+pub(super) fn cause(set: &StatefulSet) -> Cause {
+    if is_marked(set) {
+        Cause::DruidUpdate
+    } else {
+        Cause::Request
+    }
+}
+
+/// Whether the rollout can only wait for those of other clusters. Broken pods are replaced without a place.
+pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) -> bool {
+    let is_under_way = set
+        .status
+        .as_ref()
+        .is_some_and(|status| status.updated_replicas > Some(0));
+    has_outdated_pods(set)
+        && is_due(etcd, set)
+        && are_all_ready(set)
+        && !limit.may_start(&etcd.uid().unwrap_or_default(), cause(set), is_under_way)
+}
+
+/// The description of the last operation, from a new template until the last new pod is ready. `has_new_spec` says that
+/// this reconcile has applied a new spec, which the cache may not show yet.
+pub(crate) fn description(etcd: &Etcd, set: &StatefulSet, has_new_spec: bool) -> Option<String> {
+    let status = set.status.as_ref()?;
+    let last = etcd.status.as_ref()?.last_operation.as_ref()?;
+    let generation = etcd.metadata.generation?.to_string();
+    let is_stale = has_new_spec && set.annotations().get(APPLIED_GENERATION) != Some(&generation);
+    let is_unknown = status.observed_generation.is_some()
+        && (is_stale || (status.observed_generation < set.metadata.generation && is_due(etcd, set)));
+    let is_under_way = is_unknown
+        || (has_outdated_pods(set) && is_due(etcd, set))
+        || (last.description == UPDATING && !are_all_ready(set));
+    (is_under_way && etcd.spec.replicas > 0).then(|| UPDATING.to_owned())
+}
+
+fn is_due(etcd: &Etcd, set: &StatefulSet) -> bool {
+    matches!(due(etcd, set, Timestamp::now()), Ok(Due::Now))
+}
+
+fn are_all_ready(set: &StatefulSet) -> bool {
+    let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
+    ready >= set.spec.as_ref().and_then(|spec| spec.replicas)
+}
