@@ -19,6 +19,8 @@ pub const NAME: &str = "app.kubernetes.io/name";
 pub const COMPONENT: &str = "app.kubernetes.io/component";
 /// The Etcd that an EtcdMember belongs to, by name.
 pub const OWNED_BY: &str = "gardener.cloud/owned-by";
+/// On an Etcd or a task: the installation of Druid that manages it.
+pub const CLASS: &str = "druid.gardener.cloud/class";
 /// The revision of the pod template that a pod runs, set by Kubernetes.
 pub const POD_REVISION: &str = "controller-revision-hash";
 
@@ -76,6 +78,8 @@ pub mod annotation {
     pub const AUTHORITY_ROTATION: &str = "druid.gardener.cloud/ca-rotation";
     /// Present with any value: the spec isn't reconciled; status goes on and deletion isn't held up.
     pub const SUSPEND_SPEC_RECONCILE: &str = "druid.gardener.cloud/suspend-etcd-spec-reconcile";
+    /// Present with any value: the chart's admission policy lets everybody change the children.
+    pub const DISABLE_PROTECTION: &str = "druid.gardener.cloud/disable-etcd-component-protection";
     /// Present with any value: the disruption budget lets unhealthy pods be evicted always.
     pub const ALLOW_UNHEALTHY_POD_EVICTION: &str =
         "resources.druid.gardener.cloud/allow-unhealthy-pod-eviction";
@@ -174,6 +178,11 @@ pub fn of_member_pods(etcd: &str) -> BTreeMap<String, String> {
 pub fn is_member_of(member: &impl Resource, namespace: &str, etcd: &str) -> bool {
     member.meta().namespace.as_deref() == Some(namespace)
         && member.labels().get(OWNED_BY).is_some_and(|owner| owner == etcd)
+}
+
+/// The value of [`CLASS`]. The default class is empty.
+pub fn class_of(object: &impl Resource) -> &str {
+    object.labels().get(CLASS).map_or("", String::as_str)
 }
 
 /// A label selector in text form, keys in ascending order: `a=1,b=2`.

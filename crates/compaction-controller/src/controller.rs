@@ -101,6 +101,11 @@ impl Reconciler for CompactionController {
     type Error = CompactionError;
     type Object = Etcd;
 
+    fn forget(&self, etcd: &Etcd) {
+        self.metrics.remove(etcd);
+        self.full_snapshots.remove(etcd);
+    }
+
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, CompactionError> {
         let store = etcd.spec.backup_store()?.map(|(_, store)| store);
         let store = store.filter(|_| etcd.metadata.deletion_timestamp.is_none());

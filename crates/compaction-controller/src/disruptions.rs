@@ -7,10 +7,10 @@ use std::{
 };
 
 use api::labels::{COMPONENT, component};
-use futures::StreamExt as _;
+use futures::{StreamExt as _, stream};
 use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use kube::{
-    Api, Client,
+    Api,
     runtime::{WatchStreamExt as _, watcher},
 };
 use operator::{
@@ -28,12 +28,15 @@ pub struct Disruptions(Arc<Mutex<VecDeque<Pod>>>);
 
 impl Disruptions {
     /// Never returns.
-    pub async fn watch(&self, client: Client) {
+    pub async fn watch(&self, apis: Vec<Api<Pod>>) {
         let of_jobs = cache::selected(&format!("{COMPONENT}={}", component::COMPACTION_JOB));
-        let mut pods = watcher(Api::<Pod>::all(client), of_jobs)
-            .default_backoff()
-            .touched_objects()
-            .boxed();
+        let watch = |api: Api<Pod>| {
+            watcher(api, of_jobs.clone())
+                .default_backoff()
+                .touched_objects()
+                .boxed()
+        };
+        let mut pods = stream::select_all(apis.into_iter().map(watch));
         while let Some(pod) = pods.next().await {
             match pod {
                 Ok(pod) if is_disrupted(&pod) => self.remember(pod),

@@ -21,7 +21,7 @@ use api::{
 };
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
 use kube::{
-    Api, ResourceExt as _,
+    ResourceExt as _,
     runtime::{Controller, PredicateConfig, WatchStreamExt as _, reflector::ObjectRef},
 };
 use operator::{
@@ -39,20 +39,19 @@ use crate::{
 
 /// Runs the controller until the process shuts down.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
-    let (client, readiness) = (context.watch_client.clone(), &context.readiness);
+    let readiness = &context.readiness;
     let (etcds, etcd_changes) = cache::watch_trimmed(
-        Api::all(client.clone()),
+        context.watched(),
         cache::everything(),
         readiness,
         cache::trim_last_applied::<Etcd>,
     );
     let (members, member_changes) =
-        cache::watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
+        cache::watch::<EtcdMember, Cache<_>>(context.watched(), cache::managed(), readiness);
     let of_snapshots = cache::managed_component(component::SNAPSHOT_LEASE);
     let (snapshot_leases, lease_changes) =
-        cache::watch::<Lease, Cache<_>>(Api::all(client.clone()), of_snapshots, readiness);
-    let (jobs, job_changes) =
-        cache::watch::<Job, Cache<_>>(Api::all(client.clone()), cache::managed(), readiness);
+        cache::watch::<Lease, Cache<_>>(context.watched(), of_snapshots, readiness);
+    let (jobs, job_changes) = cache::watch::<Job, Cache<_>>(context.watched(), cache::managed(), readiness);
 
     let etcd_changes = etcd_changes.predicate_filter(etcd_hash, PredicateConfig::default());
     let member_changes = member_changes.predicate_filter(snapshots_hash, PredicateConfig::default());
@@ -61,7 +60,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         .owns_stream(lease_changes)
         .owns_stream(job_changes);
     let certificate = names::controller_client_secret("compaction-controller");
-    let stewards = StewardClient::new(client.clone(), &context.namespace, &certificate);
+    let stewards = StewardClient::new(context.watch_client.clone(), &context.namespace, &certificate);
     let disruptions = Disruptions::default();
     let reconciler = CompactionController {
         config,
@@ -75,7 +74,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     };
     tokio::select! {
         () = reconcile::run("compaction", controller, reconciler, &context) => {}
-        () = disruptions.watch(client) => {}
+        () = disruptions.watch(context.watched()) => {}
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use k8s_openapi::api::{
     core::v1::{ObjectReference, PersistentVolumeClaim, Pod},
 };
 use kube::{
-    Api, Resource, ResourceExt as _,
+    Resource, ResourceExt as _,
     runtime::{
         Controller,
         controller::Action,
@@ -57,28 +57,19 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the custodian until the process stops.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
-    let (client, readiness) = (&context.watch_client, &context.readiness);
-    let (etcds, etcd_stream) = watch_trimmed::<Etcd, Store<_>>(
-        Api::all(client.clone()),
-        everything(),
-        readiness,
-        trim_last_applied,
-    );
-    let (members, member_stream) =
-        watch::<EtcdMember, Cache<_>>(Api::all(client.clone()), everything(), readiness);
+    let readiness = &context.readiness;
+    let (etcds, etcd_stream) =
+        watch_trimmed::<Etcd, Store<_>>(context.watched(), everything(), readiness, trim_last_applied);
+    let (members, member_stream) = watch::<EtcdMember, Cache<_>>(context.watched(), everything(), readiness);
     let pods_of_members = managed_component(component::STATEFUL_SET);
     let (pods, pod_stream) =
-        watch_trimmed::<Pod, Cache<_>>(Api::all(client.clone()), pods_of_members, readiness, trim_pod);
-    let (stateful_sets, set_stream) = watch_trimmed::<StatefulSet, Cache<_>>(
-        Api::all(client.clone()),
-        managed(),
-        readiness,
-        trim_stateful_set,
-    );
+        watch_trimmed::<Pod, Cache<_>>(context.watched(), pods_of_members, readiness, trim_pod);
+    let (stateful_sets, set_stream) =
+        watch_trimmed::<StatefulSet, Cache<_>>(context.watched(), managed(), readiness, trim_stateful_set);
     let leases_of_members = managed_component(component::MEMBER_LEASE);
     let heartbeats = Arc::new(Heartbeats::new(Timestamp::now()));
     let (leases, lease_stream) =
-        watch_changes::<Lease, Cache<_>, _>(Api::all(client.clone()), leases_of_members, readiness, {
+        watch_changes::<Lease, Cache<_>, _>(context.watched(), leases_of_members, readiness, {
             let (heartbeats, etcds) = (Arc::clone(&heartbeats), etcds.clone());
             move |lease| {
                 // The stream lacks those of members that are ready.
@@ -89,12 +80,11 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
             }
         });
     let (claims, claim_stream) =
-        watch::<PersistentVolumeClaim, Cache<_>>(Api::all(client.clone()), managed(), readiness);
+        watch::<PersistentVolumeClaim, Cache<_>>(context.watched(), managed(), readiness);
 
-    context
-        .metrics
-        .registry
-        .register(|registry| registry.register_collector(Box::new(StatusCollector(etcds.clone()))));
+    context.metrics.registry.register(|registry| {
+        registry.register_collector(Box::new(StatusCollector(etcds.clone(), context.scope.clone())))
+    });
     let lease_stream = observed_by(Arc::clone(&heartbeats), lease_stream, leases.clone());
     let controller = Controller::for_stream(etcd_stream, etcds.clone())
         .watches_stream(member_stream, |member| etcd_of(&member, labels::OWNED_BY))
@@ -239,6 +229,10 @@ impl Reconciler for Custodian {
         Ok(valid_until.map_or_else(Action::await_change, |time| {
             Action::requeue(backoff::until(time).saturating_add(EXPIRY_DELAY))
         }))
+    }
+
+    fn forget(&self, etcd: &Etcd) {
+        self.last_reports().remove(&etcd.uid().unwrap_or_default());
     }
 
     fn unknown_if_undecodable(_: &[Condition]) -> &'static [&'static str] {

@@ -6,7 +6,7 @@ use api::{
     v1alpha1::{ConditionStatus, Etcd, EtcdStatus, find_condition},
 };
 use kube::{ResourceExt as _, runtime::reflector::Store};
-use operator::reconcile::Guarded;
+use operator::{reconcile::Guarded, scope::Scope};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric as _},
@@ -52,13 +52,13 @@ struct Labels {
     etcd: String,
 }
 
-/// Collects [`GAUGES`] from the cache of Etcds.
+/// Collects [`GAUGES`] from the cached Etcds that this installation manages.
 #[derive(Debug)]
-pub struct StatusCollector(pub Store<Guarded<Etcd>>);
+pub struct StatusCollector(pub Store<Guarded<Etcd>>, pub Scope);
 
 impl Collector for StatusCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let etcds = self.0.state();
+        let etcds = self.0.state_filter(|etcd| self.1.contains(etcd));
         for EtcdGauge { name, help, value } in GAUGES {
             let mut gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for etcd in etcds.iter().filter_map(|guard| guard.0.as_ref().ok()) {
@@ -105,7 +105,9 @@ mod tests {
         };
         let (store, mut writer) = reflector::store();
         let metrics = Registry::default();
-        metrics.register(|registry| registry.register_collector(Box::new(StatusCollector(store))));
+        metrics.register(|registry| {
+            registry.register_collector(Box::new(StatusCollector(store, Scope::default())))
+        });
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("a", "True")));
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("b", "Unknown")));
         let text = metrics.encode().unwrap();

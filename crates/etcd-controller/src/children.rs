@@ -1,6 +1,7 @@
 //! Writes single objects of a cluster, for all steps. An object that belongs to somebody else is never applied.
 
 pub(crate) mod claims;
+pub(crate) mod held_secrets;
 pub(crate) mod members;
 pub(crate) mod mounts;
 

@@ -14,6 +14,8 @@ pub struct Config {
     pub auto_reconcile: bool,
     /// How many clusters may have their pods replaced at the same time. Broken pods don't count.
     pub max_concurrent_rollouts: usize,
+    /// Puts a finalizer on the Secrets that Etcds name.
+    pub protect_secrets: bool,
 }
 
 impl Default for Config {
@@ -22,6 +24,7 @@ impl Default for Config {
             images: Images::default(),
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
+            protect_secrets: false,
         }
     }
 }

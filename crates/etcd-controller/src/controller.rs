@@ -12,6 +12,7 @@ use steward_client::StewardCalls;
 use crate::{
     apply::{apply, recovery::pass_on_recovery},
     build::build,
+    children::held_secrets::hold_secrets,
     cluster::ValidatedCluster,
     config::Config,
     context::StepContext,
@@ -77,6 +78,16 @@ impl Reconciler for EtcdController {
             self.reconcile_without_spec(etcd, &mut tls).await
         };
         no_later_than(delay, tls.reread_after()).map(Action::requeue)
+    }
+
+    fn forget(&self, etcd: &Etcd) {
+        let uid = etcd.uid().unwrap_or_default();
+        self.forget_secrets(etcd);
+        self.metrics.forget(etcd);
+        self.snapshot_attempts.forget(&uid);
+        self.raft_snapshots.forget(&uid);
+        self.membership.forget(&uid);
+        self.rollouts.forget(&uid);
     }
 }
 
@@ -195,6 +206,13 @@ impl EtcdController {
         tls: &mut TlsStep<'_>,
     ) -> Result<ValidatedCluster, ReconcileError> {
         let referenced = dereference(&self.context.client, &self.caches, etcd).await?;
+        hold_secrets(
+            self.step_context(),
+            etcd,
+            &referenced,
+            self.config.protect_secrets,
+        )
+        .await?;
         let referenced = tls.issue(referenced).await?;
         let cluster = validate(etcd, &referenced, &self.config.images);
         tls.assess(&referenced, cluster.as_ref().ok().map(|cluster| &cluster.tls));
@@ -208,13 +226,7 @@ impl EtcdController {
         if !has_finalizer(etcd) {
             return Ok(Action::await_change());
         }
-        let uid = etcd.uid().unwrap_or_default();
-        self.forget_secrets(etcd);
-        self.metrics.forget(etcd);
-        self.snapshot_attempts.forget(&uid);
-        self.raft_snapshots.forget(&uid);
-        self.membership.forget(&uid);
-        self.rollouts.forget(&uid);
+        self.forget(etcd);
         finalize(self.step_context(), &self.config, etcd).await
     }
 

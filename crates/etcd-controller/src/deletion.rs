@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
-    children::claims::delete_all_claims,
+    children::{claims::delete_all_claims, held_secrets::release_secrets},
     config::Config,
     context::StepContext,
     diagnose::{Diagnosis, diagnose},
@@ -52,7 +52,7 @@ pub(crate) async fn finalize(
 
     let set = ctx.caches.stateful_sets.get(&namespace, &name);
     if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
-        release(ctx.client(), etcd).await?;
+        release(ctx, etcd).await?;
         info!("deleted; its children stay");
         return Ok(Action::await_change());
     }
@@ -87,7 +87,7 @@ pub(crate) async fn finalize(
     if etcd.spec.deletes_claims_when_deleted() {
         delete_all_claims(ctx.client(), etcd).await?;
     }
-    release(ctx.client(), etcd).await?;
+    release(ctx, etcd).await?;
     info!("deleted; backups stay");
     Ok(Action::await_change())
 }
@@ -114,8 +114,9 @@ async fn report_deletion(ctx: StepContext<'_>, config: &Config, etcd: &Etcd, dia
     }
 }
 
-async fn release(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
-    let removed = finalizers::remove(client, etcd, finalizer::DRUID).await;
+async fn release(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    release_secrets(ctx, etcd).await?;
+    let removed = finalizers::remove(ctx.client(), etcd, finalizer::DRUID).await;
     removed.map(drop).map_err(request_error("remove the finalizer"))
 }
 

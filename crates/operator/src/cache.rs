@@ -2,24 +2,27 @@
 //! changes trigger reconciles. An object that can't be decoded is cached as such, so that it doesn't break
 //! the watch.
 
+mod listing;
 mod storage;
 
-use std::{collections::HashSet, mem, sync::Arc};
+use std::sync::Arc;
 
 use api::{
     labels::{self, COMPONENT, MANAGED_BY, MANAGED_BY_VALUE, PART_OF},
     member_record,
-    v1alpha1::EtcdMember,
+    v1alpha1::{Etcd, EtcdMember},
 };
 use futures::{Stream, StreamExt as _, stream};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Resource, ResourceExt as _,
-    runtime::{WatchStreamExt as _, reflector::ObjectRef, watcher},
+    core::PartialObjectMeta,
+    runtime::{WatchStreamExt as _, watcher},
 };
 use service::health::Readiness;
 use tracing::warn;
 
+use self::listing::{Listing, News};
 pub use self::storage::{Cache, Cacheable, Storage, Writer};
 use crate::reconcile::Guarded;
 
@@ -57,33 +60,33 @@ impl<K, S> Objects<K> for S where S: Stream<Item = Result<Guarded<K>, watcher::E
 /// Starts a watch. The store fills as the returned stream is polled; readiness waits for its first complete
 /// listing. A broken watch is retried with backoff; the cache keeps its objects meanwhile.
 pub fn watch<K: Cacheable, S: Storage<K>>(
-    api: Api<Guarded<K>>,
+    apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
 ) -> (S, impl Objects<K>) {
-    watch_trimmed(api, config, readiness, |_| {})
+    watch_trimmed(apis, config, readiness, |_| {})
 }
 
 /// As [`watch`], for a controller that reads only a part of each object. `trim` removes the rest before it is cached.
 pub fn watch_trimmed<K: Cacheable, S: Storage<K>>(
-    api: Api<Guarded<K>>,
+    apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
 ) -> (S, impl Objects<K>) {
-    watch_news(api, config, readiness, trim, |_, _| true)
+    watch_news(apis, config, readiness, trim, |_, _| true)
 }
 
 /// As [`watch`], but the stream contains an object only when it is new or deleted, or when the result of `matters`
 /// has changed.
 pub fn watch_changes<K: Cacheable, S: Storage<K>, M: PartialEq>(
-    api: Api<Guarded<K>>,
+    apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
 ) -> (S, impl Objects<K>) {
     watch_news(
-        api,
+        apis,
         config,
         readiness,
         |_| {},
@@ -94,12 +97,12 @@ pub fn watch_changes<K: Cacheable, S: Storage<K>, M: PartialEq>(
 /// As [`watch_changes`], for children of the objects that a controller reconciles. The stream lacks new ones, because
 /// only this controller creates them.
 pub fn watch_children<K: Cacheable, M: PartialEq>(
-    api: Api<Guarded<K>>,
+    apis: Vec<Api<Guarded<K>>>,
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
 ) -> (Cache<K>, impl Objects<K>) {
     watch_news(
-        api,
+        apis,
         managed(),
         readiness,
         |_| {},
@@ -107,28 +110,52 @@ pub fn watch_children<K: Cacheable, M: PartialEq>(
     )
 }
 
-/// The stream contains deleted objects, and those for which `is_news` returns true. It gets the cached object too.
+/// The Etcds that get another class, or are deleted.
+pub fn watch_classes(
+    apis: Vec<Api<Guarded<PartialObjectMeta<Etcd>>>>,
+) -> impl Objects<PartialObjectMeta<Etcd>> {
+    let trim =
+        |etcd: &mut PartialObjectMeta<Etcd>| (etcd.metadata.annotations, etcd.metadata.labels) = (None, None);
+    // Nobody reads this cache, so nothing waits for it.
+    let (_, changes): (Cache<_>, _) =
+        watch_news(apis, everything(), &Readiness::default(), trim, |_, _| false);
+    changes
+}
+
+/// The stream contains deleted objects, those with a new class, and those for which `is_news` returns true. It gets
+/// the cached object too.
 ///
 /// Readiness follows the event that ends the first listing and not `Store::wait_until_ready`, because that wakes only
 /// one of its waiters, and the controller waits for it too.
 fn watch_news<K: Cacheable, S: Storage<K>>(
-    api: Api<Guarded<K>>,
+    apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
     is_news: impl Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool + Send + 'static,
 ) -> (S, impl Objects<K>) {
     let kind = K::kind(&()).into_owned();
-    let condition = format!("first listing of {kind}");
-    readiness.wait_for(&condition);
-    let readiness = readiness.clone();
     let (cache, mut write) = S::with_writer();
-    let reader = cache.clone();
-    let events = watcher(api, config)
-        .default_backoff()
-        .modify(move |object| trim_guarded(object, trim));
-    let mut listing = Listing::<K>::default();
-    let news = events.flat_map(move |event| {
+    if apis.iter().any(|api| api.namespace().is_some()) {
+        // No listing will replace the whole storage, and a controller doesn't start before one has.
+        write(&watcher::Event::InitDone);
+    }
+    let mut listings: Vec<_> = apis
+        .iter()
+        .map(|api| Listing::<K>::new(api.namespace()))
+        .collect();
+    for listing in &listings {
+        readiness.wait_for(listing.condition());
+    }
+    let (reader, readiness) = (cache.clone(), readiness.clone());
+    let watches = apis.into_iter().enumerate().map(move |(index, api)| {
+        watcher(api, config.clone())
+            .default_backoff()
+            .modify(move |object| trim_guarded(object, trim))
+            .map(move |event| (index, event))
+            .boxed()
+    });
+    let news = stream::select_all(watches).flat_map(move |(index, event)| {
         let event = match event {
             Ok(event) => event,
             Err(error) => {
@@ -136,85 +163,33 @@ fn watch_news<K: Cacheable, S: Storage<K>>(
                 return stream::iter([Err(error)]).left_stream();
             }
         };
-        let old = match &event {
-            watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
-                warn_if_undecodable(&kind, object);
-                cache.lookup(&ObjectRef::from_obj(object))
-            }
-            _ => None,
-        };
-        // Objects that were deleted while nobody watched have to be read before the listing replaces them.
-        let mut news = Vec::new();
-        if matches!(event, watcher::Event::InitDone) {
-            news.extend(
-                mem::take(&mut listing.missing)
-                    .iter()
-                    .filter_map(|object| cache.lookup(object)),
-            );
+        if let watcher::Event::Apply(object) | watcher::Event::InitApply(object) = &event {
+            warn_if_undecodable(&kind, object);
         }
-        write(&event);
-        let mut listed = Vec::new();
-        match event {
-            watcher::Event::Init => {
-                listing.news.clear();
-                listing.missing = cache.references().into_iter().collect();
-            }
-            watcher::Event::InitApply(object) => {
-                let reference = ObjectRef::from_obj(&object);
-                listing.missing.remove(&reference);
-                if is_news(old.as_deref(), &object) || (old.is_none() && listing.is_repeated) {
-                    listing.news.push(reference);
-                }
-            }
-            watcher::Event::InitDone => {
-                readiness.done(&condition);
-                listing.is_repeated = true;
-                listed = mem::take(&mut listing.news);
-            }
-            watcher::Event::Apply(object) if !is_news(old.as_deref(), &object) => {}
-            watcher::Event::Apply(object) | watcher::Event::Delete(object) => news.push(Arc::new(object)),
+        let (listing, is_listed) = (&mut listings[index], matches!(event, watcher::Event::InitDone));
+        let News { listed, objects } = listing.apply(event, &cache, &mut write, |old, new| {
+            is_news(old, new) || old.is_some_and(|old| labels::class_of(old) != labels::class_of(new))
+        });
+        if is_listed {
+            readiness.done(&listing.condition());
         }
-        // One object is decoded at a time: a listing may have all objects of the cache.
         let cache = cache.clone();
         let listed = listed.into_iter().filter_map(move |object| cache.lookup(&object));
-        stream::iter(listed.chain(news).map(Arc::unwrap_or_clone))
+        stream::iter(listed.chain(objects).map(Arc::unwrap_or_clone))
             .map(Ok)
             .right_stream()
     });
     (reader, news)
 }
 
-/// For [`watch_trimmed`]: removes the copy of the manifest that `kubectl apply` keeps in an annotation.
-pub fn trim_last_applied<K: Resource>(object: &mut K) {
-    object.meta_mut().annotations.take_if(|annotations| {
-        annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-        annotations.is_empty()
-    });
-}
-
+/// The class stays whatever `trim` removes: it decides whether the object is reconciled at all.
 fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
     object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {
+        let class = object.labels().get(labels::CLASS).cloned();
         trim(object);
-    }
-}
-
-/// What is news in a listing. Reconciles read the cache, which gets the objects when the listing is complete, so the news
-/// are passed on only then.
-struct Listing<K: Cacheable> {
-    news: Vec<ObjectRef<Guarded<K>>>,
-    /// Cached objects that the listing hasn't had so far.
-    missing: HashSet<ObjectRef<Guarded<K>>>,
-    /// The watch was interrupted: an object that appears now may have changed since it was created.
-    is_repeated: bool,
-}
-
-impl<K: Cacheable> Default for Listing<K> {
-    fn default() -> Self {
-        Self {
-            news: Vec::new(),
-            missing: HashSet::new(),
-            is_repeated: false,
+        if let Some(class) = class {
+            object.labels_mut().insert(labels::CLASS.to_owned(), class);
         }
     }
 }
@@ -292,7 +267,7 @@ mod tests {
     async fn is_ready_after_the_first_listing_even_if_a_controller_waits_too() {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let readiness = Readiness::default();
-        let api = Api::all(Client::new(service, "default"));
+        let api = vec![Api::all(Client::new(service, "default"))];
         let (store, stream) = watch::<ConfigMap, Store<_>>(api, everything(), &readiness);
         assert_eq!(readiness.pending(), ["first listing of ConfigMap"]);
         poll(stream);
@@ -317,7 +292,7 @@ mod tests {
     async fn an_object_that_cannot_be_decoded_does_not_break_the_watch() {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let readiness = Readiness::default();
-        let api = Api::all(Client::new(service, "default"));
+        let api = vec![Api::all(Client::new(service, "default"))];
         let (store, stream) = watch::<ConfigMap, Cache<_>>(api, everything(), &readiness);
         poll(stream);
         let (_, send) = server.next_request().await.unwrap();
@@ -344,12 +319,12 @@ mod tests {
     async fn passes_on_only_changes_that_matter() {
         let readiness = Readiness::default();
         let (service, server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
-        let api = Api::all(Client::new(service, "default"));
+        let api = vec![Api::all(Client::new(service, "default"))];
         let (_store, stream): (Cache<_>, _) = watch_changes(api, everything(), &readiness, data);
         assert_eq!(versions(server, stream, 3).await, ["1", "3", "4"]);
 
         let (service, server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
-        let api = Api::all(Client::new(service, "default"));
+        let api = vec![Api::all(Client::new(service, "default"))];
         let (_store, stream) = watch_children(api, &readiness, data);
         assert_eq!(
             versions(server, stream, 2).await,

@@ -17,6 +17,7 @@ pub mod pod;
 pub mod reconcile;
 pub mod request;
 pub mod runtime;
+pub mod scope;
 pub mod scratch;
 pub mod store;
 

@@ -12,9 +12,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{conditions::shared::UNDECODABLE, v1alpha1::Condition};
+use api::{conditions::shared::UNDECODABLE, labels, v1alpha1::Condition};
 use async_trait::async_trait;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use kube::{
     Resource, ResourceExt as _,
     core::DeserializeGuard,
@@ -57,6 +57,15 @@ pub trait Reconciler: Send + Sync + 'static {
 
     /// Brings the cluster in line with the object. Is repeated after errors and when something has changed.
     async fn reconcile(&self, object: Arc<Self::Object>) -> Result<Action, Self::Error>;
+
+    /// The class of the installation that manages the object.
+    async fn class(&self, object: &Guarded<Self::Object>) -> Result<String, RequestError> {
+        Ok(labels::class_of(object).to_owned())
+    }
+
+    /// Is called instead of [`Reconciler::reconcile`] for an object of another installation. It may have been this one's,
+    /// and may come back: drops what is kept in memory for it.
+    fn forget(&self, _object: &Self::Object) {}
 
     /// The types of the conditions that become unknown when an object with these conditions can't be decoded.
     /// [`Reconciler::reconcile`] has to write them again. None if another controller reports it.
@@ -126,7 +135,14 @@ pub async fn run<R: Reconciler>(
     let config = controller::Config::default()
         .concurrency(context.concurrency)
         .debounce(R::SETTLE_TIME);
+    let objects = controller.store();
+    let moved = context.scope.changes().flat_map(move |namespaces| {
+        let moved =
+            objects.state_filter(|object| namespaces.contains(&object.namespace().unwrap_or_default()));
+        stream::iter(moved).map(|object| ObjectRef::from_obj(&*object))
+    });
     controller
+        .reconcile_on(moved)
         .with_config(config)
         .graceful_shutdown_on(context.shutdown.clone().cancelled_owned())
         .run(
@@ -153,6 +169,14 @@ impl<R: Reconciler> Driver<R> {
             () = self.context.shutdown.cancelled() => return Ok(Action::await_change()),
         }
         let (namespace, name) = (guard.namespace().unwrap_or_default(), guard.name_any());
+        let scope = &self.context.scope;
+        if !scope.selects(&namespace) || self.reconciler.class(&guard).await? != scope.class() {
+            if let Ok(object) = &guard.0 {
+                self.reconciler.forget(object);
+            }
+            self.failures().remove(&ObjectRef::from_obj(&*guard));
+            return Ok(Action::await_change());
+        }
         let run = format!("{:016x}", rand::random::<u64>());
         // A span's own name is called `name` in JSON.
         let span = info_span!("reconcile", controller = self.name, namespace, object = name, run);

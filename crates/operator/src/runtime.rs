@@ -6,7 +6,7 @@ use std::{fmt::Debug, future::Future, path::Path, process::ExitCode, time::Durat
 use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
 use events::Events;
-use kube::{Api, Client, client::ClientBuilder};
+use kube::{Api, Client, Resource, client::ClientBuilder, core::NamespaceResourceScope};
 use serde::{Serialize, de::DeserializeOwned};
 use service::{
     error_chain,
@@ -25,6 +25,7 @@ use crate::{
     leader::Elector,
     metrics::ControllerMetrics,
     platform::Platform,
+    scope::Scope,
 };
 
 /// Reconciles that a controller runs at the same time.
@@ -60,6 +61,7 @@ pub struct Context {
     pub concurrency: u16,
     pub feature_gates: FeatureGates,
     pub platform: Platform,
+    pub scope: Scope,
 }
 
 impl Debug for Context {
@@ -83,9 +85,15 @@ impl Context {
             concurrency: MAX_CONCURRENT_RECONCILES,
             feature_gates: FeatureGates::default(),
             platform: Platform::default(),
+            scope: Scope::default(),
             watch_client: client.clone(),
             client,
         }
+    }
+
+    /// What to watch for a kind: one API for all namespaces, or one for each that the scope lists.
+    pub fn watched<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(&self) -> Vec<Api<K>> {
+        self.scope.apis(&self.watch_client)
     }
 }
 
@@ -154,7 +162,10 @@ where
     let instance =
         std::env::var("POD_NAME").unwrap_or_else(|_| format!("{component}-{}", std::process::id()));
     let namespace = own_namespace(&clients.unfenced);
+    let readiness = Readiness::default();
     let context = Context {
+        scope: Scope::start(config.scope, &clients.watching, &readiness),
+        readiness,
         shutdown: signal::shutdown()?,
         watch_client: clients.watching,
         feature_gates: config.feature_gates,

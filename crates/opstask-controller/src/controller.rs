@@ -11,12 +11,17 @@ use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::controller::Action;
 use operator::{
-    Context, RequestError, apply::ApplyError, cache::Cache, children, finalizers, reconcile::Reconciler,
+    Context, RequestError,
+    apply::ApplyError,
+    cache::Cache,
+    children, finalizers,
+    reconcile::{Guarded, Reconciler},
     request_error,
 };
 use service::{Reason, Retry, backoff::until};
 
 use crate::{
+    class,
     dereference::{live_queue, live_task, task_context},
     handlers::Handlers,
     keyed_mutex::KeyedMutex,
@@ -102,12 +107,21 @@ impl Reconciler for TaskController {
         if lifecycle::state(&task).is_none() {
             return self.enqueue(task).await;
         }
+        let task = class::claim(&self.context, task).await?;
         let task = self.ensure_finalizer(task).await?;
         let task = match self.admit(task).await? {
             ControlFlow::Continue(started) => started,
             ControlFlow::Break(action) => return Ok(action),
         };
         Box::pin(self.execute(task)).await
+    }
+
+    async fn class(&self, task: &Guarded<EtcdOpsTask>) -> Result<String, RequestError> {
+        class::of_task(&self.context.client, task).await
+    }
+
+    fn forget(&self, task: &EtcdOpsTask) {
+        self.operations.stop(&task_ref(task));
     }
 
     /// The status of a task that has ended is final.

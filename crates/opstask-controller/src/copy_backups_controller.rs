@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::{
     conditions::task as condition,
-    labels::finalizer,
+    labels::{CLASS, finalizer},
     v1alpha1::{
         Condition, ConditionStatus, EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, EtcdOpsTask,
         EtcdOpsTaskConfig, EtcdOpsTaskSpec, OnFinalSnapshotTimeout, TaskState, find_condition,
@@ -28,7 +28,7 @@ use operator::{
 };
 use serde_json::json;
 
-use crate::controller::ReconcileError;
+use crate::{class, controller::ReconcileError};
 
 const STATUS_FIELDS: &[&str] = &[
     "conditions",
@@ -71,6 +71,9 @@ impl Reconciler for CopyBackupsController {
                     if let Some(outdated) = own.filter(|own| own.spec.config != ops_task(&copy).spec.config) {
                         delete(client, outdated).await?;
                         return Ok(Action::await_change());
+                    }
+                    if let Some(own) = own {
+                        class::claim(&self.context, own.clone()).await?;
                     }
                     let status = json!(status(&copy, own));
                     self.context
@@ -118,6 +121,8 @@ fn ops_task(copy: &EtcdCopyBackupsTask) -> EtcdOpsTask {
     };
     let mut task = EtcdOpsTask::new(&copy.name_any(), spec);
     task.metadata.namespace = copy.namespace();
+    let class = copy.labels().get(CLASS);
+    task.metadata.labels = class.map(|class| [(CLASS.to_owned(), class.clone())].into());
     task.owner_references_mut().extend(copy.controller_owner_ref(&()));
     task
 }

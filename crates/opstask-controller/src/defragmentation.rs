@@ -172,7 +172,7 @@ fn task(etcd: &Etcd, reason: String, min_reclaimable: u64) -> EtcdOpsTask {
 }
 
 pub(crate) fn watch(context: &Context) -> Controller<Guarded<Etcd>> {
-    let api = Api::all(context.watch_client.clone());
+    let api = context.watched();
     let (etcds, changes) = cache::watch_trimmed(api, cache::everything(), &context.readiness, trim);
     Controller::for_stream(changes, etcds)
 }

@@ -1,5 +1,6 @@
 //! The opstask-controller: carries out EtcdOpsTasks, each once, and those of one Etcd one after the other.
 
+mod class;
 mod config;
 mod controller;
 mod copy_backups_controller;
@@ -30,9 +31,11 @@ use api::{
 use futures::TryStreamExt as _;
 use k8s_openapi::api::batch::v1::Job;
 use kube::{
-    Api, Resource as _, ResourceExt as _,
+    Resource as _, ResourceExt as _,
     core::PartialObjectMeta,
-    runtime::{Controller, PredicateConfig, WatchStreamExt as _, predicates, reflector::ObjectRef},
+    runtime::{
+        Controller, Predicate as _, PredicateConfig, WatchStreamExt as _, predicates, reflector::ObjectRef,
+    },
 };
 use operator::{
     Context,
@@ -87,11 +90,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         intents: KeyedMutex::default(),
         context: context.clone(),
     };
-    let (copies, copy_changes) = cache::watch(
-        Api::all(context.watch_client.clone()),
-        cache::everything(),
-        &context.readiness,
-    );
+    let (copies, copy_changes) = cache::watch(context.watched(), cache::everything(), &context.readiness);
     let copies = Controller::for_stream(copy_changes, copies).reconcile_on(copy_triggered);
     let copy_reconciler = CopyBackupsController {
         context: context.clone(),
@@ -113,9 +112,9 @@ fn watches(
     copies: CopyTrigger,
     etcds: EtcdTrigger,
 ) -> (Cache<EtcdMember>, TaskCache, Controller<Guarded<EtcdOpsTask>>) {
-    let (client, readiness) = (&context.watch_client, &context.readiness);
+    let readiness = &context.readiness;
     let (tasks, task_changes) =
-        cache::watch::<EtcdOpsTask, TaskCache>(Api::all(client.clone()), cache::everything(), readiness);
+        cache::watch::<EtcdOpsTask, TaskCache>(context.watched(), cache::everything(), readiness);
     let task_changes = task_changes
         .inspect_ok({
             let (tasks, etcds) = (tasks.clone(), etcds.clone());
@@ -128,20 +127,23 @@ fn watches(
             }
         })
         // Only this controller writes the status, so a change of it needs no reconcile.
-        .predicate_filter(predicates::generation, PredicateConfig::default());
+        .predicate_filter(
+            predicates::generation.combine(predicates::labels),
+            PredicateConfig::default(),
+        );
     let (members, member_changes) =
-        cache::watch_trimmed(Api::all(client.clone()), cache::managed(), readiness, trim_member);
+        cache::watch_trimmed(context.watched(), cache::managed(), readiness, trim_member);
     let member_changes = member_changes
         .inspect_ok(move |member| defragmentation::trigger_owner(&etcds, member))
         .predicate_filter(member_hash, PredicateConfig::default());
     let of_tasks = cache::managed_component(component::TASK_JOB);
     let (_, job_changes) =
-        cache::watch::<PartialObjectMeta<Job>, Cache<_>>(Api::all(client.clone()), of_tasks, readiness);
+        cache::watch::<PartialObjectMeta<Job>, Cache<_>>(context.watched(), of_tasks, readiness);
     let cache = tasks.clone();
     let controller = Controller::for_stream(task_changes, tasks.store.clone())
         .watches_stream(member_changes, move |member| running_tasks(&tasks, &member))
         .owns_stream(job_changes);
-    (members, cache, controller)
+    (members, cache, class::follow_etcds(context, controller))
 }
 
 /// Keeps what tasks wait for: who owns the backups, whether members start and serve, and their sizes.

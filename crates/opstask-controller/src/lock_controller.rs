@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the process shuts down.
 pub(crate) async fn run(context: &Context) {
-    let api = Api::all(context.watch_client.clone());
+    let api = context.watched();
     let (etcds, changes) = cache::watch_trimmed(api, cache::everything(), &context.readiness, keep_lock);
     let locked =
         changes.try_filter(|etcd| ready(etcd.0.as_ref().is_ok_and(|etcd| etcd.recovery().is_some())));

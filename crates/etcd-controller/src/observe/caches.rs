@@ -13,7 +13,7 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
     rbac::v1::{Role, RoleBinding},
 };
-use kube::ResourceExt as _;
+use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
     cache::{Cache, Storage as _, decoded, members_of, record_leases_of, records_of},
     children::is_controlled_by,
@@ -25,6 +25,8 @@ use super::recent_secrets::RecentSecrets;
 /// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
 pub(crate) struct Caches {
+    /// Those of other installations too.
+    pub(crate) etcds: Store<Guarded<Etcd>>,
     pub(crate) service_accounts: Cache<ServiceAccount>,
     pub(crate) roles: Cache<Role>,
     pub(crate) role_bindings: Cache<RoleBinding>,

@@ -195,6 +195,33 @@ fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
     }
 }
 
+/// Names of the Secrets that the spec refers to, without those that Druid or cert-manager makes for this Etcd.
+pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
+    let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd);
+    let (name, peer) = (etcd.name_any(), etcd.spec.etcd.peer_url_tls.as_ref());
+    all.remove(&names::managed_tls_secret(&name));
+    if serves_managed_clients(etcd) {
+        for made in [
+            names::client_tls_secret,
+            names::issued_server_secret,
+            names::issued_client_secret,
+        ] {
+            all.remove(&made(&name));
+        }
+    }
+    if peer.is_some_and(|tls| tls.issuer_ref.is_some()) {
+        all.remove(&names::issued_peer_secret(&name));
+    }
+    // No Secret has any other name, and a request for one would fail for ever.
+    all.retain(|name| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    });
+    all
+}
+
 /// Names of the Secrets that pods mount as they are.
 fn mounted_secrets(etcd: &Etcd) -> BTreeSet<String> {
     let backup = &etcd.spec.backup;

@@ -10,7 +10,7 @@ use api::{
 };
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
-    Api, Resource as _, ResourceExt,
+    Resource as _, ResourceExt,
     runtime::{Controller, reflector::ObjectRef},
 };
 use operator::{Context, cache, reconcile::Guarded};
@@ -20,10 +20,9 @@ use super::{caches::Caches, member_objects::configuration_refusal, recent_secret
 /// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
 /// child changes.
 pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) {
-    let client = &context.watch_client;
     let readiness = &context.readiness;
     let (etcds, changed) = cache::watch_changes(
-        Api::all(client.clone()),
+        context.watched(),
         cache::everything(),
         readiness,
         watched_part_of_etcd,
@@ -31,12 +30,13 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
     let mut controller = Controller::for_stream(changed, etcds);
     macro_rules! owned {
         ($watched_part:expr) => {{
-            let (store, changed) = cache::watch_children(Api::all(client.clone()), readiness, $watched_part);
+            let (store, changed) = cache::watch_children(context.watched(), readiness, $watched_part);
             controller = controller.owns_stream(changed);
             store
         }};
     }
     let caches = Caches {
+        etcds: controller.store(),
         service_accounts: owned!(ResourceExt::resource_version),
         roles: owned!(ResourceExt::resource_version),
         role_bindings: owned!(ResourceExt::resource_version),
@@ -48,7 +48,7 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
         leases: owned!(watched_part_of_lease),
         members: {
             let (store, changed) =
-                cache::watch_children(Api::all(client.clone()), readiness, watched_part_of_member);
+                cache::watch_children(context.watched(), readiness, watched_part_of_member);
             // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
             controller = controller.watches_stream(changed, |member| {
                 let etcd = member.labels().get(labels::OWNED_BY)?;

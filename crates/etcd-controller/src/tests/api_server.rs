@@ -93,6 +93,7 @@ impl Server {
 
     pub(super) fn caches(&self) -> Caches {
         Caches {
+            etcds: kube::runtime::reflector::store().0,
             service_accounts: self.cache(),
             roles: self.cache(),
             role_bindings: self.cache(),

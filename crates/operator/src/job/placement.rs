@@ -99,10 +99,14 @@ pub async fn place_at_local_store(
         return Ok(());
     };
     let found = Api::<Node>::all(client.clone()).get_metadata_opt(&node).await;
-    if found
-        .map_err(request_error(format!("read node {node}")))?
-        .is_some()
-    {
+    let may_exist = match found {
+        // An installation that has only Roles can't read nodes.
+        Err(kube::Error::Api(status)) if status.code == 403 => true,
+        found => found
+            .map_err(request_error(format!("read node {node}")))?
+            .is_some(),
+    };
+    if may_exist {
         pod.affinity = Some(only_node(node));
         // The node may be reserved for members.
         let tolerations = pod.tolerations.get_or_insert_default();

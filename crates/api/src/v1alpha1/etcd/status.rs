@@ -114,6 +114,10 @@ pub struct EtcdStatus {
     /// The last defragmentation by schedule or by size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation: Option<AutomaticDefragmentation>,
+    /// The Secrets that have Druid's finalizer because this Etcd names them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 253)))]
+    pub protected_secrets: Vec<String>,
     /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]

@@ -81,8 +81,11 @@ async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volum
         return Ok(Volume::Usable);
     };
     let volumes = Api::<PersistentVolume>::all(client.clone());
-    let found = volumes.get_opt(&volume).await;
-    let found = found.map_err(request_error(format!("read PersistentVolume {volume}")))?;
+    let found = match volumes.get_opt(&volume).await {
+        // An installation that has only Roles can't find out.
+        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(Volume::Usable),
+        found => found.map_err(request_error(format!("read PersistentVolume {volume}")))?,
+    };
     Ok(match found {
         Some(found) if !has_node(client, &found).await? => {
             Volume::Lost(format!("no node exists that can mount PersistentVolume {volume}"))

@@ -8,9 +8,9 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
     Api, ResourceExt as _,
-    runtime::{WatchStreamExt as _, watcher},
+    runtime::{WatchStreamExt as _, reflector::ObjectRef, watcher},
 };
-use operator::{Context, reconcile::Guarded};
+use operator::{Context, reconcile::Guarded, scope::Scope};
 use service::error_chain;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -68,7 +68,7 @@ impl CaReplacement {
         // Before the first listing, the caches lack members.
         let may_continue = may_continue && self.context.readiness.pending().is_empty();
         let missing = |cas: &CaSet| {
-            let mut missing = missing(&self.caches, cas, Timestamp::now());
+            let mut missing = missing(&self.caches, &self.context.scope, cas, Timestamp::now());
             if missing.is_empty() && !may_continue {
                 missing.push("the controllers".to_owned());
             }
@@ -94,7 +94,9 @@ impl CaReplacement {
         let cas = self.druid_ca.cas();
         loop {
             sleep(MIN_STEP).await;
-            if cas.step().is_some() && missing(&self.caches, &cas, Timestamp::now()) != waits_for {
+            if cas.step().is_some()
+                && missing(&self.caches, &self.context.scope, &cas, Timestamp::now()) != waits_for
+            {
                 return;
             }
         }
@@ -102,7 +104,7 @@ impl CaReplacement {
 }
 
 /// The stewards that haven't loaded the current CAs. A steward that has never reported loads them when it starts.
-fn missing(caches: &Caches, cas: &CaSet, now: Timestamp) -> Vec<String> {
+fn missing(caches: &Caches, scope: &Scope, cas: &CaSet, now: Timestamp) -> Vec<String> {
     let hash = certificates_hash([cas.trusted()]);
     let missing = caches.all_members().filter(|member| {
         let has_loaded = match &member.0 {
@@ -112,13 +114,21 @@ fn missing(caches: &Caches, cas: &CaSet, now: Timestamp) -> Vec<String> {
                 .is_none_or(|status| status.observed_steward_tls_hash.as_ref() == Some(&hash)),
             Err(_) => false,
         };
-        !has_loaded && may_run(caches, member, now)
+        !has_loaded && !is_foreign(caches, scope, member) && may_run(caches, member, now)
     });
     let mut names: Vec<_> = missing
         .map(|member| format!("{}/{}", member.namespace().unwrap_or_default(), member.name_any()))
         .collect();
     names.sort();
     names
+}
+
+/// Whether another installation manages the member, which then has the CAs of that one.
+fn is_foreign(caches: &Caches, scope: &Scope, member: &Guarded<EtcdMember>) -> bool {
+    let namespace = member.namespace().unwrap_or_default();
+    let etcd = member.labels().get(OWNED_BY);
+    let etcd = etcd.and_then(|etcd| caches.etcds.get(&ObjectRef::new(etcd).within(&namespace)));
+    etcd.is_some_and(|etcd| !scope.contains(&*etcd))
 }
 
 fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> bool {
