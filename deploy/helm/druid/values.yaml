@@ -24,6 +24,27 @@ platform: {}
   # noProxy: []
   # clusterDomain: cluster.local
 
+# The Etcds that this release manages. See docs/usage/scope.md.
+scope:
+  # The value of their label druid.gardener.cloud/class. Empty: those without it.
+  class: ""
+  # Only in these namespaces. The controllers then have no ClusterRoles.
+  namespaces: []
+  # Or only in the namespaces with these labels.
+  namespaceSelector: {}
+
+# See docs/usage/protection.md.
+protection:
+  # Refuse changes to the children of Etcds.
+  children: false
+  # Who may change them all the same. Example: [system:serviceaccount:velero:velero]
+  exemptServiceAccounts: []
+  # Put a finalizer on the Secrets that Etcds name.
+  secrets: false
+
+# Add Druid's resources to the ClusterRoles view, edit and admin. Default: true, unless scope.namespaces is set.
+# aggregateRoles: true
+
 # Update the CRDs with a Job if the cluster has other ones than this chart. Switch it off if you apply them yourself.
 upgradeCRDs: true
 
@@ -51,8 +72,8 @@ controllers:
     config: {}
     resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 1, memory: 256Mi}}
 
-# Refuse to install a controller that another release has: both would manage the same Etcds. For this, helm needs the right
-# to list ClusterRoles.
+# Refuse to install a controller that another release has for the same Etcds. For this, helm needs the right to list
+# ClusterRoles and Roles.
 checkOtherReleases: true
 
 # The following values apply to all controllers.

@@ -28,6 +28,9 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 {{- $config := deepCopy .controller.config }}
 {{- $images := dict "steward" (include "druid.steward" .root) }}
 {{- if eq .name "etcd-controller" }}
+{{- if (.root.Values.protection).secrets }}
+{{- $config = merge $config (dict "protectSecrets" true) }}
+{{- end }}
 {{- $images = merge $images (dict "etcd" .root.Values.etcd.image "pullSecrets" .root.Values.image.pullSecrets) }}
 {{- end }}
 {{- if eq .name "opstask-controller" }}
@@ -46,6 +49,9 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
   "server" (dict "bindAddress" "0.0.0.0" "port" 8080)
   "telemetry" $telemetry
   "controller" $config) }}
+{{- with include "druid.scope" .root }}
+scope: {{ . }}
+{{- end }}
 {{- with .root.Values.platform }}
 platform: {{- toYaml . | nindent 2 }}
 {{- end }}

@@ -3,26 +3,16 @@ Templates for the files in rbac/. Each of those files has the permissions of one
 use. Controllers read the Secrets of users by name, and never list them.
 */}}
 
-{{/* ClusterRoles have no namespace: the release's name keeps those of two releases apart. */}}
+{{/* ClusterRoles have no namespace: the release's name keeps those of two releases apart, and with a scope its namespace. */}}
 {{- define "druid.clusterRole" -}}
 {{- $release := .root.Release.Name }}
 {{- if not (contains .root.Chart.Name $release) }}
 {{- $release = printf "%s-%s" $release .root.Chart.Name }}
 {{- end }}
+{{- if include "druid.scope" .root }}
+{{- $release = printf "%s-%s" .root.Release.Namespace $release }}
+{{- end }}
 {{- printf "%s-%s" $release .name }}
-{{- end }}
-
-{{/* Fails if another release has this controller: both would manage all Etcds. `helm template` can't find that out. */}}
-{{- define "druid.refuseSecond" -}}
-{{- if .root.Values.checkOtherReleases }}
-{{- range (lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "").items }}
-{{- $labels := .metadata.labels | default dict }}
-{{- $release := get $labels "app.kubernetes.io/instance" }}
-{{- if and (hasPrefix (printf "%s-" $.root.Chart.Name) (get $labels "helm.sh/chart")) (eq (get $labels "app.kubernetes.io/name") $.name) (ne $release $.root.Release.Name) }}
-{{- fail (printf "release %s has the %s already, which manages the Etcds of all namespaces: set controllers.%s.enabled=false in one of the two. If that release is gone, delete what is left of it: kubectl delete clusterrole,clusterrolebinding -l app.kubernetes.io/instance=%s" $release $.name $.name $release) }}
-{{- end }}
-{{- end }}
-{{- end }}
 {{- end }}
 
 {{/* Leader election: the controller's own Lease. Creation can't be restricted by name. */}}
@@ -46,17 +36,47 @@ use. Controllers read the Secrets of users by name, and never list them.
   verbs: [list]
 {{- end }}
 
-{{/* Binds the controller's ClusterRole and Role to its ServiceAccount. */}}
-{{- define "druid.roleBindings" }}
+{{/* Grants a controller its rules: by a Role in each namespace that the scope lists, or else by a ClusterRole. */}}
+{{- define "druid.rolesInScope" }}
+{{- $name := include "druid.clusterRole" . }}
+{{- range $namespace := (.root.Values.scope).namespaces | default (list "") }}
+{{- $kind := empty $namespace | ternary "ClusterRole" "Role" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
+kind: {{ $kind }}
 metadata:
-  name: {{ include "druid.clusterRole" . }}
-  labels: {{- include "druid.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "druid.clusterRole" . }}}
+  name: {{ $name }}
+  {{- with $namespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels: {{- include "druid.labels" $ | nindent 4 }}
+  {{- with include "druid.scope" $.root }}
+  annotations: {druid.gardener.cloud/scope: {{ quote . }}}
+  {{- end }}
+rules:
+{{ include (print "druid.rules." $.name) $.root }}
+{{- if ($.root.Values.scope).namespaceSelector }}
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [list, watch]
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata:
+  name: {{ $name }}
+  {{- with $namespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels: {{- include "druid.labels" $ | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ $name }}}
 subjects:
-- {kind: ServiceAccount, name: {{ .name }}, namespace: {{ .root.Release.Namespace }}}
+- {kind: ServiceAccount, name: {{ $.name }}, namespace: {{ $.root.Release.Namespace }}}
+{{- end }}
+{{- end }}
+
+{{/* Binds the controller's Role in its own namespace to its ServiceAccount. */}}
+{{- define "druid.roleBindings" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -8,6 +8,7 @@ metadata:
   labels: {{- include "druid.labels" $controller | nindent 4 }}
 spec:
   matchConstraints:
+    namespaceSelector: {{ include "druid.namespaceSelector" . }}
     resourceRules:
     - apiGroups: [druid.gardener.cloud]
       apiVersions: ["*"]

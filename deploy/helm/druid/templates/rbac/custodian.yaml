@@ -1,12 +1,4 @@
-{{- $controller := dict "root" $ "name" "custodian" }}
-{{- if (index .Values.controllers "custodian").enabled }}
-{{- include "druid.refuseSecond" $controller }}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ include "druid.clusterRole" $controller }}
-  labels: {{- include "druid.labels" $controller | nindent 4 }}
-rules:
+{{- define "druid.rules.custodian" -}}
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds, etcdmembers]
   verbs: [get, list, watch]
@@ -25,6 +17,12 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+{{- end }}
+
+{{- $controller := dict "root" $ "name" "custodian" }}
+{{- if (index .Values.controllers "custodian").enabled }}
+{{- include "druid.refuseSecond" $controller }}
+{{- include "druid.rolesInScope" $controller }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,12 +1,4 @@
-{{- $controller := dict "root" $ "name" "etcd-controller" }}
-{{- if (index .Values.controllers "etcd-controller").enabled }}
-{{- include "druid.refuseSecond" $controller }}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ include "druid.clusterRole" $controller }}
-  labels: {{- include "druid.labels" $controller | nindent 4 }}
-rules:
+{{- define "druid.rules.etcd-controller" -}}
 {{ include "druid.admissionRules" . }}
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds]
@@ -44,6 +36,7 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, patch, delete]
+{{- if not (.Values.scope).namespaces }}
 # A volume is lost if no node exists that can mount it.
 - apiGroups: [""]
   resources: [persistentvolumes]
@@ -51,6 +44,7 @@ rules:
 - apiGroups: [""]
   resources: [nodes]
   verbs: [list]
+{{- end }}
 # For Etcds with an issuer of cert-manager.
 - apiGroups: [cert-manager.io]
   resources: [certificates]
@@ -71,6 +65,12 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+{{- end }}
+
+{{- $controller := dict "root" $ "name" "etcd-controller" }}
+{{- if (index .Values.controllers "etcd-controller").enabled }}
+{{- include "druid.refuseSecond" $controller }}
+{{- include "druid.rolesInScope" $controller }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,12 +1,4 @@
-{{- $controller := dict "root" $ "name" "opstask-controller" }}
-{{- if (index .Values.controllers "opstask-controller").enabled }}
-{{- include "druid.refuseSecond" $controller }}
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ include "druid.clusterRole" $controller }}
-  labels: {{- include "druid.labels" $controller | nindent 4 }}
-rules:
+{{- define "druid.rules.opstask-controller" -}}
 {{ include "druid.admissionRules" . }}
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds, etcdmembers]
@@ -27,10 +19,12 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, patch]
+{{- if not (.Values.scope).namespaces }}
 # Whether the node of a Local store still exists.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get]
+{{- end }}
 # The sizes of members that report in their Leases.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -55,6 +49,12 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+{{- end }}
+
+{{- $controller := dict "root" $ "name" "opstask-controller" }}
+{{- if (index .Values.controllers "opstask-controller").enabled }}
+{{- include "druid.refuseSecond" $controller }}
+{{- include "druid.rolesInScope" $controller }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

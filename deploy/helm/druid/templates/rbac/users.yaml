@@ -1,0 +1,39 @@
+{{- if dig "aggregateRoles" (empty (.Values.scope).namespaces) .Values.AsMap }}
+{{- $view := dict "root" $ "name" "view" }}
+{{- $edit := dict "root" $ "name" "edit" }}
+{{- $admin := dict "root" $ "name" "admin" }}
+# Kubernetes adds the rules of `view` to `edit`, and those of `edit` to `admin`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "druid.clusterRole" $view }}
+  labels: {{- include "druid.labels" $view | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds, etcds/scale, etcdmembers, etcdopstasks, etcdcopybackupstasks]
+  verbs: [get, list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "druid.clusterRole" $edit }}
+  labels: {{- include "druid.labels" $edit | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcds, etcds/scale, etcdopstasks, etcdcopybackupstasks]
+  verbs: [create, update, patch, delete, deletecollection]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "druid.clusterRole" $admin }}
+  labels: {{- include "druid.labels" $admin | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+# Some runbooks make a cluster forget its members.
+- apiGroups: [druid.gardener.cloud]
+  resources: [etcdmembers]
+  verbs: [delete, deletecollection]
+{{- end }}
