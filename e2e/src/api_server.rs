@@ -41,6 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub struct ApiServer {
     pub port: u16,
     authority: String,
+    has_rbac: bool,
     processes: Vec<Child>,
     folder: TempDir,
 }
@@ -48,11 +49,21 @@ pub struct ApiServer {
 impl ApiServer {
     /// Starts it. The audit log has the requests of `audited_users`.
     pub async fn start(audited_users: &[&str]) -> anyhow::Result<Self> {
+        Self::start_with(audited_users, false).await
+    }
+
+    /// Starts one in which ServiceAccounts have only the rights of their roles. [`ADMIN`] impersonates them, and is audited.
+    pub async fn start_with_rbac() -> anyhow::Result<Self> {
+        Self::start_with(&[ADMIN], true).await
+    }
+
+    async fn start_with(audited_users: &[&str], has_rbac: bool) -> anyhow::Result<Self> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let authority = Authority::new()?;
         let mut api = Self {
             port: free_port()?,
             authority: authority.certificate.clone(),
+            has_rbac,
             processes: Vec::new(),
             folder: tempfile::Builder::new().prefix("druid-api-server-").tempdir()?,
         };
@@ -102,7 +113,10 @@ impl ApiServer {
             format!("--secure-port={}", self.port),
             "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
             "--endpoint-reconciler-type=none".to_owned(),
-            "--authorization-mode=AlwaysAllow".to_owned(),
+            format!(
+                "--authorization-mode={}",
+                if self.has_rbac { "RBAC" } else { "AlwaysAllow" }
+            ),
             "--disable-admission-plugins=ServiceAccount".to_owned(),
             format!("--token-auth-file={}", file("users")),
             format!("--tls-cert-file={}", file("tls.crt")),
@@ -132,6 +146,7 @@ impl ApiServer {
         let arguments = [
             format!("--kubeconfig={}", kubeconfig.display()),
             format!("--controllers={}", names.join(",")),
+            format!("--use-service-account-credentials={}", self.has_rbac),
             "--leader-elect=false".to_owned(),
             "--secure-port=0".to_owned(),
             "--kube-api-qps=1000".to_owned(),
@@ -195,9 +210,14 @@ impl ApiServer {
 
     fn kubeconfig(&self, user: &str, port: u16) -> Value {
         let authority = BASE64_STANDARD.encode(&self.authority);
+        let credentials = if user.starts_with("system:serviceaccount:") {
+            json!({"token": ADMIN, "as": user})
+        } else {
+            json!({"token": user})
+        };
         json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "c",
-            "users": [{"name": "u", "user": {"token": user}}],
+            "users": [{"name": "u", "user": credentials}],
             "clusters": [{"name": "k", "cluster": {
                 "server": format!("https://127.0.0.1:{port}"), "certificate-authority-data": authority,
             }}],

@@ -45,29 +45,60 @@ pub struct Controllers {
 impl Controllers {
     /// Starts them. Each setting is the name of a controller, and a `KEY=VALUE` of its configuration.
     pub fn start(api: &ApiServer, settings: &[(&str, &str)]) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("druid-controllers-").tempdir()?;
-        let mut controllers = Self {
-            processes: Vec::new(),
-            folder,
-        };
+        let mut controllers = Self::none()?;
         for name in CONTROLLERS {
-            controllers.start_process(api, name, settings)?;
+            let own = settings.iter().filter(|(controller, _)| *controller == name);
+            let flags: Vec<_> = own.flat_map(|(_, setting)| ["--set", setting]).collect();
+            controllers.start_process(api, name, NAMESPACE, name, &flags)?;
         }
         Ok(controllers)
     }
 
-    fn start_process(&mut self, api: &ApiServer, name: &str, settings: &[(&str, &str)]) -> Result<()> {
-        let settings = settings.iter().filter(|(controller, _)| *controller == name);
+    pub(crate) fn none() -> Result<Self> {
+        Ok(Self {
+            processes: Vec::new(),
+            folder: tempfile::Builder::new().prefix("druid-controllers-").tempdir()?,
+        })
+    }
+
+    /// Starts one as its ServiceAccount in a namespace, with the text of its configuration file.
+    pub(crate) fn start_installed(
+        &mut self,
+        api: &ApiServer,
+        name: &str,
+        namespace: &str,
+        config: &str,
+    ) -> Result<()> {
+        let file = self.folder.path().join(format!("{name}.yaml"));
+        fs::write(&file, config)?;
+        let user = format!("system:serviceaccount:{namespace}:{name}");
+        self.start_process(
+            api,
+            name,
+            namespace,
+            &user,
+            &["--config", &file.to_string_lossy()],
+        )
+    }
+
+    fn start_process(
+        &mut self,
+        api: &ApiServer,
+        name: &str,
+        namespace: &str,
+        user: &str,
+        flags: &[&str],
+    ) -> Result<()> {
         let kubeconfig = self.folder.path().join(format!("{name}.kubeconfig"));
-        api.write_kubeconfig(name, api.port, &kubeconfig)?;
+        api.write_kubeconfig(user, api.port, &kubeconfig)?;
         let program = built_binary(name)?;
         let process = Command::new(&program)
             .args(["--set", "server.bindAddress=127.0.0.1", "--set"])
             .arg(format!("server.port={}", free_port()?))
-            .args(settings.flat_map(|(_, setting)| ["--set", setting]))
+            .args(flags)
             .env("KUBECONFIG", kubeconfig)
             .env("POD_NAME", format!("{name}-0"))
-            .env("POD_NAMESPACE", NAMESPACE)
+            .env("POD_NAMESPACE", namespace)
             // As in the chart.
             .env("MALLOC_ARENA_MAX", "2")
             .env("MALLOC_MMAP_THRESHOLD_", "65536")

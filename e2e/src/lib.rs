@@ -9,6 +9,7 @@ pub mod authority;
 pub mod controllers;
 pub mod edits;
 pub mod etcdctl;
+pub mod installation;
 pub mod interruptions;
 pub mod namespace;
 pub mod node;

@@ -5,5 +5,7 @@ mod jobs;
 mod kept_pods;
 mod lost_volumes;
 mod other_controllers;
+mod protection;
 mod rollouts;
+mod scope;
 mod stand_ins;

@@ -6,6 +6,7 @@ mod issuers;
 mod peer_tls;
 mod rollouts;
 mod scaling;
+mod scope;
 mod status;
 mod tasks;
 mod typed_clients;

@@ -1,0 +1,89 @@
+//! Releases of the chart in an API server that enforces their roles and policies.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use tempfile::TempDir;
+use testkit::machine::{execute, tool};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    api_server::{ADMIN, ApiServer, GARBAGE_COLLECTOR, install_crds},
+    controllers::{CONTROLLERS, Controllers},
+};
+
+pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/druid");
+
+/// An API server with RBAC, Druid's CRDs, and the controllers of Kubernetes that delete objects and aggregate roles.
+pub struct ControlPlane {
+    pub api: ApiServer,
+    folder: TempDir,
+}
+
+impl ControlPlane {
+    pub async fn start() -> Result<Self> {
+        let (mut api, folder) = (ApiServer::start_with_rbac().await?, TempDir::new()?);
+        install_crds(&api.client().await?).await?;
+        api.start_controllers(&[
+            GARBAGE_COLLECTOR,
+            "namespace-controller",
+            "clusterrole-aggregation-controller",
+        ])?;
+        api.write_kubeconfig(ADMIN, api.port, &folder.path().join("kubeconfig"))?;
+        Ok(Self { api, folder })
+    }
+
+    /// Installs the release `druid` in a new namespace. `values` are those of `helm --set`.
+    pub async fn install(&self, namespace: &str, values: &str) -> Result<()> {
+        // Nothing would start a controller again that has lost its Lease.
+        let values = format!("--set=upgradeCRDs=false,leaderElection.enabled=false,{values}");
+        let arguments = [
+            "install",
+            "druid",
+            CHART,
+            "--skip-crds",
+            "--create-namespace",
+            "-n",
+            namespace,
+            &values,
+        ];
+        self.execute("helm", &arguments).await.map(drop)
+    }
+
+    /// Starts the controllers of a release, each as its ServiceAccount and with its ConfigMap.
+    pub async fn start_controllers(&self, namespace: &str) -> Result<Controllers> {
+        let configs = Api::<ConfigMap>::namespaced(self.api.client().await?, namespace);
+        let mut controllers = Controllers::none()?;
+        for name in CONTROLLERS {
+            let data = configs.get(name).await?.data.unwrap_or_default();
+            let config = data.get("config.yaml").context("the configuration")?;
+            controllers.start_installed(&self.api, name, namespace, config)?;
+        }
+        Ok(controllers)
+    }
+
+    /// Runs kubectl with the words of a line.
+    pub async fn kubectl(&self, line: &str) -> Result<String> {
+        let cache = format!("--cache-dir={}", self.folder.path().display());
+        let arguments: Vec<_> = line.split_whitespace().chain([cache.as_str()]).collect();
+        self.execute("kubectl", &arguments).await
+    }
+
+    async fn execute(&self, program: &str, arguments: &[&str]) -> Result<String> {
+        let kubeconfig = format!("--kubeconfig={}/kubeconfig", self.folder.path().display());
+        execute(tool(program)?, &[arguments, &[kubeconfig.as_str()]].concat()).await
+    }
+}
+
+/// Repeats a check until it passes: no watch tells when the API server has loaded a policy or a role.
+pub async fn eventually<T>(check: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    loop {
+        match check().await {
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_secs(1)).await,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! A running cluster moves to a second installation, which has only Roles and protects its children, and back.
+
+use anyhow::{Result, ensure};
+use api::{labels::CLASS, v1alpha1::Etcd};
+use e2e::{
+    TestNamespace, WriteProbe, audit::NAMESPACE, installation::CHART, namespace::run, store::Store,
+    tasks::snapshot,
+};
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+use testkit::machine::{execute, tool};
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_cluster_moves_to_another_installation_and_back() -> Result<()> {
+    run("class", |ns| async move {
+        let (helm, name) = (tool("helm")?, ns.name.as_str());
+        let values = tempfile::NamedTempFile::new()?;
+        std::fs::write(
+            &values,
+            execute(&helm, &["get", "values", "druid", "-n", NAMESPACE, "-o", "yaml"]).await?,
+        )?;
+        let file = format!("--values={}", values.path().display());
+        let scope = format!("--set=scope.class=canary,scope.namespaces={{{name}}}");
+        let others = "--set=protection.children=true,protection.secrets=true,upgradeCRDs=false";
+        execute(
+            &helm,
+            &[
+                "install",
+                "canary",
+                CHART,
+                "--skip-crds",
+                "-n",
+                name,
+                &file,
+                &scope,
+                others,
+            ],
+        )
+        .await?;
+        let moved = move_and_return(&ns).await;
+        execute(&helm, &["uninstall", "canary", "-n", name]).await?;
+        moved
+    })
+    .await
+}
+
+async fn move_and_return(ns: &TestNamespace) -> Result<()> {
+    ns.start_with_store(3, &ns.store(Store::S3, "backup").await?)
+        .await?;
+    let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(ns, "t1").await?);
+    for (class, task) in [(Some("canary"), "there"), (None, "back")] {
+        let label = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
+        ns.api::<Etcd>()
+            .patch("t1", &PatchParams::default(), &label)
+            .await?;
+        // It only succeeds once the stewards and the installation trust each other.
+        ns.run_task(task, &snapshot("full")).await?;
+        ns.wait_until_ready("t1").await?;
+    }
+    ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
+    probe.stop().await
+}
