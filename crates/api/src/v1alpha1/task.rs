@@ -2,11 +2,13 @@
 
 mod config;
 mod result;
+mod rewind;
 
 pub use config::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
 pub use result::*;
+pub use rewind::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +78,7 @@ pub struct EtcdOpsTaskSpec {
     #[schemars(length(max = 253))]
     pub etcd_name: Option<String>,
     /// Longest time from the start of the task to its end, in seconds. Default: an hour for maintenance, three for a
-    /// recovery or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields.
+    /// recovery, a rewind or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub timeout_seconds: Option<i32>,

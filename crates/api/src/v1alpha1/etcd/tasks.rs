@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     open_enum::open_enum,
-    v1alpha1::{RecoverySource, TaskState},
+    v1alpha1::{RecoverySource, RestorePoint, TaskState},
 };
 
-/// A recovery from the loss of the quorum. It locks the Etcd: meanwhile no change of the spec is carried out, no pod is
+/// A recovery from the loss of the quorum, or a rewind. It locks the Etcd: meanwhile no change of the spec is carried out, no pod is
 /// replaced, no snapshots are compacted, and no other task runs.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -20,7 +20,7 @@ pub struct Recovery {
     /// UID of that task.
     #[schemars(length(max = 64))]
     pub uid: String,
-    /// `Stopping`, `Restoring` or `Joining`.
+    /// `Stopping`, `Resuming`, `Restoring` or `Joining`.
     pub phase: RecoveryPhase,
     /// The members that take part. The others are too few for a quorum, and join when they are back.
     #[schemars(length(max = 32), inner(length(max = 253)))]
@@ -45,6 +45,9 @@ pub struct Recovery {
     /// When the task times out. No new cluster is made after that, even if no controller runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
+    /// For a rewind: the state to restore, which is at `minRevision`. The members stop even if they serve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind_to: Option<RestorePoint>,
 }
 
 impl Recovery {
@@ -86,6 +89,8 @@ open_enum! {
     pub enum RecoveryPhase {
         /// The members stop their etcd, so that the old cluster can't get its quorum back. No data has changed yet.
         Stopping,
+        /// The members of a rewind start again, because one of them didn't stop cleanly.
+        Resuming,
         /// One member makes a new cluster, and the others stay stopped.
         Restoring,
         /// The new cluster serves, and the others join it as learners.

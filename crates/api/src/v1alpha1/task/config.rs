@@ -5,6 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::RewindConfig;
 use crate::{open_enum::open_enum, schema::quantity, v1alpha1::EtcdCopyBackupsConfig};
 
 /// What to do: exactly one field is set.
@@ -12,10 +13,10 @@ use crate::{open_enum::open_enum, schema::quantity, v1alpha1::EtcdCopyBackupsCon
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
     "[has(self.onDemandSnapshot), has(self.onDemandMaintenance), has(self.quorumLossRecovery), \
-      has(self.etcdCopyBackups), has(self.onDemandSnapshotCompaction)].exists_one(set, set)"
+      has(self.etcdCopyBackups), has(self.onDemandSnapshotCompaction), has(self.rewind)].exists_one(set, set)"
 ).message(
-    "set exactly one of onDemandSnapshot, onDemandMaintenance, quorumLossRecovery, etcdCopyBackups and \
-     onDemandSnapshotCompaction"
+    "set exactly one of onDemandSnapshot, onDemandMaintenance, quorumLossRecovery, etcdCopyBackups, \
+     onDemandSnapshotCompaction and rewind"
 ))]
 pub struct EtcdOpsTaskConfig {
     /// Takes a snapshot now.
@@ -33,6 +34,9 @@ pub struct EtcdOpsTaskConfig {
     /// Compacts the stored snapshots into one full snapshot now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<OnDemandSnapshotCompactionConfig>,
+    /// Takes a running cluster back to a state in its backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind: Option<RewindConfig>,
 }
 
 /// The operation of a task.
@@ -43,6 +47,7 @@ pub enum Task<'a> {
     QuorumLossRecovery(&'a QuorumLossRecoveryConfig),
     EtcdCopyBackups(&'a EtcdCopyBackupsConfig),
     OnDemandSnapshotCompaction(&'a OnDemandSnapshotCompactionConfig),
+    Rewind(&'a RewindConfig),
 }
 
 /// The config doesn't have exactly one operation that this version supports.
@@ -64,6 +69,7 @@ impl EtcdOpsTaskConfig {
             self.on_demand_snapshot_compaction
                 .as_ref()
                 .map(Task::OnDemandSnapshotCompaction),
+            self.rewind.as_ref().map(Task::Rewind),
         ]
         .into_iter()
         .flatten();
@@ -85,6 +91,7 @@ impl Task<'_> {
             Self::QuorumLossRecovery(_) => TaskType::QuorumLossRecovery,
             Self::EtcdCopyBackups(_) => TaskType::EtcdCopyBackups,
             Self::OnDemandSnapshotCompaction(_) => TaskType::OnDemandSnapshotCompaction,
+            Self::Rewind(_) => TaskType::Rewind,
         }
     }
 }
@@ -102,6 +109,8 @@ open_enum! {
         EtcdCopyBackups,
         /// Compacts stored snapshots.
         OnDemandSnapshotCompaction,
+        /// Takes a cluster back to an earlier state.
+        Rewind,
     }
 }
 
@@ -288,6 +297,7 @@ mod tests {
                 TaskType::OnDemandMaintenance,
             ),
             (json!({"quorumLossRecovery": {}}), TaskType::QuorumLossRecovery),
+            (json!({"rewind": {"to": {"revision": 1}}}), TaskType::Rewind),
             (
                 json!({"etcdCopyBackups": {"sourceStore": {}, "targetStore": {}}}),
                 TaskType::EtcdCopyBackups,

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Ti
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::RecoverySource;
+use super::{RecoverySource, RewindResult};
 use crate::{
     tolerant::null_as_default,
     v1alpha1::{KnownRevision, SnapshotInfo},
@@ -29,6 +29,9 @@ pub struct TaskResult {
     /// The full snapshot that replaces the compacted ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<SnapshotCompactionResult>,
+    /// What going back loses, and how to undo it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind: Option<RewindResult>,
 }
 
 /// The snapshot that was taken.

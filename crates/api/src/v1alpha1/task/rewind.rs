@@ -1,0 +1,67 @@
+//! The settings and the result of a task that takes a running cluster back to an earlier state.
+
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{tolerant::null_as_default, v1alpha1::RestorePoint};
+
+/// Takes a running cluster back to a state in its backups. Without `consent` the cluster isn't changed: the task only
+/// checks that the state can be restored, and says what would be lost.
+#[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("has(self.to.snapshot) || has(self.to.revision) || has(self.to.time)")
+    .field_path(".to")
+    .message("say where to go back to: set snapshot, revision or time"))]
+pub struct RewindConfig {
+    /// The state to go back to. A time counts in whole seconds.
+    pub to: RestorePoint,
+    /// A copy of `status.result.rewind.loss` of an earlier task. This task fails rather than give up anything else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<RewindLoss>,
+    /// Extends the consent to what clients write after its `lastRevision`, until the members stop. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discard_later_writes: Option<bool>,
+}
+
+/// The part of a cluster's history that a rewind gives up.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RewindLoss {
+    /// UID of the Etcd.
+    #[serde(rename = "etcdUID")]
+    #[schemars(length(max = 64))]
+    pub etcd_uid: String,
+    /// ID of the cluster that is replaced, in hexadecimal.
+    #[serde(rename = "clusterID")]
+    #[schemars(length(max = 16))]
+    pub cluster_id: String,
+    /// The last revision that is kept.
+    pub after_revision: i64,
+    /// The last revision of the cluster.
+    pub last_revision: i64,
+}
+
+/// What a rewind gives up, and what it has made.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RewindResult {
+    /// What would be given up, or was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<RewindLoss>,
+    /// The number of keys in the earlier state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<i64>,
+    /// What else changes besides the keys, such as users or leases.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 1024)))]
+    pub warnings: Vec<String>,
+    /// The full snapshot with every write that the cluster had acknowledged. A rewind to it undoes this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub undo_snapshot: Option<String>,
+    /// ID of the new cluster, in hexadecimal.
+    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub cluster_id: Option<String>,
+}
