@@ -26,7 +26,6 @@ use service::error_chain;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-pub use self::observation::recovery::stop_lost_cluster;
 use self::{
     backup_source::BackupSource,
     decision::{
@@ -40,6 +39,7 @@ use self::{
     },
     restore::Occasion,
 };
+pub use self::{observation::recovery::stop_lost_cluster, restore::rewind::remove_rehearsal};
 use crate::{
     etcd::hex_id,
     etcd_config::{
@@ -149,6 +149,7 @@ impl Bootstrap {
     }
 
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Attempt, BootstrapError> {
+        Box::pin(restore::interrupted::take_back_record(&self.context)).await?;
         let (decision, observation) = self.observe_and_decide(attempts).await;
         if let Some(recovery) = &observation.recovery {
             recovery_mark::write(&self.context.volume, &recovery.uid)?;

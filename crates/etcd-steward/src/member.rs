@@ -14,6 +14,7 @@ pub mod peer_urls;
 pub mod quorum;
 mod quorum_probe;
 mod restored_keys;
+pub mod rewind;
 pub mod status;
 mod status_client;
 pub mod stored_index;

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use snapstore::{Listing, SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
 use tracing::info;
 
-use super::{Catalog, manifests::MAX_CONCURRENT_READS};
+use super::{Catalog, RestorePoint, manifests::MAX_CONCURRENT_READS};
 use crate::snapshot::{ManifestError, checked_metadata};
 
 /// Whose a snapshot is, by its manifest.
@@ -61,6 +61,15 @@ impl Origin {
         self.metadata.cluster_id.as_deref()
     }
 
+    /// Whether the snapshot shows that its cluster existed at `point`, or before.
+    fn had_begun_at(&self, point: &RestorePoint) -> bool {
+        match point {
+            RestorePoint::Time(time) => self.metadata.owner_since <= Some(*time),
+            RestorePoint::Revision(revision) => self.link.last <= *revision,
+            RestorePoint::Latest | RestorePoint::Snapshot(_) => true,
+        }
+    }
+
     fn is_full_of(&self, cluster: &str) -> bool {
         self.link.kind == SnapshotKind::Full && self.cluster() == Some(cluster)
     }
@@ -89,6 +98,48 @@ impl Catalog {
             origins.extend(self.read_origins(store, is_later).await?);
         }
         if let Some(cluster) = latest_cluster(&origins, etcd_uid) {
+            self.keep_only(cluster, &origins);
+        }
+        Ok(())
+    }
+
+    /// Like [`Catalog::exclude_other_clusters`], but keeps the cluster that the Etcd had at `point`, which a restore may
+    /// have replaced since. Snapshots of the `running` cluster count as the Etcd's, whichever UID they have.
+    pub async fn keep_cluster_at(
+        &mut self,
+        store: &Arc<SnapshotStore>,
+        point: &RestorePoint,
+        etcd_uid: &str,
+        running: Option<&str>,
+    ) -> Result<(), snapstore::Error> {
+        let mut origins = self
+            .read_origins(store, |link| link.kind == SnapshotKind::Full)
+            .await?;
+        if origins.iter().all(|full| full.cluster() == running) {
+            return Ok(());
+        }
+        origins.extend(
+            self.read_origins(store, |link| link.kind == SnapshotKind::Delta)
+                .await?,
+        );
+        let cluster = if let RestorePoint::Snapshot(name) = point {
+            let named = origins
+                .iter()
+                .find(|origin| self.0[origin.link.index].name == *name);
+            named.and_then(Origin::cluster)
+        } else {
+            let is_own = |origin: &&Origin| {
+                origin.is_of_etcd(etcd_uid) || running.is_some_and(|id| origin.cluster() == Some(id))
+            };
+            let (begun, later): (Vec<_>, Vec<_>) = origins
+                .iter()
+                .filter(is_own)
+                .partition(|origin| origin.had_begun_at(point));
+            let latest = begun.into_iter().max_by_key(|origin| origin.metadata.owner_since);
+            let first = later.into_iter().min_by_key(|origin| origin.metadata.owner_since);
+            latest.or(first).and_then(Origin::cluster)
+        };
+        if let Some(cluster) = cluster {
             self.keep_only(cluster, &origins);
         }
         Ok(())

@@ -3,8 +3,10 @@
 pub(super) mod auth;
 mod damaged_data;
 mod engine;
+pub(super) mod interrupted;
 mod progress;
 mod report;
+pub(super) mod rewind;
 mod survivor;
 
 use std::{collections::BTreeSet, time::Instant};
@@ -26,12 +28,12 @@ use self::{
     report::{RestoreReport, RestoredFrom},
 };
 use super::{
-    backup_source::BackupSource,
+    backup_source::{BackupSource, catalog_point},
     observation::recovery::{is_wanted, member_with_newer_data},
 };
 use crate::{
     etcd::hex_id,
-    member::MemberContext,
+    member::{MemberContext, rewind::aborted},
     volume::{self, VolumeError},
 };
 
@@ -220,6 +222,21 @@ async fn recover(
     recovery: &Recovery,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let raised = FirstRevision::Raised(Some(recovery.highest_revision));
+    if let Some(point) = &recovery.rewind_to {
+        let backups = backups.ok_or(RestoreError::NoStore)?;
+        let restore = rewind::restore(
+            context,
+            backups,
+            catalog_point(point),
+            recovery.min_revision,
+            raised,
+        );
+        // The old data can serve at once, so an abort waits neither for the restore nor for a store that hangs.
+        return tokio::select! {
+            restored = Box::pin(restore) => restored,
+            () = aborted(context) => Err(RestoreError::Aborted("its task has ended".to_owned())),
+        };
+    }
     let (new, from) = match &recovery.source {
         RecoverySource::Survivor => survivor::restore(context, recovery, raised).await?,
         RecoverySource::Backup => {

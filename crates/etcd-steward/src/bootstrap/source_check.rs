@@ -20,7 +20,10 @@ use steward_proto::v1::SourceCheck;
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{backup_source::catalog_of_etcd, restore::auth};
+use super::{
+    backup_source::catalog_of_etcd,
+    restore::{auth, rewind::rehearse},
+};
 use crate::member::MemberContext;
 
 /// How long a caller waits for the result. Small sources need no second call.
@@ -53,6 +56,17 @@ impl SourceChecks {
         self.database
             .result(subject, check_database(data_dir, summary))
             .await
+    }
+
+    pub async fn rehearsal(
+        &self,
+        recovery_uid: &str,
+        context: MemberContext,
+        store: Arc<SnapshotStore>,
+        point: RestorePoint,
+    ) -> SourceCheck {
+        let check = Box::pin(rehearse(context, store, point));
+        self.backups.result(recovery_uid.to_owned(), check).await
     }
 
     pub async fn backups(

@@ -10,6 +10,7 @@ use super::{Api, error::ApiError};
 use crate::{
     backup_handle::{BackupHandle, SnapshotMarks},
     maintenance::{Selection, Threshold},
+    member::rewind,
     operations::{OperationFailure, OperationRequest},
 };
 
@@ -32,7 +33,11 @@ impl Api {
         let Some(backups) = self.backups.clone() else {
             return self.check_store(store).and(Err(ApiError::NoStore));
         };
-        let is_offline = marks.is_final && self.context.etcd.is_held();
+        let is_offline = if marks.is_final {
+            self.context.etcd.is_held()
+        } else {
+            kind == SnapshotKind::Full && rewind::is_stopped(&self.context)
+        };
         let offline = self.offline_snapshots.clone().filter(|_| is_offline);
         if !is_offline && !backups.accepts_requests() {
             return Err(self.not_owner_error(&backups, store).await);

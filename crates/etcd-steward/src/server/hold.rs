@@ -31,7 +31,7 @@ impl Api {
         })
     }
 
-    fn closed_database(&self) -> io::Result<Option<ClosedDatabase>> {
+    pub(super) fn closed_database(&self) -> io::Result<Option<ClosedDatabase>> {
         let Some(database) = self.context.closed_database()? else {
             return Ok(None);
         };

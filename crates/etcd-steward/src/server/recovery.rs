@@ -6,10 +6,13 @@ use api::{
     conditions::member as condition,
     v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
+use etcd_backup::catalog::RestorePoint;
 use etcd_storage::validate::DatabaseSummary;
+use jiff::Timestamp;
 use service::error_chain;
 use steward_proto::v1::{
-    Availability, Database, GetRecoveryStateRequest, GetRecoveryStateResponse, RecoveredCluster, SourceCheck,
+    self as proto, Availability, Database, GetRecoveryStateRequest, GetRecoveryStateResponse,
+    RecoveredCluster, SourceCheck,
 };
 use tokio::time::timeout;
 
@@ -59,6 +62,13 @@ impl Api {
     }
 
     async fn check_backups(&self, request: &GetRecoveryStateRequest) -> Option<SourceCheck> {
+        if let Some(point) = &request.rehearse {
+            let (context, store) = (self.context.clone(), Arc::clone(&self.backups.as_ref()?.store));
+            let check =
+                self.source_checks
+                    .rehearsal(&request.recovery_uid, context, store, restore_point(point)?);
+            return Some(check.await);
+        }
         let backups = self.backups.as_ref().filter(|_| request.check_backups)?;
         let store = Arc::clone(&backups.store);
         Some(
@@ -71,7 +81,7 @@ impl Api {
     async fn own_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
         let (context, recovery_uid) = (&self.context, request.recovery_uid.as_str());
         let runs = context.etcd.running().borrow().is_some();
-        let serves = runs && self.completes_read().await;
+        let revision = if runs { self.read_revision().await } else { None };
         let status = context.status.read(Clone::clone);
         let waiting = find_condition(&status.conditions, condition::INITIALIZED);
         let waiting = waiting.filter(|waiting| !runs && waiting.is_false());
@@ -83,7 +93,8 @@ impl Api {
             configured_members: context.cluster.members.len().try_into().unwrap_or(0),
             ..GetRecoveryStateResponse::default()
         };
-        if serves {
+        if let Some(revision) = revision {
+            state.revision = revision;
             state.set_availability(Availability::Serving);
             state.recovered = self.recovered_cluster(&status, recovery_uid).await;
             return state;
@@ -97,6 +108,9 @@ impl Api {
             contents: context.volume_contents.get(),
         };
         state.set_availability(member.availability());
+        if state.availability() == Availability::Stopped {
+            state.closed = self.closed_database().ok().flatten();
+        }
         let is_known = state.availability() != Availability::Unspecified;
         let is_starting = matches!(
             member.waits_for,
@@ -108,15 +122,14 @@ impl Api {
         state
     }
 
-    async fn completes_read(&self) -> bool {
+    /// `None` unless a linearizable read completes.
+    async fn read_revision(&self) -> Option<i64> {
         // Outside the limit: a busy etcd takes seconds to check the password.
-        let Ok(mut client) = self.context.connector.local().await else {
-            return false;
-        };
-        matches!(
-            timeout(READ_TIMEOUT, etcd::revision(&mut client)).await,
-            Ok(Ok(_))
-        )
+        let mut client = self.context.connector.local().await.ok()?;
+        timeout(READ_TIMEOUT, etcd::revision(&mut client))
+            .await
+            .ok()?
+            .ok()
     }
 
     async fn recovered_cluster(
@@ -155,6 +168,14 @@ impl Api {
                 .unwrap_or(0),
         });
     }
+}
+
+fn restore_point(point: &proto::RestorePoint) -> Option<RestorePoint> {
+    Some(match (&point.snapshot, point.revision) {
+        (Some(name), _) => RestorePoint::Snapshot(name.clone()),
+        (None, Some(revision)) => RestorePoint::Revision(revision),
+        (None, None) => RestorePoint::Time(Timestamp::from_second(point.time?.seconds).ok()?),
+    })
 }
 
 #[derive(Debug)]

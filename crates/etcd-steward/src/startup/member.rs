@@ -1,10 +1,11 @@
 //! Tasks that work for this member.
 
 use anyhow::Context as _;
+use tracing::warn;
 
 use super::{Setup, tasks::Tasks};
 use crate::{
-    bootstrap::stop_lost_cluster,
+    bootstrap::{remove_rehearsal, stop_lost_cluster},
     config,
     member::{
         MemberContext,
@@ -12,6 +13,7 @@ use crate::{
         learner::{promotion::Promotion, removal::LearnerRemoval},
         monitor::Monitor,
         peer_urls::PeerUrls,
+        rewind::stop_for_rewinds,
     },
     rollout::Rollout,
 };
@@ -33,6 +35,11 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
     tasks.spawn("peer URLs", PeerUrls { context: context() }.run(shutdown()));
     let recovery = shutdown().run_until_cancelled_owned(stop_lost_cluster(context()));
     tasks.spawn("recovery", async { recovery.await.unwrap_or(()) });
+    let rewinds = shutdown().run_until_cancelled_owned(stop_for_rewinds(context()));
+    tasks.spawn("rewind", async { rewinds.await.unwrap_or(()) });
+    if let Err(error) = remove_rehearsal(&context()) {
+        warn!(%error, "failed to delete the data of an interrupted rehearsal");
+    }
     let args = &setup.args;
     let changes = config::watch_folders(&[&args.config, &args.etcd_tls, &args.client_tls])?;
     tasks.spawn("rollout", Rollout { context: context() }.run(changes, shutdown()));

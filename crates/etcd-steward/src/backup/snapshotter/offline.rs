@@ -8,7 +8,7 @@ use etcd_backup::{
     full::{self, FullError, StoreAhead},
 };
 use etcd_storage::{auth::AuthState, delta::Event, validate::StoredDatabase};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use jiff::Timestamp;
 use service::error_chain;
 use snapstore::{
@@ -35,7 +35,7 @@ use crate::{
     },
     backup_handle::{BackupError, NewestChain, SnapshotMarks},
     etcd::hex_id,
-    member::MemberContext,
+    member::{MemberContext, rewind},
 };
 
 /// A store that doesn't answer delays the next pod by this time.
@@ -56,7 +56,8 @@ impl OfflineSnapshots {
         }
     }
 
-    /// Takes the final snapshot while etcd is held. The caller has made sure that no other member has newer data.
+    /// Takes the last snapshot of a cluster while etcd is held, or stopped for a rewind.
+    /// The caller has made sure that no other member has newer data.
     pub async fn take_final(&self, marks: SnapshotMarks) -> Result<StoredSnapshot, BackupError> {
         let take = async {
             let database = self.database()?;
@@ -68,11 +69,16 @@ impl OfflineSnapshots {
             self.store_full(database, &chain, marks).await
         };
         let backups = self.context.handle();
+        let released = join(self.member.etcd.released(), rewind::released(&self.member));
         let stored = tokio::select! {
             taken = Box::pin(take) => taken,
             error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
-            () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),
+            _ = released => Err(BackupError::Abandoned("etcd starts again")),
         }?;
+        if !marks.is_final {
+            // Clients wait for the rewind, and the next backup owner makes the copies.
+            return Ok(stored);
+        }
         tokio::select! {
             () = Box::pin(secondary::copy_before_hibernation(&self.context)) => Ok(stored),
             () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),

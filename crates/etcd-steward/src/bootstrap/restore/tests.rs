@@ -29,8 +29,19 @@ pub(super) fn member(volume: &Path) -> MemberContext {
     }
 }
 
+/// The same with a data directory.
+pub(super) async fn member_with_data(volume: &Path) -> MemberContext {
+    let (context, source) = (member(volume), backups("etcd36"));
+    Box::pin(run(&context, Some(&source), Occasion::NoData(None), async {
+        true
+    }))
+    .await
+    .unwrap();
+    context
+}
+
 /// Backups of a real etcd.
-fn backups(fixture: &str) -> BackupSource {
+pub(super) fn backups(fixture: &str) -> BackupSource {
     let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd-storage/tests/fixtures");
     let store = StoreConfig::new(Provider::Local, format!("{fixtures}/{fixture}/store"), "")
         .open(&Signing::default());

@@ -1,0 +1,65 @@
+//! A recovery records its new cluster before the data is in place. If it is interrupted in between, and then aborted,
+//! all members would wait for a cluster that never starts.
+
+use std::path::Path;
+
+use etcd_storage::validate::DatabaseSummary;
+
+use super::RestoreError;
+use crate::{
+    etcd::hex_id,
+    member::MemberContext,
+    volume::{self, recovery_mark},
+};
+
+/// Records the cluster of the data directory again, if the data of the recorded one still lies beside it.
+pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> Result<(), RestoreError> {
+    if !matches!(recovery_mark::read(&context.volume), Ok(Some(_))) {
+        return Ok(());
+    }
+    let (identity, unused) = (context.identity(), context.data_dir.with_extension("restored"));
+    let Some(new) = cluster_of(&unused) else {
+        return Ok(());
+    };
+    let is_recorded = identity.recorded_cluster(&context.volume)? == Some(new);
+    let Some(old) = cluster_of(&context.data_dir).filter(|_| is_recorded) else {
+        return Ok(());
+    };
+    context
+        .status
+        .update(|status| status.cluster_id = Some(old.clone()));
+    if let Some(kubernetes) = &context.kubernetes {
+        let reported = kubernetes.report_now(&context.status).await;
+        reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
+    }
+    identity.record_cluster(&context.volume, &old)?;
+    Ok(volume::remove(&unused)?)
+}
+
+fn cluster_of(data_dir: &Path) -> Option<String> {
+    Some(hex_id(DatabaseSummary::read(data_dir)?.cluster_id?.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bootstrap::restore::{record_cluster, tests::member_with_data};
+
+    #[tokio::test]
+    async fn a_cluster_that_never_started_is_forgotten() {
+        let (volume, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let context = member_with_data(volume.path()).await;
+        let unused = context.data_dir.with_extension("restored");
+        std::fs::rename(member_with_data(other.path()).await.data_dir, &unused).unwrap();
+        recovery_mark::write(volume.path(), "u").unwrap();
+        record_cluster(&context, &cluster_of(&unused).unwrap(), None)
+            .await
+            .unwrap();
+
+        take_back_record(&context).await.unwrap();
+        let old = cluster_of(&context.data_dir);
+        assert_eq!(context.status.read(|status| status.cluster_id.clone()), old);
+        assert_eq!(context.identity().recorded_cluster(volume.path()).unwrap(), old);
+        assert!(!unused.exists());
+    }
+}

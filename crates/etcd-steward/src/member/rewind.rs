@@ -1,0 +1,113 @@
+//! Follows the order of a rewind in this member's annotation. Unlike other recoveries, a rewind stops an etcd that serves.
+
+use std::time::Duration;
+
+use api::{
+    labels::annotation,
+    v1alpha1::{Recovery, RecoveryPhase},
+};
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::{context::MemberContext, kubernetes::Kubernetes};
+
+/// How often the order is read while this member acts on it.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Stops etcd whenever a rewind demands it. The bootstrap then keeps it stopped.
+pub async fn stop_for_rewinds(context: MemberContext) {
+    let Some(kubernetes) = &context.kubernetes else {
+        return std::future::pending().await;
+    };
+    let mut orders = kubernetes.watch_recovery();
+    while orders
+        .wait_for(|order| demands_stop(&context, order.as_deref()))
+        .await
+        .is_ok()
+    {
+        // The watch may be outdated, and must not stop etcd again and again after an abort.
+        if runs(&context)
+            && let Ok(Some(own)) = kubernetes.own_member().await
+            && demands_stop(
+                &context,
+                own.annotations().get(annotation::RECOVERY).map(String::as_str),
+            )
+        {
+            info!("stopping etcd: a task takes the cluster back to an earlier state");
+            context.etcd.request_restart();
+        }
+        sleep(RECHECK_INTERVAL).await;
+    }
+}
+
+/// Whether etcd has stopped for a rewind that hasn't begun to restore.
+pub fn is_stopped(context: &MemberContext) -> bool {
+    let orders = context.kubernetes.as_ref().map(Kubernetes::watch_recovery);
+    !runs(context) && orders.is_some_and(|orders| demands_stop(context, orders.borrow().as_deref()))
+}
+
+/// Waits until no rewind demands that etcd is stopped.
+pub async fn released(context: &MemberContext) {
+    if let Some(mut orders) = context.kubernetes.as_ref().map(Kubernetes::watch_recovery) {
+        // The sender exists as long as the context.
+        let _ = orders
+            .wait_for(|order| !demands_stop(context, order.as_deref()))
+            .await;
+    }
+}
+
+/// Waits until the API server says that this member has no order any more.
+pub async fn aborted(context: &MemberContext) {
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        if let Some(kubernetes) = &context.kubernetes
+            && let Ok(Some(own)) = kubernetes.own_member().await
+            && !own.annotations().contains_key(annotation::RECOVERY)
+        {
+            return;
+        }
+    }
+}
+
+fn runs(context: &MemberContext) -> bool {
+    context.etcd.running().borrow().is_some()
+}
+
+fn demands_stop(context: &MemberContext, order: Option<&str>) -> bool {
+    order.and_then(Recovery::from_annotation).is_some_and(|recovery| {
+        recovery.rewind_to.is_some()
+            && recovery.phase == RecoveryPhase::Stopping
+            && recovery.has_consent(&context.cluster.uid, Timestamp::now())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_rewind_with_consent_stops_an_etcd_that_serves() {
+        for (field, value, expected) in [
+            ("phase", json!("Stopping"), true),
+            ("phase", json!("Restoring"), false),
+            ("rewindTo", json!(null), false),
+            ("etcdUID", json!("earlier"), false),
+            ("deadline", json!(Timestamp::UNIX_EPOCH), false),
+        ] {
+            let mut order = json!({
+                "task": "t", "uid": "u", "phase": "Stopping", "members": [], "restoringMember": "", "source": "Backup",
+                "sourceClusterID": "", "minRevision": 1, "highestRevision": 2, "rewindTo": {"revision": 1},
+            });
+            order[field] = value;
+            assert_eq!(
+                demands_stop(&MemberContext::unreachable(), Some(&order.to_string())),
+                expected,
+                "{order}"
+            );
+        }
+    }
+}
