@@ -49,6 +49,15 @@ pub struct ApiServer {
 impl ApiServer {
     /// Starts it. The audit log has the requests of `audited_users`.
     pub async fn start(audited_users: &[&str]) -> anyhow::Result<Self> {
+        Self::start_with(audited_users, None).await
+    }
+
+    /// Starts it on the etcd at this URL.
+    pub async fn start_on(etcd: String) -> anyhow::Result<Self> {
+        Self::start_with(&[], Some(etcd)).await
+    }
+
+    async fn start_with(audited_users: &[&str], etcd: Option<String>) -> anyhow::Result<Self> {
         Self::start_with(audited_users, false).await
     }
 
@@ -84,12 +93,14 @@ impl ApiServer {
         ] {
             fs::write(api.folder.path().join(name), text)?;
         }
-        api.start_processes()?;
+        let etcd = etcd.map_or_else(|| api.start_etcd(), Ok)?;
+        api.start_server(&etcd)?;
         api.wait_until_ready().await?;
         Ok(api)
     }
 
-    fn start_processes(&mut self) -> anyhow::Result<()> {
+    /// Returns its URL.
+    fn start_etcd(&mut self) -> anyhow::Result<String> {
         let (client, peer) = (free_port()?, free_port()?);
         let (client, peer) = (
             format!("http://127.0.0.1:{client}"),
@@ -106,8 +117,14 @@ impl ApiServer {
             format!("--initial-advertise-peer-urls={peer}"),
             format!("--initial-cluster=api={peer}"),
         ];
+        self.processes.push(self.process("etcd-3.6/etcd", &etcd)?);
+        Ok(client)
+    }
+
+    fn start_server(&mut self, etcd: &str) -> anyhow::Result<()> {
+        let file = |name: &str| self.folder.path().join(name).display().to_string();
         let server = [
-            format!("--etcd-servers={client}"),
+            format!("--etcd-servers={etcd}"),
             "--bind-address=127.0.0.1".to_owned(),
             "--advertise-address=127.0.0.1".to_owned(),
             format!("--secure-port={}", self.port),
@@ -130,11 +147,7 @@ impl ApiServer {
             "--audit-log-maxsize=100000".to_owned(),
             format!("--audit-log-path={}", self.audit_log().display()),
         ];
-        let processes = [
-            self.process("etcd-3.6/etcd", &etcd)?,
-            self.process("kube-apiserver", &server)?,
-        ];
-        self.processes.extend(processes);
+        self.processes.push(self.process("kube-apiserver", &server)?);
         Ok(())
     }
 

@@ -124,7 +124,11 @@ fn why_no_quorum<'a>(
     members: &[AssessedMember<'_>],
     previous: Option<&Condition>,
 ) -> &'a str {
-    if is_stopping(cluster) {
+    let rewinds = cluster
+        .etcd
+        .recovery()
+        .is_some_and(|lock| lock.rewind_to.is_some());
+    if rewinds || is_stopping(cluster) {
         return ready::STOPPING;
     }
     let voters = voters(cluster, members);

@@ -383,7 +383,9 @@ async fn execute_unless_preempted(
     context: &TaskContext,
     progress: &mut TaskProgress,
 ) -> Result<Execution, TaskError> {
-    if let Some(etcd) = context.etcd.as_ref().filter(|_| !is_recovery(&context.task)) {
+    if let Some(etcd) = context.etcd.as_ref().filter(|_| !is_recovery(&context.task))
+        && etcd.recovery().map(|lock| &lock.uid) != context.task.metadata.uid.as_ref()
+    {
         preconditions::unlocked(etcd)?;
     }
     handler.execute(context, progress).await

@@ -4,6 +4,7 @@ mod compaction;
 mod copy;
 mod maintenance;
 mod recovery;
+mod rewind;
 mod snapshot;
 
 use std::{collections::HashMap, sync::Arc};
@@ -13,7 +14,7 @@ use steward_client::{StewardApi, StewardClient};
 
 use self::{
     compaction::OnDemandSnapshotCompaction, copy::EtcdCopyBackups, maintenance::OnDemandMaintenance,
-    recovery::QuorumLossRecovery, snapshot::OnDemandSnapshot,
+    recovery::QuorumLossRecovery, rewind::Rewind, snapshot::OnDemandSnapshot,
 };
 use crate::{
     task::{Handler, TaskError},
@@ -37,10 +38,9 @@ impl Handlers {
             TaskType::OnDemandMaintenance,
             OnDemandMaintenance(stewards.clone()),
         );
-        handlers.add(
-            TaskType::QuorumLossRecovery,
-            QuorumLossRecovery { client, stewards },
-        );
+        let recovery = QuorumLossRecovery { client, stewards };
+        handlers.add(TaskType::Rewind, Rewind(recovery.clone()));
+        handlers.add(TaskType::QuorumLossRecovery, recovery);
         handlers.add(TaskType::EtcdCopyBackups, EtcdCopyBackups(jobs.clone()));
         handlers.add(
             TaskType::OnDemandSnapshotCompaction,

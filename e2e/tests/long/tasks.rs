@@ -7,4 +7,5 @@ mod jobs;
 mod lifecycle;
 mod maintenance;
 mod recovery;
+mod rewind;
 mod store_faults;

@@ -13,10 +13,10 @@ use crate::{children::members::annotate_member, context::StepContext};
 
 /// Annotates the members with the Etcd's recovery, even while the Etcd is suspended: a person has asked for it.
 pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
-    // Members join the new cluster as they would join any.
+    // Members need no order to join the new cluster, or to start on their data.
     let recovery = etcd
         .recovery()
-        .filter(|recovery| recovery.phase != RecoveryPhase::Joining);
+        .filter(|recovery| !matches!(recovery.phase, RecoveryPhase::Joining | RecoveryPhase::Resuming));
     let wanted = recovery.map(Recovery::to_annotation);
     let mut members = ctx.caches.members_of(etcd);
     // After an abort, the others must not start while this one can still complete the new cluster.

@@ -4,8 +4,8 @@
 //! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
 
 mod offer;
-mod plan;
-mod survey;
+pub(super) mod plan;
+pub(super) mod survey;
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt as _};
-use steward_client::{StewardClient, backup_owner, locator};
+use steward_client::{StewardClient, locator};
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
 use self::{
@@ -37,14 +37,14 @@ use crate::{
         lifecycle,
     },
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
-    work::{self, operation::steward_error},
+    work,
 };
 
 const INSPECT: &str = "Inspect";
-const STOP: &str = "Stop";
-const RESTORE: &str = "Restore";
-const JOIN: &str = "Join";
-const SNAPSHOT: &str = "Snapshot";
+pub(super) const STOP: &str = "Stop";
+pub(super) const RESTORE: &str = "Restore";
+pub(super) const JOIN: &str = "Join";
+pub(super) const SNAPSHOT: &str = "Snapshot";
 
 const TIMEOUT: Duration = Duration::from_hours(3);
 /// How long a recovery waits for all members to answer. A pod that only restarts may have the newest data.
@@ -54,8 +54,9 @@ const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 /// Polls for progress, and for members that report in Leases. Changes of EtcdMembers trigger a reconcile at
 /// once.
-const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from_secs(5));
+pub(super) const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from_secs(5));
 
+#[derive(Clone)]
 pub(crate) struct QuorumLossRecovery {
     pub(crate) client: Client,
     pub(crate) stewards: StewardClient,
@@ -247,7 +248,7 @@ impl QuorumLossRecovery {
     }
 
     /// Sets the phase of the recovery, and asks the members how far they are.
-    async fn advance(
+    pub(super) async fn advance(
         &self,
         task: &EtcdOpsTask,
         etcd: &Etcd,
@@ -262,7 +263,7 @@ impl QuorumLossRecovery {
         Ok((recovery, members))
     }
 
-    async fn unlock(&self, task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
+    pub(super) async fn unlock(&self, task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
         if own_recovery(task, etcd).is_some() {
             set_recovery(&self.client, etcd, None).await?;
         }
@@ -275,28 +276,15 @@ impl QuorumLossRecovery {
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let code = snapshot::ERROR_CODE;
-        // If the operation's steward doesn't answer, another steward may own the backups by now.
-        let (steward, operation) =
-            if let Ok(Some(found)) = work::operation::find(&self.stewards, etcd, progress).await {
-                found
-            } else {
-                let request = CreateSnapshotRequest {
-                    r#type: SnapshotType::Full.into(),
-                    request_id: context.task.uid().unwrap_or_default(),
-                    r#async: true,
-                    ..CreateSnapshotRequest::default()
-                };
-                let stewards = locator::by_rank(etcd, &context.members);
-                let started = backup_owner::create_snapshot(&self.stewards, &stewards, &request).await;
-                let started = started.map_err(|error| TaskError {
-                    retryable: true,
-                    ..steward_error(code, &error)
-                })?;
-                (started.steward, started.operation)
-            };
+        let request = CreateSnapshotRequest {
+            r#type: SnapshotType::Full.into(),
+            request_id: context.task.uid().unwrap_or_default(),
+            r#async: true,
+            ..CreateSnapshotRequest::default()
+        };
+        let stewards = locator::by_rank(etcd, &context.members);
         Ok(
-            match work::operation::check(code, &steward, operation, progress)? {
+            match work::operation::take_snapshot(&self.stewards, etcd, &stewards, &request, progress).await? {
                 ControlFlow::Break(running) => running,
                 ControlFlow::Continue(result) => progress.complete(snapshot::snapshot_result(result).message),
             },
@@ -320,12 +308,12 @@ fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
     Ok(())
 }
 
-fn own_recovery<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a Recovery> {
+pub(super) fn own_recovery<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a Recovery> {
     etcd.recovery()
         .filter(|recovery| Some(&recovery.uid) == task.metadata.uid.as_ref())
 }
 
-fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
+pub(super) fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
     let status = context.etcd.as_ref().and_then(|etcd| etcd.status.as_ref());
     let records = context.members.iter().filter_map(|member| member.status.as_ref());
     Remains {
@@ -337,7 +325,7 @@ fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
 }
 
 /// The task's lock. Whoever removes it aborts the recovery.
-fn held_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
+pub(super) fn held_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
     own_recovery(task, etcd).ok_or_else(|| {
         let message = "status.recovery of the Etcd was removed, so the members may have started again";
         TaskError::permanent(ERROR_CODE, "LockLost", message.to_owned())
@@ -386,7 +374,7 @@ fn wait_for<'a>(
     WAIT_FOR_MEMBERS
 }
 
-fn wait_for_joins(
+pub(super) fn wait_for_joins(
     recovery: &Recovery,
     members: &[Member],
     progress: &mut TaskProgress,
@@ -412,7 +400,7 @@ fn wait_for_joins(
 }
 
 /// Completes the step when keys were read from the new cluster.
-fn wait_for_restore(
+pub(super) fn wait_for_restore(
     recovery: &Recovery,
     remains: Remains<'_>,
     progress: &mut TaskProgress,

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// `lastErrors[].code` of a snapshot that failed.
-pub(crate) const ERROR_CODE: &str = "ERR_CREATE_SNAPSHOT";
+pub(crate) const ERROR_CODE: &str = work::operation::SNAPSHOT_ERROR;
 
 #[derive(Debug)]
 pub(crate) struct OnDemandSnapshot {

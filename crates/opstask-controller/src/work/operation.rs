@@ -6,7 +6,7 @@ use api::{conditions::task as condition, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use service::{Reason as _, error_chain};
-use steward_client::{Location, StewardApi, StewardError, locator};
+use steward_client::{Location, StewardApi, StewardError, backup_owner, locator};
 use steward_proto::{
     error_info,
     v1::{self as proto, Operation, OperationState, operation},
@@ -14,6 +14,9 @@ use steward_proto::{
 use tonic::Code;
 
 use crate::task::{Execution, OperationRef, TaskContext, TaskError, TaskProgress};
+
+/// The code of errors of snapshots.
+pub(crate) const SNAPSHOT_ERROR: &str = "ERR_CREATE_SNAPSHOT";
 
 /// `Break` while an operation runs, `Continue` with its result when it has succeeded.
 pub(crate) type OperationFlow = ControlFlow<Execution, Option<operation::Result>>;
@@ -42,6 +45,26 @@ pub(crate) async fn find(
         Err(error) if is_not_found(&error) => Ok(None),
         found => Ok(Some((steward, found?))),
     }
+}
+
+/// Follows the snapshot of the current step, or has one of `candidates` start it.
+pub(crate) async fn take_snapshot(
+    stewards: &dyn StewardApi,
+    etcd: &Etcd,
+    candidates: &[Location],
+    request: &proto::CreateSnapshotRequest,
+    progress: &mut TaskProgress,
+) -> Result<OperationFlow, TaskError> {
+    // If the operation's steward doesn't answer, another steward may own the backups by now.
+    if let Ok(Some((steward, operation))) = find(stewards, etcd, progress).await {
+        return check(SNAPSHOT_ERROR, &steward, operation, progress);
+    }
+    let started = backup_owner::create_snapshot(stewards, candidates, request).await;
+    let started = started.map_err(|error| TaskError {
+        retryable: true,
+        ..steward_error(SNAPSHOT_ERROR, &error)
+    })?;
+    check(SNAPSHOT_ERROR, &started.steward, started.operation, progress)
 }
 
 /// Cancels the operation of a task, if it has one.

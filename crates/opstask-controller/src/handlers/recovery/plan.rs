@@ -272,6 +272,7 @@ impl<'a> Remains<'a> {
             highest_revision: self.highest_revision(),
             etcd_uid: None,
             deadline: None,
+            rewind_to: None,
         })
     }
 

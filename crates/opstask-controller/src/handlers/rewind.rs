@@ -1,0 +1,388 @@
+//! Task type `rewind`: takes a running cluster back to a state in its backups.
+//!
+//! It is a recovery from the backups that begins with a cluster that serves, and saves that first. See
+//! docs/design/0032-rewind.md.
+
+mod plan;
+
+use std::{
+    ops::ControlFlow::{Break, Continue},
+    time::Duration,
+};
+
+use api::{
+    conditions::all_members_ready,
+    v1alpha1::{Etcd, EtcdOpsTask, Recovery, RecoveryPhase, RecoverySource, RewindConfig, RewindResult},
+};
+use async_trait::async_trait;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use steward_client::locator;
+use steward_proto::v1::{Availability, CreateSnapshotRequest, GetRecoveryStateRequest, SnapshotType};
+
+use self::plan::{ERROR_CODE, NOT_ALL_MEMBERS_READY};
+use super::{
+    recovery::{
+        self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS, held_lock, own_recovery,
+        survey::{self, Member, describe},
+    },
+    snapshot::snapshot_result,
+};
+use crate::{
+    preconditions,
+    status::{etcd::set_recovery, lifecycle},
+    task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
+    work::operation::{steward_error, take_snapshot},
+};
+
+const FLUSH: &str = "Flush";
+const REHEARSE: &str = "Rehearse";
+const LOCK: &str = "Lock";
+const SAVE: &str = "Save";
+
+/// The member that restores, as after the loss of all data.
+const RESTORING_ORDINAL: u32 = 0;
+/// For how long a step is tried again while clients aren't served. Then the cluster gets back what it had.
+const OUTAGE_RETRY_TIME: SignedDuration = SignedDuration::from_mins(5);
+
+pub(crate) struct Rewind(pub(crate) QuorumLossRecovery);
+
+#[async_trait]
+impl Handler for Rewind {
+    fn timeout(&self, task: &EtcdOpsTask) -> Duration {
+        self.0.timeout(task)
+    }
+
+    fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError> {
+        preconditions::of_etcd(context, |etcd| {
+            [
+                preconditions::backups_enabled(etcd),
+                preconditions::awake(etcd).and_then(|()| {
+                    preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
+                }),
+                config(&context.task).and_then(|config| plan::check_past(&config.to, Timestamp::now())),
+            ]
+        })
+    }
+
+    async fn confirm_unmet(&self, context: &TaskContext, mut unmet: Vec<TaskError>) -> Vec<TaskError> {
+        if let Some(etcd) = &context.etcd
+            && let Some(index) = unmet
+                .iter()
+                .position(|error| error.reason == NOT_ALL_MEMBERS_READY)
+            && plan::all_are(
+                &survey::members(&self.0.stewards, etcd, "").await,
+                Availability::Serving,
+            )
+        {
+            unmet.remove(index);
+        }
+        unmet
+    }
+
+    async fn execute(
+        &self,
+        context: &TaskContext,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let run = Run {
+            recovery: &self.0,
+            context,
+            task: &context.task,
+            etcd: preconditions::etcd_exists(context)?,
+            config: config(&context.task)?,
+        };
+        let execution = Box::pin(run.next_step(progress)).await;
+        execution.map_err(|error| TaskError {
+            retryable: error.retryable && !is_outage_overdue(progress, Timestamp::now()),
+            ..error
+        })
+    }
+
+    async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
+        match &context.etcd {
+            Some(etcd) => self.0.unlock(&context.task, etcd).await,
+            None => Ok(()),
+        }
+    }
+
+    fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
+        Some(if progress.has_completed(RESTORE) {
+            "The earlier state is served: the other members join, and the backups begin, by themselves"
+        } else if progress.has_completed(SAVE) {
+            "The members start on what they had, unless the new cluster was complete: then status.clusterID of the Etcd \
+             changes. The snapshot of the step Save has every write"
+        } else {
+            "No data was changed"
+        })
+    }
+}
+
+/// One call of the handler.
+struct Run<'a> {
+    recovery: &'a QuorumLossRecovery,
+    context: &'a TaskContext,
+    task: &'a EtcdOpsTask,
+    etcd: &'a Etcd,
+    config: &'a RewindConfig,
+}
+
+impl Run<'_> {
+    async fn next_step(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let (task, etcd) = (self.task, self.etcd);
+        let has_ordered = own_recovery(task, etcd).is_some_and(|lock| lock.phase == RecoveryPhase::Restoring);
+        if Timestamp::now() >= self.deadline() && !has_ordered && !progress.has_completed(RESTORE) {
+            // The consent has run out, maybe while no controller ran. The driver ends the task.
+            return Ok(WAIT_FOR_MEMBERS);
+        }
+        if progress.enter(FLUSH) {
+            // The point may be later than the last delta.
+            return self
+                .snapshot(self.request(FLUSH, SnapshotType::Delta), progress)
+                .await;
+        }
+        if progress.enter(REHEARSE) {
+            return self.rehearse(progress).await;
+        }
+        if self.config.consent.is_none() {
+            return Ok(Execution::Done(format!(
+                "{}. Nothing was changed: to go back, create a task with status.result.rewind.loss as its consent",
+                progress
+                    .steps
+                    .last()
+                    .and_then(|step| step.message.as_deref())
+                    .unwrap_or_default()
+            )));
+        }
+        if progress.enter(LOCK) {
+            return self.lock(progress).await;
+        }
+        if progress.enter(STOP) {
+            return self.stop(progress).await;
+        }
+        if progress.enter(SAVE) {
+            return self.save(progress).await;
+        }
+        if progress.enter(RESTORE) {
+            return self.restore(progress).await;
+        }
+        if progress.enter(JOIN) {
+            let (lock, members) = self.recovery.advance(task, etcd, RecoveryPhase::Joining).await?;
+            recovery::plan::check_one_cluster(
+                &members,
+                result(progress).cluster_id.as_deref().unwrap_or_default(),
+            )?;
+            return recovery::wait_for_joins(&lock, &members, progress);
+        }
+        self.recovery.unlock(task, etcd).await?;
+        if progress.enter(SNAPSHOT) {
+            let request = CreateSnapshotRequest {
+                accept_fewer_keys: true,
+                ..self.request(SNAPSHOT, SnapshotType::Full)
+            };
+            return self.snapshot(request, progress).await;
+        }
+        let revision = result(progress)
+            .loss
+            .as_ref()
+            .map_or(0, |loss| loss.after_revision);
+        progress.message = format!("went back to revision {revision}");
+        let undo = result(progress).undo_snapshot.clone().unwrap_or_default();
+        Ok(Execution::Done(format!(
+            "{}. To undo that, rewind to snapshot {undo}",
+            progress.message
+        )))
+    }
+
+    /// Has the point restored on trial, and records what going back to it would lose.
+    async fn rehearse(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let request = GetRecoveryStateRequest {
+            recovery_uid: self.uid(),
+            rehearse: Some(plan::point_request(&self.config.to)),
+            ..GetRecoveryStateRequest::default()
+        };
+        let steward = locator::location(self.etcd, RESTORING_ORDINAL);
+        let state = self
+            .recovery
+            .stewards
+            .recovery_state(&steward.target, request)
+            .await;
+        let state = state.map_err(|error| steward_error(ERROR_CODE, &error))?;
+        let Some(check) = plan::rehearsal(state)? else {
+            progress.message = format!("{} restores the state on trial", steward.pod);
+            return Ok(WAIT_FOR_MEMBERS);
+        };
+        let loss = plan::loss(self.etcd, &self.members().await, check.revision)?;
+        progress.message = plan::describe_loss(&loss, &check);
+        *result(progress) = RewindResult {
+            loss: Some(loss),
+            keys: check.keys,
+            warnings: check.warnings,
+            ..RewindResult::default()
+        };
+        Ok(progress.complete(progress.message.clone()))
+    }
+
+    /// Orders the members to stop, if the consent covers what they have now.
+    async fn lock(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        if own_recovery(self.task, self.etcd).is_none() {
+            preconditions::unlocked(self.etcd)?;
+            let members = self.members().await;
+            let loss = result(progress).loss.get_or_insert_default();
+            *loss = plan::loss(self.etcd, &members, loss.after_revision)?;
+            plan::check_consent(self.config, loss)?;
+            let lock = Recovery {
+                task: self.task.name_any(),
+                uid: self.uid(),
+                phase: RecoveryPhase::Stopping,
+                restoring_member: members[RESTORING_ORDINAL as usize].name.clone(),
+                members: members.into_iter().map(|member| member.name).collect(),
+                source: RecoverySource::Backup,
+                source_cluster_id: String::new(),
+                min_revision: loss.after_revision,
+                highest_revision: loss.last_revision,
+                etcd_uid: self.etcd.uid(),
+                deadline: Some(Time(self.deadline())),
+                rewind_to: Some(plan::in_whole_seconds(&self.config.to)),
+            };
+            set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
+        }
+        Ok(progress.complete("the consent covers what is lost".to_owned()))
+    }
+
+    /// Waits until every etcd has closed its database. One that was killed may have acknowledged writes that are only in
+    /// the logs, so the cluster has to run once more.
+    async fn stop(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let mut lock = held_lock(self.task, self.etcd)?.clone();
+        let members = self.members().await;
+        if let Some(phase) = plan::next_phase(&lock.phase, &members) {
+            lock.phase = phase;
+            set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
+        } else if lock.phase == RecoveryPhase::Stopping && plan::all_are(&members, Availability::Stopped) {
+            let loss = result(progress).loss.get_or_insert_default();
+            let (_, newest) = plan::newest(&members)?;
+            (loss.cluster_id, loss.last_revision) = (newest.cluster_id.clone(), newest.revision);
+            plan::check_consent(self.config, loss)?;
+            lock.highest_revision = newest.revision;
+            set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
+            return Ok(progress.complete(format!(
+                "all members have stopped, at revision {}",
+                newest.revision
+            )));
+        }
+        if is_outage_overdue(progress, Timestamp::now()) {
+            return Err(plan::not_stopped(&members));
+        }
+        progress.message = match lock.phase {
+            RecoveryPhase::Resuming => "an etcd was killed, so the members start once more".to_owned(),
+            _ => "the members stop".to_owned(),
+        };
+        if let Some(step) = progress.steps.last_mut() {
+            step.message = Some(describe(&members));
+        }
+        Ok(WAIT_FOR_MEMBERS)
+    }
+
+    /// Stores the newest database of the stopped members.
+    async fn save(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let last = held_lock(self.task, self.etcd)?.highest_revision;
+        let (ordinal, _) = plan::newest(&self.members().await)?;
+        let (steward, request) = (
+            [locator::location(self.etcd, ordinal)],
+            self.request(SAVE, SnapshotType::Full),
+        );
+        let stored =
+            match take_snapshot(&self.recovery.stewards, self.etcd, &steward, &request, progress).await? {
+                Break(running) => return Ok(running),
+                Continue(stored) => snapshot_result(stored),
+            };
+        let Some(snapshot) = stored.snapshot.filter(|snapshot| snapshot.end_revision == last) else {
+            let message = format!(
+                "{}, but the members had stopped at revision {last}",
+                stored.message
+            );
+            return Err(TaskError::permanent(
+                ERROR_CODE,
+                plan::MEMBERS_NOT_STOPPED,
+                message,
+            ));
+        };
+        result(progress).undo_snapshot = Some(snapshot.name);
+        Ok(progress.complete(stored.message))
+    }
+
+    async fn restore(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let (lock, members) = self
+            .recovery
+            .advance(self.task, self.etcd, RecoveryPhase::Restoring)
+            .await?;
+        let Some(cluster) = members.iter().find_map(|member| member.state.recovered.as_ref()) else {
+            return recovery::wait_for_restore(&lock, recovery::remains(self.context, &members), progress);
+        };
+        let (id, revision) = (&cluster.cluster_id, cluster.data_revision);
+        result(progress).cluster_id = Some(id.clone());
+        let message = format!("cluster {id} has the data up to revision {revision}");
+        if revision != lock.min_revision {
+            let message = format!("{message}: a steward or the etcd-controller is too old for this task");
+            return Err(TaskError::permanent(ERROR_CODE, plan::STEWARD_OUTDATED, message));
+        }
+        Ok(progress.complete(message))
+    }
+
+    /// Completes the step when the backup owner has stored a snapshot.
+    async fn snapshot(
+        &self,
+        request: CreateSnapshotRequest,
+        progress: &mut TaskProgress,
+    ) -> Result<Execution, TaskError> {
+        let stewards = locator::by_rank(self.etcd, &self.context.members);
+        Ok(
+            match take_snapshot(&self.recovery.stewards, self.etcd, &stewards, &request, progress).await? {
+                Break(running) => running,
+                Continue(stored) => progress.complete(snapshot_result(stored).message),
+            },
+        )
+    }
+
+    fn request(&self, step: &str, type_: SnapshotType) -> CreateSnapshotRequest {
+        CreateSnapshotRequest {
+            r#type: type_.into(),
+            request_id: format!("{}-{step}", self.uid()),
+            r#async: true,
+            ..CreateSnapshotRequest::default()
+        }
+    }
+
+    async fn members(&self) -> Vec<Member> {
+        survey::members(&self.recovery.stewards, self.etcd, &self.uid()).await
+    }
+
+    fn uid(&self) -> String {
+        self.task.uid().unwrap_or_default()
+    }
+
+    fn deadline(&self) -> Timestamp {
+        lifecycle::deadline(self.task, self.recovery.timeout(self.task), Timestamp::now())
+    }
+}
+
+fn config(task: &EtcdOpsTask) -> Result<&RewindConfig, TaskError> {
+    own_config(task.spec.config.rewind.as_ref())
+}
+
+fn result(progress: &mut TaskProgress) -> &mut RewindResult {
+    progress.result.rewind.get_or_insert_default()
+}
+
+fn is_outage_overdue(progress: &TaskProgress, now: Timestamp) -> bool {
+    let step = progress
+        .steps
+        .last()
+        .filter(|step| [STOP, SAVE, RESTORE].contains(&step.name.as_str()));
+    let started = step.and_then(|step| step.started_at.as_ref());
+    started.is_some_and(|started| now.duration_since(started.0) > OUTAGE_RETRY_TIME)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,185 @@
+//! What a rewind loses, whether the consent covers that, and which member has every write. Pure.
+
+use api::v1alpha1::{Etcd, RecoveryPhase, RestorePoint, RewindConfig, RewindLoss};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use steward_proto::v1::{self as proto, Availability, Database, GetRecoveryStateResponse, SourceCheck};
+
+use crate::{
+    handlers::recovery::{
+        plan::NEWER_DATA_FOUND,
+        survey::{Member, describe},
+    },
+    task::TaskError,
+};
+
+pub(super) const ERROR_CODE: &str = "ERR_REWIND";
+pub(super) const NOT_ALL_MEMBERS_READY: &str = "NotAllMembersReady";
+pub(super) const MEMBERS_NOT_STOPPED: &str = "MembersNotStopped";
+pub(super) const STEWARD_OUTDATED: &str = "StewardOutdated";
+const POINT_NOT_RESTORABLE: &str = "PointNotRestorable";
+
+pub(super) fn check_past(point: &RestorePoint, now: Timestamp) -> Result<(), TaskError> {
+    let Some(Time(time)) = point.time.as_ref().filter(|time| time.0 > now) else {
+        return Ok(());
+    };
+    let message = format!("{time} is in the future: it is {now:.0}. Check the time zone");
+    Err(TaskError::permanent(ERROR_CODE, POINT_NOT_RESTORABLE, message))
+}
+
+/// The point as the status of an Etcd can hold it.
+pub(super) fn in_whole_seconds(point: &RestorePoint) -> RestorePoint {
+    let truncate = |time: &Time| Time(Timestamp::from_second(time.0.as_second()).unwrap_or(time.0));
+    RestorePoint {
+        time: point.time.as_ref().map(truncate),
+        ..point.clone()
+    }
+}
+
+pub(super) fn point_request(point: &RestorePoint) -> proto::RestorePoint {
+    let RestorePoint {
+        snapshot,
+        revision,
+        time,
+    } = in_whole_seconds(point);
+    proto::RestorePoint {
+        snapshot,
+        revision,
+        time: time.map(|time| std::time::SystemTime::from(time.0).into()),
+    }
+}
+
+/// The result of a successful rehearsal; `None` while it runs.
+pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<SourceCheck>, TaskError> {
+    let member = &state.member;
+    let check = state.backups_check.ok_or_else(|| outdated(member))?;
+    if !check.error.is_empty() {
+        let message = format!("{member} can't read the backups: {}", check.error);
+        return Err(TaskError::transient(
+            ERROR_CODE,
+            "RecoverySourceUnchecked",
+            message,
+        ));
+    }
+    if !check.damage.is_empty() {
+        let message = format!("{member} can't restore that state: {}", check.damage);
+        return Err(TaskError::permanent(ERROR_CODE, POINT_NOT_RESTORABLE, message));
+    }
+    Ok(check.done.then_some(check))
+}
+
+fn outdated(member: &str) -> TaskError {
+    let message = format!(
+        "the steward of {member} is too old for this task: remove spec.backup.image if the Etcd has one, and have its \
+         pods replaced"
+    );
+    TaskError::permanent(ERROR_CODE, STEWARD_OUTDATED, message)
+}
+
+pub(super) fn all_are(members: &[Member], availability: Availability) -> bool {
+    members.iter().all(|member| member.is(availability))
+}
+
+/// What going back to `after_revision` loses now. Fails unless all members can take part.
+pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Result<RewindLoss, TaskError> {
+    let is_outdated = |member: &&Member| member.is(Availability::Serving) && member.state.revision == 0;
+    if let Some(member) = members.iter().find(is_outdated) {
+        return Err(outdated(&member.name));
+    }
+    let cluster = members.first().map_or("", |first| &first.state.cluster_id);
+    let stays = |member: &Member| member.is_wanted && member.state.cluster_id == cluster;
+    if etcd.spec.replicas == 0
+        || cluster.is_empty()
+        || !all_are(members, Availability::Serving)
+        || !members.iter().all(stays)
+    {
+        let message = format!(
+            "all members have to serve one cluster, and to stay in it: {}",
+            describe(members)
+        );
+        return Err(TaskError::transient(ERROR_CODE, NOT_ALL_MEMBERS_READY, message));
+    }
+    Ok(RewindLoss {
+        etcd_uid: etcd.uid().unwrap_or_default(),
+        cluster_id: cluster.to_owned(),
+        after_revision,
+        last_revision: members
+            .iter()
+            .map(|member| member.state.revision)
+            .fold(0, i64::max),
+    })
+}
+
+pub(super) fn describe_loss(loss: &RewindLoss, check: &SourceCheck) -> String {
+    let keys = check
+        .keys
+        .map(|keys| format!(", with {keys} keys,"))
+        .unwrap_or_default();
+    let summary = format!(
+        "revision {}{keys} can be restored; all writes since then would be lost, so far up to revision {}",
+        loss.after_revision, loss.last_revision
+    );
+    [vec![summary], check.warnings.clone()].concat().join("; ")
+}
+
+pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<(), TaskError> {
+    let consent = config.consent.clone().unwrap_or_default();
+    let other = if consent.etcd_uid != loss.etcd_uid {
+        "another Etcd".to_owned()
+    } else if consent.cluster_id != loss.cluster_id {
+        format!(
+            "cluster {}, and the members run {}",
+            consent.cluster_id, loss.cluster_id
+        )
+    } else if consent.after_revision != loss.after_revision {
+        format!(
+            "revision {}, and that state is at {}",
+            consent.after_revision, loss.after_revision
+        )
+    } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
+        let message = format!(
+            "the consent ends at revision {}, and clients have written up to {}: stop them and consent again, or set \
+             discardLaterWrites",
+            consent.last_revision, loss.last_revision
+        );
+        return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
+    } else {
+        return Ok(());
+    };
+    let message = format!("the consent is for {other}: status.result.rewind.loss has what would be lost now");
+    Err(TaskError::permanent(ERROR_CODE, "ConsentMismatch", message))
+}
+
+/// The phase that the members need next in order to stop cleanly, if it is another one.
+pub(super) fn next_phase(phase: &RecoveryPhase, members: &[Member]) -> Option<RecoveryPhase> {
+    let was_killed = |member: &Member| member.state.closed.is_none();
+    match phase {
+        RecoveryPhase::Resuming => all_are(members, Availability::Serving).then_some(RecoveryPhase::Stopping),
+        _ => (all_are(members, Availability::Stopped) && members.iter().any(was_killed))
+            .then_some(RecoveryPhase::Resuming),
+    }
+}
+
+/// The database that has every acknowledged write, and the ordinal of its member. A member applies a write before it
+/// acknowledges it. Changes of users have an index, but no revision.
+pub(super) fn newest(members: &[Member]) -> Result<(u32, &Database), TaskError> {
+    let closed = (0..).zip(members).map(|(ordinal, member)| {
+        // A voter that wasn't asked may have more.
+        let closed = member
+            .state
+            .closed
+            .filter(|closed| closed.voters as usize <= members.len())?;
+        Some((closed.applied_index, (ordinal, member.database()?)))
+    });
+    let all: Option<Vec<_>> = closed.collect();
+    let newest = all.into_iter().flatten().max_by_key(|(index, _)| *index);
+    newest
+        .map(|(_, newest)| newest)
+        .ok_or_else(|| not_stopped(members))
+}
+
+pub(super) fn not_stopped(members: &[Member]) -> TaskError {
+    let message = format!("not all voters have stopped cleanly: {}", describe(members));
+    TaskError::transient(ERROR_CODE, MEMBERS_NOT_STOPPED, message)
+}

@@ -1,0 +1,124 @@
+use serde_json::{from_value, json};
+use steward_proto::v1::{ClosedDatabase, Database};
+
+use super::*;
+
+fn serving(cluster: &str, revision: i64) -> Member {
+    let mut member = Member {
+        is_wanted: true,
+        ..Member::default()
+    };
+    (member.state.cluster_id, member.state.revision) = (cluster.to_owned(), revision);
+    member.state.set_availability(Availability::Serving);
+    member
+}
+
+/// One of two voters. It was killed if it has no index.
+fn stopped(applied_index: Option<u64>) -> Member {
+    let mut member = Member::default();
+    member.state.set_availability(Availability::Stopped);
+    member.state.database = Some(Database::default());
+    member.state.closed = applied_index.map(|applied_index| ClosedDatabase {
+        applied_index,
+        voters: 2,
+        ..ClosedDatabase::default()
+    });
+    member
+}
+
+#[test]
+fn consent_covers_what_was_shown_and_nothing_else() {
+    let shown = json!({"etcdUID": "u", "clusterID": "a", "afterRevision": 5, "lastRevision": 9});
+    for (field, now, discards, expected) in [
+        ("lastRevision", json!(9), false, None),
+        ("lastRevision", json!(10), false, Some("NewerDataFound")),
+        ("lastRevision", json!(10), true, None),
+        ("afterRevision", json!(4), true, Some("ConsentMismatch")),
+        ("clusterID", json!("b"), true, Some("ConsentMismatch")),
+        ("etcdUID", json!("v"), true, Some("ConsentMismatch")),
+    ] {
+        let config = json!({"to": {"revision": 5}, "consent": shown, "discardLaterWrites": discards});
+        let mut loss = shown.clone();
+        loss[field] = now;
+        let checked = plan::check_consent(&from_value(config).unwrap(), &from_value(loss).unwrap());
+        assert_eq!(
+            checked.err().map(|error| error.reason).as_deref(),
+            expected,
+            "{field}"
+        );
+    }
+}
+
+#[test]
+fn all_members_have_to_take_part() {
+    let etcd = from_value(json!({"metadata": {}, "spec": {"replicas": 2}})).unwrap();
+    let leaving = Member {
+        is_wanted: false,
+        ..serving("a", 9)
+    };
+    for (other, expected) in [
+        (serving("a", 9), Ok(9)),
+        (serving("a", 0), Err("StewardOutdated")),
+        (serving("b", 9), Err(NOT_ALL_MEMBERS_READY)),
+        (Member::default(), Err(NOT_ALL_MEMBERS_READY)),
+        (leaving, Err(NOT_ALL_MEMBERS_READY)),
+    ] {
+        let loss = plan::loss(&etcd, &[serving("a", 8), other], 5);
+        assert_eq!(
+            loss.as_ref()
+                .map(|loss| loss.last_revision)
+                .map_err(|error| &*error.reason),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_database_is_saved_only_after_all_voters_have_stopped_cleanly() {
+    use RecoveryPhase::{Resuming, Stopping};
+    for (phase, members, next, newest) in [
+        (Stopping, vec![stopped(Some(8)), stopped(Some(7))], None, Some(0)),
+        (Stopping, vec![stopped(Some(8))], None, None),
+        (Stopping, vec![stopped(Some(8)), Member::default()], None, None),
+        (
+            Stopping,
+            vec![stopped(Some(8)), stopped(None)],
+            Some(Resuming),
+            None,
+        ),
+        (Resuming, vec![serving("a", 1), stopped(None)], None, None),
+        (
+            Resuming,
+            vec![serving("a", 1), serving("a", 1)],
+            Some(Stopping),
+            None,
+        ),
+    ] {
+        assert_eq!(plan::next_phase(&phase, &members), next, "{members:?}");
+        assert_eq!(
+            plan::newest(&members).ok().map(|(ordinal, _)| ordinal),
+            newest,
+            "{members:?}"
+        );
+    }
+}
+
+#[test]
+fn retries_end_early_only_while_clients_wait() {
+    let mut progress = TaskProgress::default();
+    for (step, expected) in [
+        (REHEARSE, false),
+        (STOP, true),
+        (SAVE, true),
+        (RESTORE, true),
+        (JOIN, false),
+    ] {
+        progress.enter(step);
+        assert!(!is_outage_overdue(&progress, Timestamp::now()));
+        assert_eq!(
+            is_outage_overdue(&progress, Timestamp::now() + OUTAGE_RETRY_TIME * 2),
+            expected,
+            "{step}"
+        );
+    }
+}
