@@ -147,6 +147,23 @@ pub mod no_alarms {
 /// unused.
 pub mod bootstrapped_with_existing_cluster {
     pub const TYPE: &str = "BootstrappedWithExistingCluster";
+    /// True, for good: all members have joined.
+    pub const SUCCEEDED: &str = "BootstrapSucceeded";
+    /// False: not all members have joined yet.
+    pub const IN_PROGRESS: &str = "BootstrapInProgress";
+    /// Unknown: members have started on data that their volumes had already.
+    pub const HAS_OWN_DATA: &str = "HasOwnData";
+}
+
+/// `RestoredFromSource` of an Etcd: its cluster began with the backups of `spec.restoreFrom`. Absent without that field.
+pub mod restored_from_source {
+    pub const TYPE: &str = "RestoredFromSource";
+    /// True, for good.
+    pub const RESTORED: &str = "Restored";
+    /// False: the restore hasn't ended yet.
+    pub const PENDING: &str = "RestorePending";
+    /// False, for good: the Etcd had data or backups of its own.
+    pub const HAS_OWN_DATA: &str = "HasOwnData";
 }
 
 /// `LastSnapshotCompactionSucceeded` of an Etcd, written by the compaction-controller.
@@ -257,6 +274,10 @@ pub mod member {
     pub const DONE: &str = "Done";
     /// Of a restoration: no member of a cluster that had formed had data left.
     pub const ALL_DATA_LOST: &str = "AllDataLost";
+    /// Of a restoration: it reads the backups of `spec.restoreFrom`.
+    pub const RESTORE_SOURCE: &str = "RestoreSource";
+    pub const RESTORE_SOURCE_UNUSABLE: &str = "RestoreSourceUnusable";
+    pub const EXISTING_CLUSTER_NOT_FOUND: &str = "ExistingClusterNotFound";
     pub const VALIDATING: &str = "Validating";
     pub const AUTHENTICATION_LOST: &str = "AuthenticationLost";
     pub const WAITING_TO_JOIN: &str = "WaitingToJoin";

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::{
     duration::GoDuration,
     schedule::CronSchedule,
-    v1alpha1::{BackupSpec, StoreSpec},
+    v1alpha1::{BackupSpec, RestorePoint, StoreSpec},
 };
 
 /// Name of the file in the ConfigMap.
@@ -185,6 +185,19 @@ pub struct StewardConfig {
     /// Whether the members report in their Leases, and not in EtcdMembers: see [`crate::member_record`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_in_leases: bool,
+}
+
+/// `spec.restoreFrom` as a steward gets it, in the flag `--restore-from`.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreSourceConfig {
+    /// The container of a Local store is its folder in the pod.
+    pub store: StoreSpec,
+    #[serde(default)]
+    pub point: RestorePoint,
+    /// Whether `spec.backup.store` is the same place.
+    #[serde(default)]
+    pub is_own_store: bool,
 }
 
 /// A cluster and its members.

@@ -7,6 +7,7 @@ mod defaults;
 mod edits;
 mod jobs;
 mod maintenance;
+mod restore_from;
 mod rules;
 mod status;
 mod tasks;
@@ -32,6 +33,7 @@ use k8s_openapi::{
 };
 use kube::{CustomResource, KubeSchema};
 pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
+pub use restore_from::RestoreFromSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use status::{CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus};
@@ -66,6 +68,7 @@ use crate::{
     validation = rules::name_length(),
     validation = rules::additional_urls_are_of_members(),
     validation = rules::existing_members_have_other_names(),
+    validation = edits::restore_source_only_for_new_clusters(),
     validation = edits::bootstrap_fixed_while_joining(),
     validation = edits::port_changes_in_hibernation("etcd.clientPort", 2379),
     validation = edits::port_changes_in_hibernation("etcd.wrapperPort", 9095),
@@ -160,6 +163,7 @@ use crate::{
     validation = rules::ports_differ(),
     validation = rules::quota_fits_volume(),
     validation = rules::additional_urls_within_replicas(),
+    validation = rules::data_has_one_origin(),
     validation = edits::bootstrap_only_at_creation()
 )]
 pub struct EtcdSpec {
@@ -187,6 +191,10 @@ pub struct EtcdSpec {
     /// How the cluster is backed up.
     #[serde(default, deserialize_with = "null_as_default")]
     pub backup: BackupSpec,
+    /// The backups that a new Etcd begins with. No member serves until they are restored. Not used if the Etcd has data
+    /// or backups of its own. Can be corrected until the cluster has formed, and removed at any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_from: Option<RestoreFromSpec>,
     /// The Jobs that compact and delete the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<JobsSpec>,

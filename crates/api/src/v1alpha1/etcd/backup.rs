@@ -22,6 +22,7 @@ use crate::{
     validation = rules::some_backups_are_kept(),
     validation = rules::secondary_copies_a_store(),
     validation = rules::secondary_is_another_place(),
+    validation = rules::empty_start_has_no_secondary(),
     validation = rules::signatures_have_a_key()
 )]
 pub struct BackupSpec {
@@ -96,6 +97,10 @@ pub struct BackupSpec {
     /// Anybody can read the data then, until you enable it again. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_without_authentication: Option<bool>,
+    /// Lets an only member start as an empty cluster if its data is gone and there is no backup. Default: false, it
+    /// waits for a person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_empty_if_data_lost: Option<bool>,
     /// Has etcd serve profiling data under `/debug/pprof/` at its client port. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enable_profiling: Option<bool>,

@@ -22,6 +22,15 @@ pub struct BootstrapWithExistingClusterSpec {
     pub client_endpoints: Vec<HttpUrl>,
 }
 
+impl BootstrapWithExistingClusterSpec {
+    /// Whether a member that etcd lists is one of [`Self::members`]. The name isn't enough: many clusters have the same.
+    pub fn has_member(&self, name: &str, peer_urls: &[String]) -> bool {
+        let named = self.members.iter().filter(|member| member.name == name);
+        let mut urls = named.flat_map(|member| &member.peer_urls);
+        urls.any(|url| peer_urls.iter().any(|listed| listed == url.as_str()))
+    }
+}
+
 /// A member of the running cluster.
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -66,3 +66,16 @@ pub(super) fn bootstrap_fixed_while_joining() -> Rule {
          to be True, or remove the field",
     )
 }
+
+/// Whoever sets the source of a cluster that has formed expects a restore, and would get none.
+pub(super) fn restore_source_only_for_new_clusters() -> Rule {
+    Rule::new(
+        "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) \
+         || !has(oldSelf.status.clusterID) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))",
+    )
+    .field_path(".spec.restoreFrom")
+    .message(
+        "can't be added later, or changed once the cluster has formed: create a new Etcd from these backups, or remove \
+         the field",
+    )
+}

@@ -59,6 +59,19 @@ pub(super) fn existing_members_have_other_names() -> Rule {
     )
 }
 
+pub(super) fn data_has_one_origin() -> Rule {
+    Rule::new("!has(self.restoreFrom) || !has(self.etcd.bootstrapWithExistingCluster)")
+        .field_path(".restoreFrom")
+        .message("members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster")
+}
+
+/// Members don't search the second store for backups.
+pub(super) fn empty_start_has_no_secondary() -> Rule {
+    Rule::new("!has(self.secondary) || !has(self.startEmptyIfDataLost) || !self.startEmptyIfDataLost")
+        .field_path(".startEmptyIfDataLost")
+        .message("can't be combined with secondary, which may still have backups: remove one of them")
+}
+
 /// All ports are in one pod. The inner list serves as a variable.
 pub(super) fn ports_differ() -> Rule {
     let (health, metrics) = (port::STEWARD_HEALTH, port::ETCD_METRICS);

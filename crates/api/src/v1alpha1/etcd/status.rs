@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
-/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`),
+/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]

@@ -1,0 +1,27 @@
+//! `spec.restoreFrom`: the backups that a new Etcd begins with.
+
+use kube::{KubeSchema, core::Rule};
+use serde::{Deserialize, Serialize};
+
+use super::SigningSpec;
+use crate::v1alpha1::{RestorePoint, StoreSpec};
+
+/// The backups that a new Etcd begins with.
+#[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
+#[x_kube(validation = has_provider())]
+pub struct RestoreFromSpec {
+    /// Where the backups are. The restore only reads there.
+    pub store: StoreSpec,
+    /// The state to restore. Default: the newest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<RestorePoint>,
+    /// The keys that these backups are signed with. Default: `spec.backup.signing`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signing: Option<SigningSpec>,
+}
+
+fn has_provider() -> Rule {
+    Rule::new("has(self.store.provider) && self.store.provider != ''")
+        .field_path(".store.provider")
+        .message("set the provider of the store that has the backups")
+}
