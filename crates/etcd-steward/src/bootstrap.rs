@@ -10,6 +10,7 @@ mod join;
 pub mod launcher_service;
 mod observation;
 mod restore;
+pub mod restore_source;
 pub mod source_check;
 
 use std::time::Duration;
@@ -30,14 +31,16 @@ use self::{
     backup_source::BackupSource,
     decision::{
         Decision, WaitReason, decide,
-        input::{ClusterFormation, DataState},
+        input::{ClusterFormation, DataState, Intent},
+        restores_source,
     },
-    decision_record::record_decision,
+    decision_record::{record_decision, record_empty_start},
     error::{BootstrapError, MAX_PAUSE},
     observation::{
         Observation, Setbacks, own_peer_urls, recovery::RecoveryWatch, validation_cache::ValidationCache,
     },
     restore::Occasion,
+    restore_source::RestoreSource,
 };
 pub use self::{observation::recovery::stop_lost_cluster, restore::rewind::remove_rehearsal};
 use crate::{
@@ -63,6 +66,9 @@ pub struct Bootstrap {
     pub context: MemberContext,
     /// `None` if no store is configured.
     pub backups: Option<BackupSource>,
+    pub restore_source: Option<RestoreSource>,
+    /// `spec.backup.startEmptyIfDataLost`.
+    pub may_start_empty: bool,
 }
 
 /// The result of one attempt to prepare the member.
@@ -206,6 +212,7 @@ impl Bootstrap {
         let mut observation = observation::observe(
             &self.context,
             self.backups.as_ref(),
+            self.intent(),
             &mut attempts.cache,
             attempts.setbacks,
         )
@@ -222,6 +229,15 @@ impl Bootstrap {
         }
         info!(?decision, input = ?observation.input, notes = ?observation.notes, "decided");
         (decision, observation)
+    }
+
+    fn intent(&self) -> Intent {
+        let state = |source: &RestoreSource| self.context.status.read(|status| source.state(status));
+        Intent {
+            source: self.restore_source.as_ref().map(state),
+            joins_existing: self.context.existing_cluster.is_some(),
+            may_start_empty: self.may_start_empty,
+        }
     }
 
     /// Fails before anything is changed if etcd couldn't be started with the configuration. Returns the scheme with
@@ -262,6 +278,18 @@ impl Bootstrap {
         attempts: &mut Attempts,
     ) -> Result<InitialCluster, BootstrapError> {
         let context = &self.context;
+        if let (Decision::Restore, Some(source)) = (decision, &self.restore_source)
+            && restores_source(&observation.input)
+        {
+            let still_decided = self.still_decides(decision, observation, attempts);
+            let restored = Box::pin(source.restore(context, self.backups.as_ref(), still_decided)).await;
+            return restored
+                .map(|()| InitialCluster::New)
+                .map_err(|error| BootstrapError::Source {
+                    location: source.backups.store.location().to_owned(),
+                    source: Box::new(error),
+                });
+        }
         match (decision, &observation.cluster) {
             (Decision::StartOnData, _) => {
                 if let Some(data_dir) = &observation.data_dir {
@@ -273,6 +301,9 @@ impl Bootstrap {
                 // A failed first start may have left data.
                 volume::move_aside(&context.data_dir)?;
                 let formed = cluster.as_ref();
+                if formed.is_none() && observation.input.formation == ClusterFormation::Formed {
+                    record_empty_start(context).await?;
+                }
                 Ok(formed.map_or(InitialCluster::New, |formed| join::as_founder(context, formed)))
             }
             (Decision::Restore | Decision::Recover, _) => {

@@ -9,8 +9,10 @@ use std::{
 use api::{
     port,
     steward::{
-        ClusterMember, EPHEMERAL_STORAGE_LIMIT_ENV, FILE, POD_NAME_ENV, STORE_SECRET_ENV, StewardConfig, path,
+        ClusterMember, EPHEMERAL_STORAGE_LIMIT_ENV, FILE, POD_NAME_ENV, RestoreSourceConfig,
+        STORE_SECRET_ENV, StewardConfig, path,
     },
+    v1alpha1::BootstrapWithExistingClusterSpec,
 };
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use service::telemetry::{LogFormat, TelemetryConfig};
@@ -34,6 +36,12 @@ pub struct Args {
     /// Name of the Secret that the pod has for the store.
     #[arg(long, env = STORE_SECRET_ENV)]
     pub store_secret: Option<String>,
+    /// The backups that a new cluster begins with.
+    #[arg(long, env = "DRUID_RESTORE_FROM", value_name = "JSON", value_parser = from_json::<Box<RestoreSourceConfig>>)]
+    pub restore_from: Option<Box<RestoreSourceConfig>>,
+    /// The running cluster that the members join.
+    #[arg(long, env = "DRUID_EXISTING_CLUSTER", value_name = "JSON", value_parser = from_json::<BootstrapWithExistingClusterSpec>)]
+    pub existing_cluster: Option<BootstrapWithExistingClusterSpec>,
     /// The data volume.
     #[arg(long, default_value = path::DATA)]
     pub volume: PathBuf,
@@ -79,6 +87,10 @@ pub struct Args {
     /// OTLP gRPC endpoint for traces.
     #[arg(long, env = "DRUID_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
+}
+
+fn from_json<T: serde::de::DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(text)
 }
 
 /// Why the configuration can't be used.

@@ -1,6 +1,7 @@
 //! Members that join, leave and lead.
 
 mod changes;
+mod existing_cluster;
 mod joining;
 mod leadership;
 mod learners;

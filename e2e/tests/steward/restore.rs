@@ -3,3 +3,4 @@
 mod from_backups;
 mod raised_revision;
 mod recovery;
+mod source;

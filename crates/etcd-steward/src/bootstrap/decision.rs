@@ -10,6 +10,7 @@
 //! - Data of another cluster is never started: two clusters behind one Service would both accept writes.
 //! - When all members report that they have no data left, nothing more can be lost, and the backups are
 //!   restored. A database that is newer than they are counts as data, even beside a damaged log.
+//! - A restore source takes the place of backups that a new Etcd doesn't have yet.
 //! - Only a recovery that a person has consented to makes a new cluster while members have data.
 
 pub mod input;
@@ -80,6 +81,8 @@ pub enum WaitReason {
     FirstMemberRestoring,
     /// The member has to join as a learner, and no cluster runs.
     NoClusterToJoin,
+    /// The cluster that the spec names doesn't answer.
+    ExistingClusterNotFound,
     /// Scaling in removes the member.
     ScaledIn,
     /// A recovery has stopped the member.
@@ -111,7 +114,7 @@ pub enum RefusalReason {
 
 impl WaitReason {
     /// The reasons that occur only for members without usable data. Other members rely on that.
-    pub const WITHOUT_DATA: [Self; 7] = [
+    pub const WITHOUT_DATA: [Self; 8] = [
         Self::RecordUnreadable,
         Self::ConfigOutdated,
         Self::StoreUnreachable,
@@ -119,6 +122,7 @@ impl WaitReason {
         Self::MembersUnknown,
         Self::FirstMemberRestoring,
         Self::NoClusterToJoin,
+        Self::ExistingClusterNotFound,
     ];
 }
 
@@ -128,11 +132,54 @@ pub fn decide(input: &DecisionInput) -> Decision {
     match (input.recovery, input.data) {
         // A volume that can't be used is left alone.
         (RecoveryRole::None, _) | (_, DataState::OtherMember | DataState::Locked | DataState::Unknown) => {
-            without_recovery(input)
+            with_intent(input)
         }
         (RecoveryRole::Unknown, _) => Decision::Wait(WaitReason::RecoveryUnknown),
         (RecoveryRole::Stop, _) => Decision::Wait(WaitReason::Recovering),
         (RecoveryRole::Restore, _) => Decision::Recover,
+    }
+}
+
+/// Whether a restore reads the backups of `spec.restoreFrom`: only while the Etcd has nothing of its own.
+pub fn restores_source(input: &DecisionInput) -> bool {
+    input.intent.source.is_some_and(|source| {
+        let has_own_backups = match input.backups {
+            StoredBackups::Absent | StoredBackups::NoStore => false,
+            StoredBackups::Present => !source.is_own_store,
+            StoredBackups::Behind | StoredBackups::Unknown => true,
+        };
+        let has_peer_data = input.position != MemberPosition::Only
+            && matches!(input.peer_data, PeerData::Usable | PeerData::NoneUsable);
+        let is_new = input.formation == ClusterFormation::Never || source.was_interrupted;
+        is_new && input.data == DataState::Missing && !has_peer_data && !has_own_backups
+    })
+}
+
+/// The spec matters only to a member that has no usable data, and no cluster to join.
+fn with_intent(input: &DecisionInput) -> Decision {
+    let decision = without_recovery(input);
+    let lacks_data = matches!(
+        input.data,
+        DataState::Missing | DataState::Damaged | DataState::Outdated
+    );
+    if !lacks_data || input.listed_as != ListedAs::NoQuorum || input.position == MemberPosition::Leaving {
+        return decision;
+    }
+    match decision {
+        // Some of the Etcd's own members may have data, and they are missing too.
+        Decision::Wait(WaitReason::PeersUnreachable) => decision,
+        // A cluster that can't be reached may still accept writes.
+        _ if input.intent.joins_existing => Decision::Wait(WaitReason::ExistingClusterNotFound),
+        _ if restores_source(input) => without_recovery(&DecisionInput {
+            backups: StoredBackups::Present,
+            ..*input
+        }),
+        Decision::Refuse(RefusalReason::DataLost)
+            if input.intent.may_start_empty && input.position == MemberPosition::Only =>
+        {
+            Decision::FormCluster
+        }
+        _ => decision,
     }
 }
 

@@ -4,14 +4,19 @@
 use api::v1alpha1::{
     BootstrapDecision, MemberBootstrap, MemberState, MemberSubState, transition_reason as reason,
 };
+use tracing::warn;
 
 use super::{
     decision::input::{DataState, DecisionInput, MemberPosition},
     error::BootstrapError,
+    observation::founders::wanted_cluster,
 };
-use crate::member::{
-    MemberContext,
-    status::{Status, now},
+use crate::{
+    etcd::hex_id,
+    member::{
+        MemberContext,
+        status::{Status, now},
+    },
 };
 
 /// Records the decision on the volume, in the member's status and, unless existing data is used, in its
@@ -56,6 +61,21 @@ pub(super) async fn record_decision(
     kubernetes.remove_stored_index().await.map_err(failed)
 }
 
+/// Records the empty cluster that replaces a lost one. It has another ID if that was restored, or began with more members.
+pub(super) async fn record_empty_start(context: &MemberContext) -> Result<(), BootstrapError> {
+    if let Some(cluster) = wanted_cluster(context) {
+        let cluster_id = hex_id(cluster.id().0);
+        context.identity().record_cluster(&context.volume, &cluster_id)?;
+        context
+            .status
+            .update(|status| (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0)));
+    }
+    let note = "the data is gone and there is no backup: etcd starts empty, as spec.backup.startEmptyIfDataLost allows";
+    warn!("{note}");
+    context.warning_event("Initialize", "StartedEmpty", note).await;
+    Ok(())
+}
+
 fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &DecisionInput) {
     let joins = *decision == BootstrapDecision::JoinAsLearner;
     if status.read(|status| status.state.is_none()) {
@@ -94,7 +114,7 @@ mod tests {
 
     use super::*;
     use crate::bootstrap::decision::input::{
-        ClusterFormation, ConfiguredMembers, ListedAs, PeerData, RecoveryRole, StoredBackups,
+        ClusterFormation, ConfiguredMembers, Intent, ListedAs, PeerData, RecoveryRole, StoredBackups,
     };
 
     #[test]
@@ -137,6 +157,7 @@ mod tests {
                 configured_members: ConfiguredMembers::Complete,
                 created_as_learner: false,
                 recovery: RecoveryRole::None,
+                intent: Intent::default(),
             };
             add_transitions(&status, &decision, &input);
             let transitions = status.read(|status| status.transitions.clone());

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use api::conditions::member as condition;
 
-use super::{join::JoinError, restore::RestoreError};
+use super::{join::JoinError, restore::RestoreError, restore_source::SourceError};
 use crate::{
     etcd_config::{ConfigError, peer_scheme::PeerSchemeMismatch},
     volume::VolumeError,
@@ -30,6 +30,11 @@ pub(super) enum BootstrapError {
     PeerScheme(#[from] PeerSchemeMismatch),
     #[error(transparent)]
     Restore(#[from] RestoreError),
+    #[error("check spec.restoreFrom and its Secrets: {location} can't be restored: {source}")]
+    Source {
+        location: String,
+        source: Box<SourceError>,
+    },
 }
 
 impl BootstrapError {
@@ -43,12 +48,16 @@ impl BootstrapError {
             Self::Record(_) | Self::RecordDeleted => condition::RECORD_UNWRITABLE,
             Self::PeerScheme(_) => condition::PEER_TLS_MISMATCH,
             Self::Restore(error) => error.reason(),
+            Self::Source { .. } => condition::RESTORE_SOURCE_UNUSABLE,
         }
     }
 
     pub(super) fn max_pause(&self) -> Duration {
         match self {
             Self::Restore(error) if error.has_downloaded() => MAX_PAUSE_AFTER_DOWNLOAD,
+            Self::Source { source, .. } if matches!(&**source, SourceError::Restore(error) if error.has_downloaded()) => {
+                MAX_PAUSE_AFTER_DOWNLOAD
+            }
             _ => MAX_PAUSE,
         }
     }

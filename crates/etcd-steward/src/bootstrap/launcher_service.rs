@@ -246,9 +246,14 @@ mod tests {
         let status = context.status.clone();
         status.update(|status| status.state = Some(MemberState::Started));
         tokio::spawn(Monitor::new(context.clone()).run(CancellationToken::new()));
-        let backups = None;
+        let bootstrap = Bootstrap {
+            context,
+            backups: None,
+            restore_source: None,
+            may_start_empty: false,
+        };
         let running_config = RunningConfig::new(Path::new("/run/etcd.conf.yaml"));
-        let service = LauncherService::new(Bootstrap { context, backups }, running_config);
+        let service = LauncherService::new(bootstrap, running_config);
         let killed = Exited {
             signal: 9,
             ..Exited::default()

@@ -3,6 +3,7 @@
 
 pub(super) mod data_dir_check;
 mod data_origin;
+mod existing_cluster;
 pub(super) mod founders;
 mod inherited_data;
 mod log_position;
@@ -38,7 +39,7 @@ use super::{
     decision::{
         Decision, decide,
         input::{
-            ClusterFormation, ConfiguredMembers, DataState, DecisionInput, ListedAs, MemberPosition,
+            ClusterFormation, ConfiguredMembers, DataState, DecisionInput, Intent, ListedAs, MemberPosition,
             PeerData, RecoveryRole, StoredBackups,
         },
     },
@@ -103,6 +104,7 @@ impl Setbacks {
 pub(super) async fn observe(
     context: &MemberContext,
     backups: Option<&BackupSource>,
+    intent: Intent,
     cache: &mut ValidationCache,
     setbacks: Setbacks,
 ) -> Observation {
@@ -124,7 +126,7 @@ pub(super) async fn observe(
     let contents = match inherited {
         // Other members would rely on intact data to catch up.
         Some(InheritedData::Uncompared) => VolumeContents::Unknown,
-        _ => volume_contents(data, data_dir.as_ref()),
+        _ => peer_volumes::own_contents(data, data_dir.as_ref()),
     };
     context.volume_contents.set_with_position(contents, position);
     let mut observation = Observation {
@@ -138,13 +140,14 @@ pub(super) async fn observe(
             peer_data: PeerData::Unknown,
             backups: StoredBackups::Unknown,
             position: match (context.cluster.members.len(), context.ordinal()) {
-                (0 | 1, _) => MemberPosition::Only,
+                (0 | 1, _) if !intent.joins_existing => MemberPosition::Only,
                 (_, 0) => MemberPosition::First,
                 _ => MemberPosition::Later,
             },
             configured_members: ConfiguredMembers::Unknown,
             created_as_learner: false,
             recovery: RecoveryRole::None,
+            intent,
         },
         cluster: None,
         data_dir: None,
@@ -223,7 +226,15 @@ impl Observation {
         } else {
             CALL_TIMEOUT
         };
-        let clusters = query_peers(context, limit).await;
+        let mut clusters = query_peers(context, limit).await;
+        if clusters.is_empty() {
+            let on_volumes = volumes.iter().filter_map(|volume| volume.contents.cluster_id());
+            if recorded.is_empty() {
+                recorded.extend(on_volumes.map(str::to_owned));
+            }
+            clusters = existing_cluster::query(context, &recorded, limit, &mut self.notes).await;
+            recorded.extend(clusters.iter().map(|cluster| hex_id(cluster.id)));
+        }
         match select_cluster(clusters, &context.cluster, &recorded) {
             PeerClusters::None => {}
             PeerClusters::Selected(cluster) => {
@@ -235,7 +246,7 @@ impl Observation {
                 self.input.listed_as = ListedAs::OtherCluster;
             }
         }
-        if self.input.listed_as == ListedAs::NoQuorum {
+        if self.input.listed_as == ListedAs::NoQuorum && !volumes.is_empty() {
             self.notes.push(peer_volumes::describe(&volumes));
         }
     }
@@ -338,7 +349,12 @@ impl Observation {
         if !data_dir.has_only_founders {
             return false;
         }
-        let backups = stored_backups(backups, &mut self.notes).await;
+        let backups = if self.input.intent.source.is_some() || self.input.intent.joins_existing {
+            // Like backups, both rule out an empty cluster.
+            StoredBackups::Present
+        } else {
+            stored_backups(backups, &mut self.notes).await
+        };
         let objection = founders::objection(context, data_dir, volumes, backups);
         if let Some((data, why)) = objection {
             self.notes.push(why.to_owned());
@@ -437,13 +453,21 @@ async fn query_for_valid_data(
         RECORDS_TIMEOUT
     };
     let read_records = timeout(limit, MemberRecords::read(context));
-    let (records, (clusters, volumes)) = tokio::join!(read_records, query_others);
+    let (records, (mut clusters, volumes)) = tokio::join!(read_records, query_others);
     let mut records = records.unwrap_or_default();
     if records.clusters.is_empty()
         && let Ok(Some(recorded)) = recorded_cluster(context)
     {
         records.clusters.insert(recorded);
         records.is_complete = false;
+    }
+    if clusters.is_empty() && !records.clusters.is_empty() {
+        let limit = if setbacks.need_answers() {
+            CALL_TIMEOUT
+        } else {
+            SHORT_TIMEOUT
+        };
+        clusters = existing_cluster::query(context, &records.clusters, limit, &mut Vec::new()).await;
     }
     (records, clusters, volumes)
 }
@@ -455,26 +479,4 @@ pub(super) fn own_peer_urls(data_dir: &DataDir) -> impl Iterator<Item = &String>
     members
         .filter(|member| Some(Id(member.id)) == data_dir.member_id)
         .flat_map(|member| &member.peer_urls)
-}
-
-/// What other members' stewards get to know about this volume.
-fn volume_contents(data: DataState, data_dir: Option<&DataDir>) -> VolumeContents {
-    match data {
-        DataState::Missing => VolumeContents::Empty,
-        DataState::Damaged => VolumeContents::Damaged,
-        DataState::Outdated => VolumeContents::Outdated,
-        DataState::Valid if data_dir.is_some_and(|data_dir| data_dir.has_only_founders) => {
-            VolumeContents::Starting
-        }
-        DataState::Valid
-        | DataState::MemberRemoved
-        | DataState::OtherCluster
-        | DataState::Unconfirmed
-        | DataState::StaleReplaceable
-        | DataState::Stale
-        | DataState::Ahead => data_dir
-            .and_then(|data_dir| data_dir.cluster_id)
-            .map_or(VolumeContents::Unknown, |id| VolumeContents::Intact(hex_id(id.0))),
-        DataState::Locked | DataState::OtherMember | DataState::Unknown => VolumeContents::Unknown,
-    }
 }

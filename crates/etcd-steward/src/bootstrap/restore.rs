@@ -127,6 +127,8 @@ pub(super) enum Occasion<'a> {
     /// No member has usable data. If their cluster had formed, the text says what is lost.
     NoData(Option<&'a str>),
     Recovery(&'a Recovery),
+    /// A new Etcd begins with the backups of `spec.restoreFrom`.
+    Source,
 }
 
 /// Restores the newest state as a cluster of this member alone, which the others join. `still_decided` is awaited when the
@@ -144,6 +146,7 @@ pub(super) async fn run(
             "fills the data directory from the backups",
             None,
         ),
+        Occasion::Source => (condition::RESTORE_SOURCE, "restores spec.restoreFrom", None),
         Occasion::Recovery(recovery) => (
             condition::RECOVERING,
             "makes a new cluster",
@@ -155,6 +158,9 @@ pub(super) async fn run(
         .status
         .transition(MemberState::Initializing, step, why, message);
     let report = RestoreReport::start(&context.status, recovery_uid);
+    if matches!(occasion, Occasion::Source) {
+        report.set_reason(why);
+    }
     let start = Instant::now();
     let result = restore(context, source, occasion, still_decided).await;
     context.metrics.restored(result.is_ok(), start.elapsed());
@@ -193,6 +199,7 @@ async fn restore(
         Occasion::NoData(data_loss) => {
             restore_newest(context, source.ok_or(RestoreError::NoStore)?, data_loss).await?
         }
+        Occasion::Source => restore_newest(context, source.ok_or(RestoreError::NoStore)?, None).await?,
         Occasion::Recovery(recovery) => Box::pin(recover(context, source, recovery)).await?,
     };
     if !still_decided.await {
@@ -208,7 +215,7 @@ async fn restore(
     let (cluster_id, previous) = (hex_id(new.restored.cluster_id.0), from.cluster.as_deref());
     let record = record_cluster(context, &cluster_id, previous);
     match occasion {
-        Occasion::NoData(_) => record.await?,
+        Occasion::NoData(_) | Occasion::Source => record.await?,
         Occasion::Recovery(recovery) => record_unless_aborted(context, recovery, record).await?,
     }
     volume::replace(&context.data_dir, &new.path)?;

@@ -2,7 +2,10 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
-use api::steward::{ClusterConfig, ClusterMember, etcd_file};
+use api::{
+    steward::{ClusterConfig, ClusterMember, etcd_file},
+    v1alpha1::BootstrapWithExistingClusterSpec,
+};
 use etcd_client::{Client, MemberListResponse};
 use etcd_storage::validate::StoredDatabase;
 use service::error_chain;
@@ -25,6 +28,8 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct MemberContext {
     /// The cluster with all its wanted members.
     pub cluster: Arc<ClusterConfig>,
+    /// The cluster that the members join. Its own members have no stewards and no records here.
+    pub existing_cluster: Option<Arc<BootstrapWithExistingClusterSpec>>,
     /// This member, as it is wanted.
     pub member: ClusterMember,
     /// Mount point of the data volume.
@@ -52,6 +57,20 @@ impl MemberContext {
         members.filter(|member| member.name != self.member.name)
     }
 
+    /// Whom a learner can ask: the other wanted members, and each endpoint of the existing cluster as a member without a pod.
+    pub fn possible_voters(&self) -> Vec<ClusterMember> {
+        let endpoints = self
+            .existing_cluster
+            .iter()
+            .flat_map(|existing| &existing.client_endpoints);
+        let existing = endpoints.map(|url| ClusterMember {
+            name: url.to_string(),
+            client_urls: vec![url.to_string()],
+            ..ClusterMember::default()
+        });
+        self.other_members().cloned().chain(existing).collect()
+    }
+
     /// Connects to another wanted member the way its etcd serves now.
     pub async fn connect_to(&self, member: &ClusterMember) -> Result<Client, EtcdError> {
         let urls = self.serving_urls(member, RECORD_TIMEOUT).await;
@@ -76,7 +95,7 @@ impl MemberContext {
 
     /// `None` if the member has recorded nothing yet, or its record can't be read soon.
     async fn serves_clients_with_tls(&self, member: &ClusterMember, limit: Duration) -> Option<bool> {
-        let kubernetes = self.kubernetes.as_ref()?;
+        let kubernetes = self.kubernetes.as_ref().filter(|_| !member.pod.is_empty())?;
         match timeout(limit, kubernetes.member(&member.name)).await {
             Ok(Ok(record)) => record?.status?.client_tls_enabled,
             Ok(Err(error)) => {
@@ -100,7 +119,7 @@ impl MemberContext {
         is_same_cluster: impl Fn(&MemberListResponse) -> bool,
     ) -> Result<Option<(Client, MemberListResponse)>, EtcdError> {
         let mut found = Ok(None);
-        for other in self.other_members() {
+        for other in &self.possible_voters() {
             let listing = async {
                 let mut client = self.connect_to(other).await?;
                 let listed = list_members(&mut client, consistency).await?;
@@ -185,6 +204,7 @@ impl MemberContext {
             metrics: Metrics::new(&service::metrics::Registry::default()),
             etcd: EtcdProcess::default(),
             volume_contents: OwnVolumeContents::default(),
+            existing_cluster: None,
             stored_voters: StoredVoters::default(),
         }
     }
@@ -223,6 +243,7 @@ mod tests {
             };
             let member = ClusterMember {
                 name: "t1-1".to_owned(),
+                pod: "t1-1".to_owned(),
                 client_urls: vec![format!("{configured}://t1-1.lab:2379")],
                 ..ClusterMember::default()
             };

@@ -49,6 +49,7 @@ pub(super) async fn connect(
     });
     Ok(MemberContext {
         cluster: Arc::new(config.cluster.clone()),
+        existing_cluster: args.existing_cluster.clone().map(Arc::new),
         member: member.clone(),
         volume: args.volume.clone(),
         data_dir: args.data_dir.clone(),

@@ -11,7 +11,7 @@ use tokio::{net::UnixListener, time::sleep};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
 
-use super::{Setup, tasks::Tasks};
+use super::{Setup, stores, tasks::Tasks};
 use crate::{
     bootstrap::{Bootstrap, backup_source::BackupSource, launcher_service::LauncherService},
     member::MemberContext,
@@ -32,8 +32,13 @@ pub(super) fn spawn(
         .store
         .as_ref()
         .and_then(|store| store.endpoint_override.clone());
+    let source = setup.args.restore_from.as_ref();
     let bootstrap = Bootstrap {
         context,
+        restore_source: source
+            .map(|source| stores::restore_source(source, spec))
+            .transpose()?,
+        may_start_empty: spec.start_empty_if_data_lost == Some(true),
         backups: store.map(|store| BackupSource {
             store,
             endpoint,

@@ -1,14 +1,23 @@
-//! Opens the object stores that `spec.backup` names. Faults of their Secrets show when they are used: etcd has to start
+//! Opens the object stores that the Etcd names. Faults of their Secrets show when they are used: etcd has to start
 //! all the same.
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use api::v1alpha1::{BackupSpec, StoreSpec};
+use api::{
+    steward::RestoreSourceConfig,
+    v1alpha1::{BackupSpec, StoreSpec},
+};
 use snapstore::{SnapshotStore, StoreConfig, StoreRole, manifest::Signing};
 use tracing::warn;
 
-use crate::backup::SecondaryStore;
+use crate::{
+    backup::SecondaryStore,
+    bootstrap::{
+        backup_source::{BackupSource, catalog_point},
+        restore_source::RestoreSource,
+    },
+};
 
 pub(super) fn primary(backup: &BackupSpec) -> anyhow::Result<Option<Arc<SnapshotStore>>> {
     match &backup.store {
@@ -28,6 +37,24 @@ pub(super) fn secondary(backup: &BackupSpec) -> anyhow::Result<Option<SecondaryS
     Ok(store.map(|store| SecondaryStore { store, interval }))
 }
 
+pub(super) fn restore_source(
+    source: &RestoreSourceConfig,
+    backup: &BackupSpec,
+) -> anyhow::Result<RestoreSource> {
+    let store = open_store(&source.store, StoreRole::Source).context("spec.restoreFrom.store")?;
+    Ok(RestoreSource {
+        backups: BackupSource {
+            store: store.context("spec.restoreFrom.store has no provider")?,
+            endpoint: source.store.endpoint_override.clone(),
+            // No snapshot is stored beside one with a higher revision.
+            bump_revision: backup.raises_revision() || source.is_own_store,
+            may_lose_auth: backup.restore_without_authentication == Some(true),
+            point: catalog_point(&source.point),
+        },
+        is_own_store: source.is_own_store,
+    })
+}
+
 fn open_store(spec: &StoreSpec, role: StoreRole) -> anyhow::Result<Option<Arc<SnapshotStore>>> {
     let Some(provider) = spec.provider()? else {
         return Ok(None);
@@ -43,6 +70,9 @@ fn open_store(spec: &StoreSpec, role: StoreRole) -> anyhow::Result<Option<Arc<Sn
             "backups travel unencrypted: the store's endpoint is plain http"
         );
     }
-    let signing = Signing::from_env(&config.environment)?;
+    let signing = match role {
+        StoreRole::Source => Signing::of_source(&config.environment)?,
+        _ => Signing::from_env(&config.environment)?,
+    };
     Ok(Some(Arc::new(config.open_deferred(&signing))))
 }

@@ -78,10 +78,21 @@ pub struct Signing {
 impl Signing {
     /// Reads `SNAPSHOT_SIGNING_KEYS` and `SNAPSHOT_SIGNATURES`, which the controllers set.
     pub fn from_env(environment: &Environment) -> Result<Self> {
+        Self::read(environment, "")
+    }
+
+    /// Reads the same variables with the prefix `SOURCE_`, for a store that has keys of its own.
+    pub fn of_source(environment: &Environment) -> Result<Self> {
+        Self::read(environment, "SOURCE_")
+    }
+
+    fn read(environment: &Environment, prefix: &str) -> Result<Self> {
         Ok(Self {
-            keys: environment.get("SNAPSHOT_SIGNING_KEYS").map(PathBuf::from),
+            keys: environment
+                .get(&format!("{prefix}SNAPSHOT_SIGNING_KEYS"))
+                .map(PathBuf::from),
             signatures: environment
-                .get("SNAPSHOT_SIGNATURES")
+                .get(&format!("{prefix}SNAPSHOT_SIGNATURES"))
                 .map(str::parse)
                 .transpose()?,
         })

@@ -17,6 +17,27 @@ pub struct DecisionInput {
     /// Whether the member was created by a scale-out: it has to join the cluster, and must not form one.
     pub created_as_learner: bool,
     pub recovery: RecoveryRole,
+    pub intent: Intent,
+}
+
+/// What the spec says about where the data comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Intent {
+    /// Set with `spec.restoreFrom`.
+    pub source: Option<SourceState>,
+    /// `spec.etcd.bootstrapWithExistingCluster`: the cluster may run on members that aren't this Etcd's.
+    pub joins_existing: bool,
+    /// `spec.backup.startEmptyIfDataLost`.
+    pub may_start_empty: bool,
+}
+
+/// How the backups of `spec.restoreFrom` relate to this Etcd.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SourceState {
+    /// Whether they are in the place of the Etcd's own backups.
+    pub is_own_store: bool,
+    /// Whether their restore has recorded its cluster, and ended before the data was in place.
+    pub was_interrupted: bool,
 }
 
 /// What a recovery from the loss of the quorum, to which a person has consented, wants from this member.

@@ -21,6 +21,7 @@ impl WaitReason {
             Self::DataOfOtherCluster => condition::DATA_OF_OTHER_CLUSTER,
             Self::FirstMemberRestoring => condition::FIRST_MEMBER_RESTORING,
             Self::NoClusterToJoin => condition::NO_CLUSTER_TO_JOIN,
+            Self::ExistingClusterNotFound => condition::EXISTING_CLUSTER_NOT_FOUND,
             Self::ScaledIn => condition::SCALED_IN,
             Self::Recovering | Self::RecoveryUnknown => condition::RECOVERING,
         }
@@ -72,6 +73,10 @@ impl fmt::Display for WaitReason {
             }
             Self::FirstMemberRestoring => "waiting for the first member to restore the cluster, to join it",
             Self::NoClusterToJoin => "waiting for a running cluster to join as a learner",
+            Self::ExistingClusterNotFound => {
+                "waiting for the cluster of spec.etcd.bootstrapWithExistingCluster: check its endpoints, members and \
+                 certificates. If it is gone for good, remove the field"
+            }
             Self::Recovering => "etcd is stopped, and its data left as it is, while a task recovers the cluster",
             Self::RecoveryUnknown => {
                 "etcd was stopped for a recovery, and the Kubernetes API doesn't say whether that has made a new \

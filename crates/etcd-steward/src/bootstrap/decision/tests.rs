@@ -1,3 +1,4 @@
+mod intent;
 mod table;
 
 use std::iter::successors;
@@ -6,7 +7,8 @@ use self::table::{RECOVERY_TABLE, TABLE};
 use super::{
     Decision::*,
     input::{
-        ClusterFormation::*, DataState::*, ListedAs::*, MemberPosition::*, PeerData::*, StoredBackups::*,
+        ClusterFormation::*, DataState::*, Intent, ListedAs::*, MemberPosition::*, PeerData::*,
+        StoredBackups::*,
     },
     *,
 };
@@ -86,6 +88,7 @@ fn all_inputs() -> Vec<DecisionInput> {
                         configured_members: ConfiguredMembers::Complete,
                         created_as_learner,
                         recovery: RecoveryRole::None,
+                        intent: Intent::default(),
                     }),
                 );
             }

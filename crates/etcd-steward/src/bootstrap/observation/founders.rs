@@ -33,7 +33,7 @@ pub(super) fn objection(
             "the cluster never formed, and its members or peer URLs have changed since"
         }
         StoredBackups::Present | StoredBackups::Behind => {
-            "the cluster never formed, and the store has backups"
+            "the cluster never formed, and there is data to begin with"
         }
         StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
         StoredBackups::Absent | StoredBackups::NoStore => return None,

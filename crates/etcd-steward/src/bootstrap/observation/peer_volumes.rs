@@ -4,13 +4,15 @@
 use std::time::Duration;
 
 use api::steward::ClusterMember;
+use etcd_storage::validate::DataDir;
 use futures::future::join_all;
 use steward_proto::v1::{GetVolumeRequest, Volume, VolumeData, members_service_client::MembersServiceClient};
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::{
-    bootstrap::decision::input::PeerData,
+    bootstrap::decision::input::{DataState, PeerData},
+    etcd::hex_id,
     member::{MemberContext, peer_stewards::connect},
     volume::contents::VolumeContents,
 };
@@ -76,6 +78,28 @@ fn contents_of(volume: &Volume, etcd_uid: &str, member: &str) -> VolumeContents 
         VolumeData::Outdated => VolumeContents::Outdated,
         VolumeData::Intact => cluster_id().map_or(VolumeContents::Unknown, VolumeContents::Intact),
         VolumeData::Running => cluster_id().map_or(VolumeContents::Unknown, VolumeContents::Running),
+    }
+}
+
+/// What other members' stewards get to know about this volume.
+pub(super) fn own_contents(data: DataState, data_dir: Option<&DataDir>) -> VolumeContents {
+    match data {
+        DataState::Missing => VolumeContents::Empty,
+        DataState::Damaged => VolumeContents::Damaged,
+        DataState::Outdated => VolumeContents::Outdated,
+        DataState::Valid if data_dir.is_some_and(|data_dir| data_dir.has_only_founders) => {
+            VolumeContents::Starting
+        }
+        DataState::Valid
+        | DataState::MemberRemoved
+        | DataState::OtherCluster
+        | DataState::Unconfirmed
+        | DataState::StaleReplaceable
+        | DataState::Stale
+        | DataState::Ahead => data_dir
+            .and_then(|data_dir| data_dir.cluster_id)
+            .map_or(VolumeContents::Unknown, |id| VolumeContents::Intact(hex_id(id.0))),
+        DataState::Locked | DataState::OtherMember | DataState::Unknown => VolumeContents::Unknown,
     }
 }
 

@@ -171,14 +171,18 @@ impl<'a> RestoreReport<'a> {
         report
     }
 
+    /// Says why the data is restored, in all further reports.
+    pub(super) fn set_reason(&self, reason: &str) {
+        self.update(|restoration| restoration.reason = Some(reason.to_owned()));
+    }
+
     /// What is lost is put in front of the message.
     pub(super) fn succeeded(&self, restored: &Restored, from: &RestoredFrom, message: &str) {
         self.update(|restoration| {
             restoration.status = RestorationStatus::Success;
-            restoration.reason = from
-                .data_loss
-                .as_ref()
-                .map(|_| condition::ALL_DATA_LOST.to_owned());
+            if from.data_loss.is_some() {
+                restoration.reason = Some(condition::ALL_DATA_LOST.to_owned());
+            }
             restoration.message = Some(match &from.data_loss {
                 Some(data_loss) => format!("{data_loss}; {message}"),
                 None => message.to_owned(),
@@ -210,10 +214,11 @@ impl<'a> RestoreReport<'a> {
             // one.
             let raised_to = last.as_ref().and_then(|last| last.raised_to);
             let this = last.filter(|last| last.start_time.as_ref() == Some(&self.start_time));
-            let (cluster_id, replaced_cluster_ids) = this
-                .map(|this| (this.cluster_id, this.replaced_cluster_ids))
+            let (reason, cluster_id, replaced_cluster_ids) = this
+                .map(|this| (this.reason, this.cluster_id, this.replaced_cluster_ids))
                 .unwrap_or_default();
             let mut restoration = Restoration {
+                reason,
                 cluster_id,
                 replaced_cluster_ids,
                 recovery_uid: self.recovery_uid.clone(),

@@ -98,7 +98,7 @@ impl Promotion {
                 return;
             }
         };
-        for voter in self.context.other_members() {
+        for voter in &self.context.possible_voters() {
             let start = Instant::now();
             match self.request_promotion_from(voter, id, applied_index).await {
                 Ok(true) => {

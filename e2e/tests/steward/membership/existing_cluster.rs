@@ -1,0 +1,46 @@
+//! A member that joins a cluster which isn't its Etcd's.
+
+use anyhow::ensure;
+use serde_json::json;
+use testkit::{
+    member::Member,
+    rig::{Rig, Setup},
+};
+
+fn start_joining(rig: &mut Rig, existing: &Member, peer_url: &str) -> anyhow::Result<()> {
+    let spec = json!({"members": [{"name": existing.name, "peerUrls": [peer_url]}], "clientEndpoints": [existing.client_url()]});
+    rig.kill_all();
+    rig.members[0].set_env("DRUID_EXISTING_CLUSTER", spec.to_string());
+    rig.start_all()
+}
+
+#[tokio::test]
+async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::Result<()> {
+    let mut old = Rig::start(Setup::without_backups(2, "3.5")).await?;
+    old.put("/kept/", 3).await?;
+    let mut rig = Rig::new(Setup::without_backups(1, "3.5"))?;
+    "new-0".clone_into(&mut rig.members[0].name);
+    rig.recreate_etcd("u-2")?;
+
+    start_joining(&mut rig, &old.members[0], &old.members[1].peer_url())?;
+    rig.wait_for_condition("Initialized", "leads to another cluster")
+        .await?;
+    start_joining(&mut rig, &old.members[0], &old.members[0].peer_url())?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[0].cluster_id().await? == old.members[0].cluster_id().await?);
+
+    let id = rig.members[0].id().await?;
+    rig.kill_all();
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[0].id().await? == id, "it has given up its data");
+    rig.lose_all_volumes().await?;
+    rig.wait_until_rejoined(0, id, 3).await?;
+
+    old.kill_all();
+    rig.kill_all();
+    rig.members[0].wipe_volume()?;
+    rig.start_all()?;
+    rig.wait_for_condition("Initialized", "ExistingClusterNotFound")
+        .await
+}

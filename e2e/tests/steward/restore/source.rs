@@ -1,0 +1,134 @@
+//! New clusters that begin with the backups of another, and the empty start of an only member.
+
+use std::{fs, path::Path};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use testkit::rig::{Rig, Setup};
+
+/// Starts all members with a source, as new pods would.
+fn start_from(rig: &mut Rig, folder: &Path, point: &Value) -> anyhow::Result<()> {
+    let source = json!({"store": {"provider": "Local", "container": folder}, "point": point, "isOwnStore": folder == rig.store()});
+    rig.kill_all();
+    for member in &mut rig.members {
+        member.set_env("DRUID_RESTORE_FROM", source.to_string());
+    }
+    rig.start_all()
+}
+
+/// Deletes the Etcd with its volumes, and creates it again.
+fn create_again(rig: &mut Rig, uid: &str) -> anyhow::Result<()> {
+    rig.kill_all();
+    for member in &rig.members {
+        member.wipe_volume()?;
+    }
+    rig.recreate_etcd(uid)
+}
+
+async fn expect_keys(rig: &Rig, expected: i64) -> anyhow::Result<()> {
+    rig.wait_until_ready().await?;
+    let keys = rig.members[0].count_keys("/").await?;
+    ensure!(keys == expected, "{keys} keys, not {expected}");
+    Ok(())
+}
+
+/// Stores three keys, and then four more. Returns the revision in between.
+async fn back_up(rig: &mut Rig) -> anyhow::Result<i64> {
+    rig.start_all()?;
+    rig.wait_until_stored(1).await?;
+    let revision = rig.put("/before/", 3).await?;
+    rig.wait_until_stored(rig.put("/after/", 4).await?).await?;
+    rig.kill_all();
+    Ok(revision)
+}
+
+#[tokio::test]
+async fn a_signed_source_is_corrected_and_gives_way_to_own_backups() -> anyhow::Result<()> {
+    let keys = tempfile::tempdir()?;
+    fs::write(keys.path().join("old-key"), [b'k'; 32])?;
+    let mut old = Rig::new(Setup::single())?;
+    old.members[0].set_env("SNAPSHOT_SIGNING_KEYS", keys.path().display().to_string());
+    let point = json!({"revision": back_up(&mut old).await?});
+    let before = old.snapshots()?;
+
+    let mut rig = Rig::new(Setup::default())?;
+    for (folder, point, cause) in [
+        (keys.path().to_owned(), &point, "there are no snapshots"),
+        (
+            old.store(),
+            &json!({"revision": 99}),
+            "revision 99 is in no snapshot",
+        ),
+        (
+            old.store(),
+            &json!({"time": "2999-01-01T00:00:00Z"}),
+            "in the future",
+        ),
+        (old.store(), &point, "isn't among the signing keys"),
+    ] {
+        start_from(&mut rig, &folder, point)?;
+        rig.wait_for_condition("Initialized", cause).await?;
+        ensure!(
+            rig.members.iter().all(|member| !member.data_dir().exists()),
+            "etcd was started"
+        );
+    }
+    rig.members[0].set_env("SOURCE_SNAPSHOT_SIGNING_KEYS", keys.path().display().to_string());
+    start_from(&mut rig, &old.store(), &point)?;
+    expect_keys(&rig, 3).await?;
+    rig.wait_until_stored(rig.put("/own/", 2).await?).await?;
+
+    create_again(&mut rig, "u-2")?;
+    rig.start_all()?;
+    expect_keys(&rig, 5).await?;
+    ensure!(old.snapshots()? == before, "the source was changed");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_point_in_the_own_store_is_restored_only_once() -> anyhow::Result<()> {
+    let mut rig = Rig::new(Setup::single())?;
+    let (point, store) = (json!({"revision": back_up(&mut rig).await?}), rig.store());
+    rig.keep_revision_after_restore()?;
+    create_again(&mut rig, "u-2")?;
+    start_from(&mut rig, &store, &point)?;
+    expect_keys(&rig, 3).await?;
+    rig.wait_until_stored(rig.put("/own/", 2).await?).await?;
+
+    rig.kill_all();
+    rig.members[0].delete_data_dir()?;
+    rig.start_all()?;
+    expect_keys(&rig, 5).await?;
+
+    create_again(&mut rig, "u-3")?;
+    rig.start_all()?;
+    rig.wait_for_condition("Initialized", "it may have been restored before")
+        .await
+}
+
+/// The source has backups of etcd-backup-restore, without manifests.
+#[tokio::test]
+async fn lost_data_gives_an_empty_cluster_on_request_and_never_the_source_again() -> anyhow::Result<()> {
+    let store =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/etcd-storage/tests/fixtures/etcd36/store");
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
+    start_from(
+        &mut rig,
+        &store,
+        &json!({"snapshot": "Incr-00000031-00000039-1796004622.gz"}),
+    )?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[0].steward_log().contains("data_revision: 39"));
+
+    rig.kill_all();
+    rig.members[0].delete_data_dir()?;
+    rig.start_all()?;
+    rig.wait_for_condition("Initialized", "DataLost").await?;
+    rig.change_steward(json!({"backup": {"startEmptyIfDataLost": true}}))?;
+    rig.restart_stewards()?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.put("/new/", 1).await? == 2, "it wasn't empty");
+    rig.kill_all();
+    rig.start_all()?;
+    expect_keys(&rig, 1).await
+}
