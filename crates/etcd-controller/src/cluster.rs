@@ -6,10 +6,10 @@ use api::{
     duration::GoDuration,
     names,
     schedule::CronSchedule,
-    steward::ClusterConfig,
+    steward::{ClusterConfig, RestoreSourceConfig},
     v1alpha1::{
-        AdditionalAdvertisePeerUrls, BackupSpec, ClientServiceConfig, CompactionMode, FreelistType,
-        MetricsLevel, SchedulingConstraints,
+        AdditionalAdvertisePeerUrls, BackupSpec, BootstrapWithExistingClusterSpec, ClientServiceConfig,
+        CompactionMode, FreelistType, MetricsLevel, SchedulingConstraints,
     },
 };
 use k8s_openapi::{
@@ -80,7 +80,7 @@ impl ValidatedCluster {
         self.images.etcd = platform.image(&self.images.etcd);
         self.images.steward = platform.image(&self.images.steward);
         self.launcher_image = platform.image(&self.launcher_image);
-        if self.steward.backup.store.is_some() {
+        if self.steward.backup.store.is_some() || self.steward.restore_source.is_some() {
             self.store.env.extend(platform.proxy_env());
         }
         self.pod.defaults = defaults;
@@ -333,6 +333,8 @@ pub struct StewardOptions {
     pub defragmentation_schedule: Option<CronSchedule>,
     pub defragmentation_timeout: Option<GoDuration>,
     pub heartbeat: Option<GoDuration>,
+    pub restore_source: Option<RestoreSourceConfig>,
+    pub existing_cluster: Option<BootstrapWithExistingClusterSpec>,
 }
 
 /// How the members' pods run.

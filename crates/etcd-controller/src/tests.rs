@@ -13,6 +13,7 @@ mod mounts;
 mod platforms;
 mod preflight;
 mod release;
+mod restore_source;
 mod rollout_stages;
 mod rollouts;
 mod scaling;

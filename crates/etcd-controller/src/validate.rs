@@ -2,6 +2,7 @@
 
 mod applied_options;
 mod quota;
+mod restore_source;
 mod steward;
 mod store;
 pub(crate) mod version;
@@ -45,9 +46,6 @@ fn complete(
     images: &Images,
 ) -> Result<ValidatedCluster, ValidateError> {
     let spec = &etcd.spec;
-    if spec.etcd.bootstrap_with_existing_cluster.is_some() {
-        return Err(ValidateError::ExistingCluster);
-    }
     let replicas = u32::try_from(spec.replicas).unwrap_or(0);
     let etcd_image = spec.etcd.image.as_ref().unwrap_or(&images.etcd);
     steward::check_settings(etcd)?;
@@ -71,7 +69,7 @@ fn complete(
         ports: ports(etcd)?,
         tls: tls_material(etcd, referenced)?,
         certificate_sources: renewal::sources(etcd),
-        store: store::store_mounts(etcd, referenced)?,
+        store: store::store_mounts(etcd, referenced)?.and(restore_source::mounts(spec, referenced)?),
         volume: volume(etcd)?,
         etcd: etcd_options(etcd, etcd_image)?,
         steward: steward_options(etcd),
@@ -162,6 +160,8 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),
         defragmentation_timeout: config.etcd_defrag_timeout.clone(),
         heartbeat: config.heartbeat_duration.clone(),
+        restore_source: restore_source::config(&etcd.spec),
+        existing_cluster: config.bootstrap_with_existing_cluster.clone(),
     }
 }
 

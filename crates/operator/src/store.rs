@@ -15,10 +15,8 @@ const LOCAL_BUCKETS: &str = "/etc/gardener/local-backupbuckets";
 /// Home of the user that the steward runs as.
 const HOME: &str = "/home/nonroot";
 /// Where the container of a Local store is mounted that is copied from.
-pub(crate) const LOCAL_SOURCE: &str = "/var/source-backups";
+pub const LOCAL_SOURCE: &str = "/var/source-backups";
 const CREDENTIALS_MODE: i32 = 0o640;
-/// Where the keys that sign snapshots are mounted.
-const SIGNING_KEYS: &str = "/var/etcd-signing-keys";
 
 /// Which of a pod's stores this is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +25,7 @@ pub enum StoreRole {
     Primary,
     /// Where a second copy of the snapshots is kept.
     Secondary,
-    /// Where a copy is read from.
+    /// Where a copy, or the first data of an Etcd, is read from.
     Source,
 }
 
@@ -107,13 +105,19 @@ impl StoreMounts {
 
     /// For the keys that sign snapshots, and the policy for signatures.
     pub fn of_signing(spec: &SigningSpec) -> Self {
+        Self::of_signing_as(spec, StoreRole::Primary)
+    }
+
+    /// The same for the snapshots of the store with this role.
+    pub fn of_signing_as(spec: &SigningSpec, role: StoreRole) -> Self {
         let mut mounts = Self::default();
         if let Some(secret) = spec.secret_name() {
-            mounts.add_secret(secret, "signing-keys", SIGNING_KEYS);
-            mounts.set_env(StoreRole::Primary, "SNAPSHOT_SIGNING_KEYS", SIGNING_KEYS);
+            let folder = format!("/var/{}etcd-signing-keys", role.name_prefix());
+            mounts.add_secret(secret, &format!("{}signing-keys", role.name_prefix()), &folder);
+            mounts.set_env(role, "SNAPSHOT_SIGNING_KEYS", &folder);
         }
         if let Some(policy) = &spec.policy {
-            mounts.set_env(StoreRole::Primary, "SNAPSHOT_SIGNATURES", policy.as_str());
+            mounts.set_env(role, "SNAPSHOT_SIGNATURES", policy.as_str());
         }
         mounts
     }
@@ -134,6 +138,16 @@ impl StoreMounts {
             .filter_map(|variable| variable.value_from.as_mut());
         for key in sources.filter_map(|source| source.secret_key_ref.as_mut()) {
             key.optional = Some(true);
+        }
+        self
+    }
+
+    /// The same for a pod that must change nothing in a Local store, not even the owner of its folder.
+    #[must_use]
+    pub fn read_only(mut self) -> Self {
+        self.local_folders.clear();
+        for mount in &mut self.mounts {
+            mount.read_only = Some(true);
         }
         self
     }
@@ -415,7 +429,7 @@ mod tests {
         let spec = serde_json::json!({"secretRef": {"name": "keys"}, "policy": "IfPresent"});
         let mounts = StoreMounts::of_signing(&serde_json::from_value(spec).unwrap());
         let signing = snapstore::manifest::Signing::from_env(&environment(&mounts)).unwrap();
-        assert_eq!(signing.keys, Some(SIGNING_KEYS.into()));
+        assert_eq!(signing.keys, Some("/var/etcd-signing-keys".into()));
         assert_eq!(
             signing.signatures,
             Some(snapstore::manifest::SignaturePolicy::IfPresent)

@@ -18,6 +18,7 @@ use k8s_openapi::{
     apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
 };
 use operator::pod::{env_var, malloc_arena_env, pod_security, restricted_container};
+use serde_json::json;
 
 use crate::cluster::{Plan, ValidatedCluster};
 
@@ -108,7 +109,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
     env.extend(secret.map(|name| env_var(STORE_SECRET_ENV, name)));
     Container {
         restart_policy: Some("Always".to_owned()),
-        args: Some(vec!["serve".to_owned()]),
+        args: Some(steward_args(cluster)),
         env: Some(env),
         ports: Some(vec![
             container_port("steward", cluster.ports.steward),
@@ -124,6 +125,19 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         volume_mounts: Some(mounts),
         ..container(cluster, "etcd-steward", &cluster.images.steward)
     }
+}
+
+/// The origin of the data is given in flags, on which a steward of an earlier release exits. It would ignore a key in its
+/// file, and form an empty cluster.
+fn steward_args(cluster: &ValidatedCluster) -> Vec<String> {
+    let mut args = vec!["serve".to_owned()];
+    if let Some(source) = &cluster.steward.restore_source {
+        args.push(format!("--restore-from={}", json!(source)));
+    }
+    if let Some(existing) = &cluster.steward.existing_cluster {
+        args.push(format!("--existing-cluster={}", json!(existing)));
+    }
+    args
 }
 
 fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {

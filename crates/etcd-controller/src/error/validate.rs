@@ -48,12 +48,6 @@ pub enum ValidateError {
     },
     #[error("{0}: not a port number")]
     Port(&'static str),
-    /// Forming a new cluster instead would split the data in two.
-    #[error(
-        "spec.etcd.bootstrapWithExistingCluster isn't supported by this version: remove it to create a new, empty \
-         cluster"
-    )]
-    ExistingCluster,
     /// Members that have started to form a cluster can't be left out of it.
     #[error(
         "spec.replicas: {running} members are just forming the cluster, and {replicas} of them may never have a \

@@ -247,7 +247,8 @@ fn secrets_with_data(etcd: &Etcd) -> BTreeSet<String> {
     }
     let name_of = |reference: &SecretReference| reference.name.clone();
     names.extend(etcd.spec.etcd.auth_secret_ref.as_ref().and_then(name_of));
-    for store in stores(etcd) {
+    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
+    for store in stores(etcd).chain(source) {
         if matches!(store.provider(), Ok(Some(StoreProvider::Local))) {
             names.extend(store.secret_ref.as_ref().and_then(name_of));
         }

@@ -109,8 +109,12 @@ async fn compare(ctx: StepContext<'_>, etcd: &Etcd, size: u32) -> Result<Progres
     {
         return Ok(remove(ctx, etcd, &stewards, &left.name).await);
     }
+    let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref();
     let foreign = listed
         .iter()
+        .filter(|member| {
+            !existing.is_some_and(|existing| existing.has_member(&member.name, &member.peer_urls))
+        })
         .find(|member| ordinal(member).is_none() && member.role() != MemberRole::Learner);
     Ok(foreign.map_or(Progress::Done, |Member { id, peer_urls, .. }| Progress::Blocked {
         code: "UnknownVoter",

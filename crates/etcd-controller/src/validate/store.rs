@@ -55,7 +55,7 @@ fn wakes_up_with(etcd: &Etcd, referenced: &Referenced, secret: &str) -> bool {
     etcd.spec.replicas > 0 && referenced.has_formed(etcd) && mounted.any(|name| name == secret)
 }
 
-fn text(secret: &Secret, key: &str) -> Option<String> {
+pub(super) fn text(secret: &Secret, key: &str) -> Option<String> {
     let bytes = &secret.data.as_ref()?.get(key)?.0;
     service::text::decode(bytes)
         .ok()

@@ -1,0 +1,76 @@
+//! What the pods get for `spec.restoreFrom`.
+
+use k8s_openapi::api::core::v1::PodSpec;
+
+use super::*;
+
+/// The pods after a reconcile of an Etcd with these fields in its spec.
+async fn pod_with(server: &Arc<Server>, spec: &Value) -> PodSpec {
+    server.put::<Etcd>(etcd("main", 1));
+    server.patch::<Etcd>("main", &json!({"spec": spec}));
+    reconcile(server, "main", Config::default()).await.unwrap();
+    let set = server.get::<StatefulSet>("main").unwrap();
+    set.spec.unwrap().template.spec.unwrap()
+}
+
+#[tokio::test]
+async fn pods_start_without_the_secrets_of_the_source() {
+    for (prefix, is_own_store) in [("/main/", true), ("old", false)] {
+        let spec = json!({
+            "backup": {"store": {"provider": "S3", "container": "bkp", "prefix": "main"}},
+            "restoreFrom": {
+                "store": {"provider": "aws", "container": "bkp", "prefix": prefix, "secretRef": {"name": "gone"}},
+                "signing": {"secretRef": {"name": "gone"}},
+                "point": {"revision": 7},
+            },
+        });
+        let pod = pod_with(&Server::new(), &spec).await;
+        let secrets = pod
+            .volumes
+            .into_iter()
+            .flatten()
+            .filter_map(|volume| volume.secret);
+        let of_source = secrets.filter(|secret| secret.secret_name.as_deref() == Some("gone"));
+        assert_eq!(
+            of_source.map(|secret| secret.optional).collect::<Vec<_>>(),
+            [Some(true); 2]
+        );
+        let args = pod.init_containers.unwrap().pop().unwrap().args.unwrap();
+        let source: Value = serde_json::from_str(args[1].strip_prefix("--restore-from=").unwrap()).unwrap();
+        assert_eq!(source["point"]["revision"], 7);
+        assert_eq!(source["isOwnStore"], is_own_store);
+    }
+}
+
+#[tokio::test]
+async fn a_local_source_is_only_read_and_outlives_its_secret() {
+    let server = Server::new();
+    let spec = json!({"restoreFrom": {"store": {"provider": "Local", "prefix": "old", "secretRef": {"name": "folder"}}}});
+    let folder = |pod: &PodSpec| {
+        Some(
+            pod.volumes
+                .iter()
+                .flatten()
+                .find_map(|volume| volume.host_path.clone())?
+                .path,
+        )
+    };
+    assert_eq!(folder(&pod_with(&server, &spec).await), None);
+
+    server.put::<Secret>(json!({"kind": "Secret", "metadata": {"name": "folder", "namespace": "ns"}, "data": {"hostPath": "L21udA=="}}));
+    let pod = pod_with(&server, &spec).await;
+    assert_eq!(folder(&pod).as_deref(), Some("/mnt/default.bkp"));
+    let mounts = pod
+        .init_containers
+        .iter()
+        .flatten()
+        .flat_map(|container| container.volume_mounts.iter().flatten());
+    let of_source = mounts.filter(|mount| mount.name == "source-local-backup");
+    assert_eq!(
+        of_source.map(|mount| mount.read_only).collect::<Vec<_>>(),
+        [Some(true)]
+    );
+
+    server.remove::<Secret>("folder");
+    assert_eq!(pod_with(&server, &spec).await, pod);
+}

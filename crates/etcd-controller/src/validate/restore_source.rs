@@ -1,0 +1,83 @@
+//! What the stewards need for `spec.restoreFrom`. Its Secrets may be missing: only a steward finds out whether the source
+//! is still needed, and reports what is wrong with it.
+
+use api::{
+    steward::RestoreSourceConfig,
+    v1alpha1::{EtcdSpec, StoreProvider, StoreSpec},
+};
+use k8s_openapi::api::core::v1::Volume;
+use operator::store::{LOCAL_SOURCE, StoreMounts, StoreRole};
+
+use super::store::text;
+use crate::{error::ValidateError, observe::dereference::Referenced};
+
+pub(super) fn config(spec: &EtcdSpec) -> Option<RestoreSourceConfig> {
+    let source = spec.restore_from.as_ref()?;
+    let mut store = source.store.clone();
+    if is_local(&store) {
+        store.container = Some(LOCAL_SOURCE.to_owned());
+    }
+    Some(RestoreSourceConfig {
+        store,
+        point: source.point.clone().unwrap_or_default(),
+        is_own_store: spec
+            .backup
+            .store
+            .as_ref()
+            .is_some_and(|own| is_same_place(own, &source.store)),
+    })
+}
+
+pub(super) fn mounts(spec: &EtcdSpec, referenced: &Referenced) -> Result<StoreMounts, ValidateError> {
+    let Some(source) = &spec.restore_from else {
+        return Ok(StoreMounts::default());
+    };
+    let mut mounts = store_mounts(&source.store, referenced)?;
+    if let Some(signing) = source.signing.as_ref().or(spec.backup.signing.as_ref()) {
+        mounts = mounts.and(StoreMounts::of_signing_as(signing, StoreRole::Source));
+    }
+    Ok(mounts.read_only().with_optional_secrets())
+}
+
+fn store_mounts(store: &StoreSpec, referenced: &Referenced) -> Result<StoreMounts, ValidateError> {
+    let name = store.secret_name().filter(|_| is_local(store));
+    let secret = name.and_then(|name| referenced.secrets.get(name));
+    let host_path = secret.and_then(|secret| text(secret, "hostPath"));
+    let mut mounts = StoreMounts::of_store(store, StoreRole::Source, host_path.as_deref())?;
+    if name.is_some() && secret.is_none() {
+        // The Secret names the folder. Its deletion must replace no pod, and the default folder may have other backups.
+        match mounts
+            .volumes
+            .first()
+            .and_then(|volume| applied_volume(referenced, &volume.name))
+        {
+            Some(applied) => mounts.volumes = vec![applied.clone()],
+            None => mounts = StoreMounts::default(),
+        }
+    }
+    Ok(mounts)
+}
+
+fn applied_volume<'a>(referenced: &'a Referenced, name: &str) -> Option<&'a Volume> {
+    let pod = referenced
+        .stateful_set
+        .as_ref()?
+        .spec
+        .as_ref()?
+        .template
+        .spec
+        .as_ref()?;
+    pod.volumes.iter().flatten().find(|volume| volume.name == name)
+}
+
+fn is_local(store: &StoreSpec) -> bool {
+    store.provider() == Ok(Some(StoreProvider::Local))
+}
+
+/// Secrets aren't compared: the source may have credentials that only read.
+fn is_same_place(one: &StoreSpec, other: &StoreSpec) -> bool {
+    one.provider() == other.provider()
+        && one.endpoint_override == other.endpoint_override
+        && one.container() == other.container()
+        && one.prefix.trim_matches('/') == other.prefix.trim_matches('/')
+}
