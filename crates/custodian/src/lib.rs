@@ -14,6 +14,7 @@ pub mod heartbeats;
 pub mod member;
 mod member_conditions;
 pub mod metrics;
+mod origin;
 mod ready;
 pub mod report;
 mod spread;

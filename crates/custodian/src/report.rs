@@ -16,11 +16,12 @@ use crate::{
     data_volumes::{self, data_volumes_ready},
     health,
     member::{self, AssessedMember, Thresholds},
-    member_conditions, spread,
+    member_conditions, origin, spread,
 };
 
 /// The fields of the status that the custodian owns.
-pub const STATUS_FIELDS: [&str; 12] = [
+pub const STATUS_FIELDS: [&str; 13] = [
+    "bootstrapWithExistingCluster",
     "clusterID",
     "conditions",
     "currentReplicas",
@@ -88,9 +89,12 @@ impl Report {
         let covered_until = backup.as_ref().and_then(|backup| backup.covered_until.clone());
         let generation = cluster.etcd.metadata.generation;
         let checked = checked_conditions(cluster, previous);
+        let joined = origin::joined(cluster, &members, previous, now_in_seconds);
         let conditions: Vec<_> = conditions(cluster, &members, backup, previous, now)
             .into_iter()
             .map(|condition| keep_while_hibernated(cluster, condition, previous))
+            .chain(origin::join_condition(cluster, &members, joined.is_some()))
+            .chain(origin::restore_condition(cluster, &members, previous))
             .map(|condition| condition.observed(generation).since(&checked, now_in_seconds))
             .collect();
         let set = cluster
@@ -115,6 +119,7 @@ impl Report {
             cluster_id: cluster_id(&members, previous),
             version: lowest_version(&members),
             last_backup_time: covered_until,
+            bootstrap_with_existing_cluster: joined,
             reason: most_urgent_reason(&conditions, cluster),
             conditions,
             ..EtcdStatus::default()

@@ -5,6 +5,7 @@ mod causes;
 mod client_tls;
 mod data_volumes;
 mod member_conditions;
+mod origin;
 mod reconciling;
 mod test_cluster;
 

@@ -1,0 +1,114 @@
+//! Whether a new Etcd has got its data from where its spec says. The answer is final once it is given. Pure.
+
+use api::{
+    conditions::{bootstrapped_with_existing_cluster as join, member, restored_from_source as restore},
+    v1alpha1::{
+        BootstrapDecision, BootstrapWithExistingClusterStatus, Condition,
+        ConditionStatus::{False, True, Unknown},
+        EtcdStatus, RestorationStatus, find_condition,
+    },
+};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::{cluster::ObservedCluster, health, member::AssessedMember};
+
+/// `status.bootstrapWithExistingCluster`, once all members have joined.
+pub(crate) fn joined(
+    cluster: &ObservedCluster,
+    members: &[AssessedMember<'_>],
+    previous: &EtcdStatus,
+    now: Timestamp,
+) -> Option<BootstrapWithExistingClusterStatus> {
+    if let Some(joined) = &previous.bootstrap_with_existing_cluster {
+        return Some(joined.clone());
+    }
+    let existing = cluster.etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref()?;
+    let has_joined = |member: &AssessedMember<'_>| {
+        let bootstrap = member.reported.and_then(|status| status.bootstrap.as_ref());
+        bootstrap.is_some_and(|bootstrap| bootstrap.decision == BootstrapDecision::JoinAsLearner)
+    };
+    (all_serve(cluster, members) && members.iter().all(has_joined)).then(|| {
+        BootstrapWithExistingClusterStatus {
+            joined_at: Some(Time(now)),
+            members: existing.members.clone(),
+        }
+    })
+}
+
+/// `BootstrappedWithExistingCluster`.
+pub(crate) fn join_condition(
+    cluster: &ObservedCluster,
+    members: &[AssessedMember<'_>],
+    has_joined: bool,
+) -> Option<Condition> {
+    if has_joined {
+        return Some(Condition::new(
+            join::TYPE,
+            True,
+            join::SUCCEEDED,
+            "all members have joined the existing cluster",
+        ));
+    }
+    cluster.etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref()?;
+    Some(if all_serve(cluster, members) {
+        let message =
+            "members have started on the data that their volumes had, which may be of another cluster";
+        Condition::new(join::TYPE, Unknown, join::HAS_OWN_DATA, message)
+    } else {
+        let message = format!(
+            "not all members have joined yet{}",
+            health::not_serving(cluster, members)
+        );
+        Condition::new(join::TYPE, False, join::IN_PROGRESS, message)
+    })
+}
+
+fn all_serve(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> bool {
+    health::ready_members(cluster, members) >= cluster.wanted_members().max(1)
+}
+
+/// `RestoredFromSource`.
+pub(crate) fn restore_condition(
+    cluster: &ObservedCluster,
+    members: &[AssessedMember<'_>],
+    previous: &EtcdStatus,
+) -> Option<Condition> {
+    cluster.etcd.spec.restore_from.as_ref()?;
+    let previous = find_condition(&previous.conditions, restore::TYPE);
+    if let Some(restored) = previous.filter(|previous| previous.is_true()) {
+        return Some(restored.clone());
+    }
+    let reports = || members.iter().filter_map(|member| member.reported);
+    let restored = reports()
+        .filter_map(|status| status.last_restoration.as_ref())
+        .find(|last| {
+            last.reason.as_deref() == Some(member::RESTORE_SOURCE)
+                && last.status == RestorationStatus::Success
+        });
+    let fault = reports()
+        .filter_map(|status| find_condition(&status.conditions, member::INITIALIZED))
+        .find(|initialized| initialized.reason == member::RESTORE_SOURCE_UNUSABLE);
+    let has_served = members.iter().any(AssessedMember::is_ready)
+        || previous.is_some_and(|previous| previous.reason == restore::HAS_OWN_DATA);
+    let (status, reason, message) = match (restored, fault) {
+        (Some(restored), _) => (
+            True,
+            restore::RESTORED,
+            restored.message.as_deref().unwrap_or_default(),
+        ),
+        (None, Some(fault)) => (False, member::RESTORE_SOURCE_UNUSABLE, fault.message.as_str()),
+        (None, None) if has_served => (
+            False,
+            restore::HAS_OWN_DATA,
+            "spec.restoreFrom wasn't used, because the volumes or spec.backup.store had data: remove the field, or \
+             create an Etcd with new volumes and a new prefix",
+        ),
+        (None, None) => (
+            False,
+            restore::PENDING,
+            "the first member hasn't restored the backups yet",
+        ),
+    };
+    Some(Condition::new(restore::TYPE, status, reason, message))
+}
