@@ -2,6 +2,7 @@
 
 mod certificates;
 mod drains;
+mod existing_data;
 mod issuers;
 mod peer_tls;
 mod rollouts;

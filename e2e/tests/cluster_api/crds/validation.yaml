@@ -580,3 +580,38 @@ cases:
   kind: EtcdOpsTask
   with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, podLabels: {a b: c}}}}}
   refused: names must be like team
+
+# --- Etcd: where the data comes from ---------------------------------------------
+- about: a restore source that is corrected
+  kind: Etcd
+  with: &restored {spec: {restoreFrom: {store: {provider: Local, prefix: old}, point: {time: "2026-05-01T08:00:00Z"}}}}
+  then: {spec: {restoreFrom: {store: {prefix: older}}}}
+- {about: a restore source that stays, kind: Etcd, with: *restored, status: {clusterID: c1}, then: {spec: {replicas: 5}}}
+- {about: a restore source that is removed, kind: Etcd, with: *restored, status: {clusterID: c1}, then: {spec: {restoreFrom: null}}}
+- {about: a restore source that is added, kind: Etcd, then: *restored, refused: create a new Etcd from these backups}
+- about: another restore source for a cluster that has formed
+  kind: Etcd
+  with: *restored
+  status: {clusterID: c1}
+  then: {spec: {restoreFrom: {point: null}}}
+  refused: create a new Etcd from these backups
+- about: a restore source without a provider
+  kind: Etcd
+  with: {spec: {restoreFrom: {store: {prefix: old}}}}
+  refused: set the provider of the store
+- about: a restore source with two points
+  kind: Etcd
+  with: {spec: {restoreFrom: {store: {provider: Local, prefix: old}, point: {revision: 7, snapshot: Full}}}}
+  refused: set only one of snapshot
+- about: a restore source and an existing cluster
+  kind: Etcd
+  with:
+    spec:
+      restoreFrom: {store: {provider: Local, prefix: old}}
+      etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["http://old:2380"]}], clientEndpoints: ["http://old:2379"]}}
+  refused: members that join a cluster get its data
+- {about: an empty start, kind: Etcd, with: {spec: {backup: {startEmptyIfDataLost: true}}}}
+- about: an empty start beside a second store
+  kind: Etcd
+  with: {spec: {backup: {startEmptyIfDataLost: true, store: {provider: Local, prefix: a}, secondary: {store: {provider: Local, prefix: b}}}}}
+  refused: may still have backups

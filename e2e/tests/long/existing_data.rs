@@ -1,0 +1,168 @@
+//! New Etcds that begin with backups, or join a running cluster.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::{names, v1alpha1::Etcd};
+use e2e::{
+    TestNamespace,
+    namespace::{etcd, example, has, has_no_errors, run},
+    store::Store,
+    tasks::snapshot,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::DeleteParams;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+async fn delete(ns: &TestNamespace, name: &str) -> anyhow::Result<()> {
+    ns.api::<Etcd>().delete(name, &DeleteParams::default()).await?;
+    ns.wait_until_deleted::<Etcd>(name).await
+}
+
+/// Stores four keys. Returns the points with one, two and three of them.
+async fn make_backups(ns: &TestNamespace, store: &Value) -> anyhow::Result<[Value; 3]> {
+    ns.start_with_store(1, store).await?;
+    ns.fill("/a", 1, 8).await?;
+    ns.run_task("first", &snapshot("delta")).await?;
+    let named = ns
+        .list_store(Store::S3)
+        .await?
+        .snapshots
+        .pop()
+        .context("a snapshot")?;
+    let revision = ns.fill("/b", 1, 8).await?;
+    ns.fill("/c", 1, 8).await?;
+    ns.run_task("second", &snapshot("delta")).await?;
+    // Times in the API have whole seconds.
+    let time = Timestamp::from_second(Timestamp::now().as_second() + 1)?;
+    sleep(Duration::from_secs(2)).await;
+    ns.fill("/d", 1, 8).await?;
+    ns.run_task("third", &snapshot("delta")).await?;
+    delete(ns, "t1").await?;
+    Ok([
+        json!({"snapshot": named.name.to_string()}),
+        json!({"revision": revision}),
+        json!({"time": time.to_string()}),
+    ])
+}
+
+async fn expect_restored(ns: &TestNamespace, name: &str, expected: u32) -> anyhow::Result<()> {
+    ns.wait_until_ready(name).await?;
+    ns.wait_until(name, "be restored", |etcd: &Etcd| {
+        has(etcd, "RestoredFromSource") && has_no_errors(etcd)
+    })
+    .await?;
+    let keys = ns.count_keys(&names::pod(name, 0), "/").await?;
+    ensure!(keys == expected, "{name} has {keys} keys, not {expected}");
+    Ok(())
+}
+
+/// Three members wait for a misspelled source, and keep their pods when its Secret is deleted after the restore.
+async fn correct_missing_source(ns: &TestNamespace, store: &Value) -> anyhow::Result<()> {
+    let mut manifest = example("etcd-restored.yaml", "Etcd")?;
+    manifest["spec"]["backup"] = ns.backup(Store::Local).await?;
+    manifest["spec"]["restoreFrom"] = json!({"store": store});
+    manifest["spec"]["restoreFrom"]["store"]["prefix"] = json!("misspelled");
+    ns.apply::<Etcd>(&manifest).await?;
+    let waiting = ns.wait_for_error("etcd-restored", "misspelled").await?;
+    ensure!(
+        waiting.status.is_some_and(|status| status.cluster_id.is_none()),
+        "a cluster has formed"
+    );
+
+    manifest["spec"]["restoreFrom"]["store"] = store.clone();
+    ns.apply::<Etcd>(&manifest).await?;
+    expect_restored(ns, "etcd-restored", 4).await?;
+    ns.wait_until("etcd-restored", "be backed up", |etcd: &Etcd| {
+        has(etcd, "BackupReady") && has(etcd, "AllMembersUpdated")
+    })
+    .await?;
+
+    let pods = ns.pod_uids("etcd-restored").await?;
+    ns.api::<Secret>()
+        .delete("source", &DeleteParams::default())
+        .await?;
+    ns.wait_until_deleted::<Secret>("source").await?;
+    manifest["spec"]["backup"]["maxBackupsLimitBasedGC"] = json!(9);
+    ns.apply::<Etcd>(&manifest).await?;
+    expect_restored(ns, "etcd-restored", 4).await?;
+    ensure!(ns.pod_uids("etcd-restored").await? == pods, "pods were replaced");
+    delete(ns, "etcd-restored").await?;
+
+    let mut copy = etcd("from-folder", 1, &json!({}));
+    copy["spec"]["restoreFrom"] = json!({"store": manifest["spec"]["backup"]["store"]});
+    ns.apply::<Etcd>(&copy).await?;
+    expect_restored(ns, "from-folder", 4).await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn each_kind_of_restore_source_and_a_missing_one() -> anyhow::Result<()> {
+    run("source", |ns| async move {
+        let store = ns.store(Store::S3, "source").await?;
+        let points = Box::pin(make_backups(&ns, &store)).await?;
+        let before = ns.list_store(Store::S3).await?;
+        for (point, keys) in points.iter().zip(1..) {
+            let name = format!("point-{keys}");
+            let mut manifest = etcd(&name, 1, &json!({}));
+            manifest["spec"]["restoreFrom"] = json!({"store": store, "point": point});
+            ns.apply::<Etcd>(&manifest).await?;
+            expect_restored(&ns, &name, keys).await?;
+            delete(&ns, &name).await?;
+        }
+        Box::pin(correct_missing_source(&ns, &store)).await?;
+        ensure!(
+            ns.list_store(Store::S3).await? == before,
+            "the source was changed"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow::Result<()> {
+    const JOINED: &str = "BootstrappedWithExistingCluster";
+    run("join", |ns| async move {
+        ns.start_etcd(&etcd("old", 1, &json!({}))).await?;
+        ns.put_keys("old-0", "/kept/", 3).await?;
+        let old = ns.members("old").await?.remove(0).status.context("a status")?;
+        let host = names::pod_host("old", &ns.name, 0);
+        let members = json!([{"name": "old-0", "peerUrls": [format!("http://{host}:2380")]}]);
+        let mut manifest = etcd("new", 3, &ns.backup(Store::S3).await?);
+        manifest["spec"]["etcd"]["bootstrapWithExistingCluster"] =
+            json!({"members": members, "clientEndpoints": [format!("http://{host}:2379")]});
+        ns.start_etcd(&manifest).await?;
+        let joined = ns
+            .wait_until("new", "have joined", |etcd: &Etcd| {
+                has(etcd, JOINED) && has_no_errors(etcd)
+            })
+            .await?;
+        let joined = joined.status.context("a status")?;
+        ensure!(joined.cluster_id == old.cluster_id, "{joined:?}");
+        ensure!(
+            json!(joined.bootstrap_with_existing_cluster)["members"] == members,
+            "{joined:?}"
+        );
+
+        delete(&ns, "old").await?;
+        ns.etcdctl("new-0", &["member", "remove", &old.id.context("an ID")?])
+            .await?;
+        manifest["spec"]["etcd"] = json!({});
+        ns.apply::<Etcd>(&manifest).await?;
+        let alone = ns.wait_until("new", "go on alone", |etcd: &Etcd| {
+            [JOINED, "AllMembersUpdated", "AllMembersReady", "BackupReady"]
+                .iter()
+                .all(|type_| has(etcd, type_))
+                && has_no_errors(etcd)
+        });
+        let alone = alone.await?.status.context("a status")?;
+        ensure!(alone.bootstrap_with_existing_cluster == joined.bootstrap_with_existing_cluster);
+        ensure!(ns.count_keys("new-2", "/kept/").await? == 3, "keys are missing");
+        ns.check_cluster("new", 3).await
+    })
+    .await
+}
