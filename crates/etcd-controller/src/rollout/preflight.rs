@@ -15,10 +15,7 @@ use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec},
     apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
 };
-use kube::{
-    Api, Client, Resource as _, ResourceExt as _,
-    api::{ObjectMeta, PostParams},
-};
+use kube::{Api, Client, Resource as _, ResourceExt as _, api::ObjectMeta};
 use operator::{
     RequestError,
     children::{delete, is_controlled_by},
