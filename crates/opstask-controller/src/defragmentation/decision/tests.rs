@@ -149,7 +149,7 @@ fn a_missed_time_stays_on_record_until_another_is_dealt_with() {
         missed(&cluster),
         "2026-01-02T03:00:00Z: the custodian hadn't reported the condition AllMembersReady"
     );
-    cluster.etcd.spec.etcd.defragmentation_schedule = Some("0 6 * * *".to_owned());
+    cluster.etcd.spec.etcd.defragmentation_schedule = serde_json::from_value(json!("0 6 * * *")).unwrap();
     assert_eq!(cluster.at("06:00", "Succeeded"), "Scheduled");
     assert!(missed(&cluster).is_null());
 }
