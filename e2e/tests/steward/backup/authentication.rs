@@ -78,7 +78,7 @@ async fn data_comes_back_open_only_with_consent() -> anyhow::Result<()> {
             check_backups: true,
             ..GetRecoveryStateRequest::default()
         };
-        let mut steward = MembersServiceClient::new(rig.members[0].channel().await?);
+        let mut steward = MembersServiceClient::connect(rig.members[0].api_url()).await?;
         let state = steward.get_recovery_state(request).await?.into_inner();
         let check = state.backups_check.context("a check")?;
         ensure!(check.authentication_lost && check.revision == 0, "{check:?}");
