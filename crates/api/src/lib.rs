@@ -19,6 +19,7 @@ pub mod quantity;
 pub mod quorum;
 pub mod schedule;
 pub mod steward;
+pub mod takeover;
 pub mod v1alpha1;
 
 #[cfg(debug_assertions)]

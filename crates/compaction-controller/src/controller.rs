@@ -107,6 +107,9 @@ impl Reconciler for CompactionController {
     }
 
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, CompactionError> {
+        if etcd.is_of_etcd_druid() {
+            return Ok(Action::await_change());
+        }
         let store = etcd.spec.backup_store()?.map(|(_, store)| store);
         let store = store.filter(|_| etcd.metadata.deletion_timestamp.is_none());
         let retention_at = self.reconcile_retention(&etcd, store).await?;

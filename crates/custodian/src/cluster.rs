@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
     names,
+    takeover::{SIDECAR, has_sidecar},
     v1alpha1::{Etcd, EtcdMember, LastError, LastOperationState},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     coordination::v1::Lease,
-    core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodSpec, PodStatus, PodTemplateSpec},
+    core::v1::{Container, ContainerStatus, PersistentVolumeClaim, Pod, PodSpec, PodStatus, PodTemplateSpec},
 };
 use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
@@ -19,7 +20,7 @@ use operator::{
     reconcile::Guarded,
 };
 
-use crate::heartbeats::Heartbeats;
+use crate::{etcd_druid, heartbeats::Heartbeats};
 
 /// The caches that the custodian reads.
 #[derive(Clone, Debug)]
@@ -115,8 +116,14 @@ impl Caches {
                 ordinal,
             }
         });
+        let mut members: Vec<_> = members.collect();
+        for member in members.iter_mut().filter(|member| etcd_druid::runs(member)) {
+            let full = cached(&self.leases, &namespace, &names::full_snapshot_lease(&name));
+            let delta = cached(&self.leases, &namespace, &names::delta_snapshot_lease(&name));
+            etcd_druid::report_from_leases(member, full.as_deref(), delta.as_deref());
+        }
         ObservedCluster {
-            members: members.collect(),
+            members,
             stateful_set,
             etcd: Arc::clone(etcd),
         }
@@ -176,6 +183,10 @@ pub(crate) fn trim_pod(pod: &mut Pod) {
     pod.metadata.annotations = None;
     pod.metadata.owner_references = None;
     pod.spec = pod.spec.take().map(|spec| PodSpec {
+        containers: Vec::from_iter(has_sidecar(&spec).then(|| Container {
+            name: SIDECAR.to_owned(),
+            ..Container::default()
+        })),
         node_name: spec.node_name,
         ..PodSpec::default()
     });

@@ -66,10 +66,9 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         watch_trimmed::<Pod, Cache<_>>(context.watched(), pods_of_members, readiness, trim_pod);
     let (stateful_sets, set_stream) =
         watch_trimmed::<StatefulSet, Cache<_>>(context.watched(), managed(), readiness, trim_stateful_set);
-    let leases_of_members = managed_component(component::MEMBER_LEASE);
     let heartbeats = Arc::new(Heartbeats::new(Timestamp::now()));
     let (leases, lease_stream) =
-        watch_changes::<Lease, Cache<_>, _>(context.watched(), leases_of_members, readiness, {
+        watch_changes::<Lease, Cache<_>, _>(context.watched(), managed(), readiness, {
             let (heartbeats, etcds) = (Arc::clone(&heartbeats), etcds.clone());
             move |lease| {
                 // The stream lacks those of members that are ready.
@@ -160,7 +159,12 @@ fn watched_part(lease: &Guarded<Lease>, etcds: &Store<Guarded<Etcd>>) -> impl Pa
     let mut record = lease.annotations().clone();
     record.remove(annotation::RAFT_INDEX);
     record.remove(annotation::RAFT_INDEX_ETCD_UID);
-    (heartbeat, record)
+    // In etcd-druid's pods, only the holder shows a new role.
+    (
+        heartbeat,
+        record,
+        spec.and_then(|spec| spec.holder_identity.clone()),
+    )
 }
 
 fn is_ready(etcd: &Guarded<Etcd>, member: &str) -> bool {

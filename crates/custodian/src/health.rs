@@ -106,7 +106,7 @@ fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition
     // Only for the image in the spec: a new default image may have to wait.
     let status = cluster.etcd.status.as_ref();
     let target = status.and_then(|status| status.target_version.as_ref());
-    if let (Some(target), Some(_)) = (target, &cluster.etcd.spec.etcd.image) {
+    if let (Some(target), Some(_)) = (target, cluster.etcd.spec.etcd_image()) {
         return not_updated(format!(
             "{message}, but not all members run etcd {target}. If this persists, something changes the image of the \
              pods, for example an admission webhook, or the tag of the image is wrong"

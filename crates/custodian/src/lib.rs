@@ -9,6 +9,7 @@ pub mod client_tls;
 pub mod cluster;
 pub mod config;
 mod data_volumes;
+mod etcd_druid;
 pub mod health;
 pub mod heartbeats;
 pub mod member;

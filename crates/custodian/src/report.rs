@@ -14,6 +14,7 @@ use crate::{
     backup::{self, BackupHealth},
     cluster::ObservedCluster,
     data_volumes::{self, data_volumes_ready},
+    etcd_druid::replaced_images,
     health,
     member::{self, AssessedMember, Thresholds},
     member_conditions, origin, spread,
@@ -162,6 +163,7 @@ fn conditions(
     }
     conditions.extend(member_conditions::no_alarms(members));
     conditions.extend(member_conditions::of_cluster(members));
+    conditions.extend(replaced_images(&cluster.etcd.spec));
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions
 }

@@ -98,6 +98,10 @@ impl Applier {
         Self { client, manager }
     }
 
+    pub fn manager(&self) -> &'static str {
+        self.manager
+    }
+
     /// Creates the object. If there is one of that name already, nothing is changed, and the result is false.
     ///
     /// This is a server-side apply with a resource version that no object has. The API server ignores the version when

@@ -168,6 +168,15 @@ impl TaskController {
             None => None,
         };
         let context = task_context(&self.context.client, &self.members, task).await?;
+        if preconditions::awaits_new_cluster(
+            &context,
+            &handler.unmet_preconditions(&context),
+            Timestamp::now(),
+        ) {
+            return Ok(ControlFlow::Break(Action::requeue(
+                preconditions::FORMATION_INTERVAL,
+            )));
+        }
         // A task that is rejected below has had its turn too. Otherwise it would start on some later day, when its
         // preconditions are met.
         if let Some(error) = intents::take_turn(&self.context.client, &context).await? {
@@ -177,7 +186,13 @@ impl TaskController {
         }
         drop(records);
         let errors = handler.unmet_preconditions(&context);
-        let errors = handler.confirm_unmet(&context, errors).await;
+        let mut errors = handler.confirm_unmet(&context, errors).await;
+        errors.extend(
+            context
+                .etcd
+                .as_deref()
+                .and_then(|etcd| preconditions::run_by_druid(etcd).err()),
+        );
         if !errors.is_empty() {
             return self
                 .reject(&context.task, condition::PRECONDITIONS_UNMET, errors)

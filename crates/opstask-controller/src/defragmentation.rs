@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::{
     labels::{self, annotation},
     member_record, names, quantity,
+    takeover::taken_over,
     v1alpha1::{
         Etcd, EtcdConfig, EtcdMember, EtcdMemberStatus, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec,
         EtcdSpec, EtcdStatus, OnDemandMaintenanceConfig,
@@ -54,6 +55,10 @@ impl Reconciler for DefragmentationController {
     type Object = Etcd;
 
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, RequestError> {
+        // etcd-backup-restore defragments by itself.
+        if etcd.is_of_etcd_druid() {
+            return Ok(Action::await_change());
+        }
         let (name, namespace) = (
             names::defragmentation_task(&etcd.name_any()),
             etcd.namespace().unwrap_or_default(),
@@ -193,12 +198,13 @@ fn trim(etcd: &mut Etcd) {
         ..EtcdSpec::default()
     };
     etcd.status = etcd.status.take().map(|mut status| {
-        status
-            .conditions
-            .retain(|condition| NEEDED_CONDITIONS.contains(&condition.type_.as_str()));
+        status.conditions.retain(|condition| {
+            NEEDED_CONDITIONS.contains(&condition.type_.as_str()) || condition.type_ == taken_over::TYPE
+        });
         EtcdStatus {
             conditions: status.conditions,
             recovery: status.recovery,
+            selector: status.selector,
             defragmentation: status.defragmentation,
             ..EtcdStatus::default()
         }

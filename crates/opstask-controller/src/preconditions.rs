@@ -1,10 +1,13 @@
 //! Preconditions that types of tasks share. Pure.
 
+use std::time::Duration;
+
 use api::{
     capability::Capability,
     conditions::{ready, task as condition},
     v1alpha1::{Etcd, StoreSpec},
 };
+use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
 use crate::task::{TaskContext, TaskError};
@@ -105,6 +108,35 @@ pub(crate) fn condition_true(etcd: &Etcd, type_: &str, reason: &str) -> Result<(
         None => format!("Etcd {name} has no condition {type_} yet, it must be True"),
     };
     Err(TaskError::permanent(NOT_READY_CODE, reason, message))
+}
+
+/// How often a task checks whether its new Etcd is ready.
+pub(crate) const FORMATION_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Whether the task was applied together with its Etcd, and only lacks the cluster that is still forming.
+pub(crate) fn awaits_new_cluster(context: &TaskContext, unmet: &[TaskError], now: Timestamp) -> bool {
+    const TOGETHER: SignedDuration = SignedDuration::from_secs(10);
+    const PATIENCE: SignedDuration = SignedDuration::from_mins(10);
+    let etcd = context.etcd.as_deref().filter(|etcd| etcd.spec.replicas > 0);
+    let created = etcd
+        .and_then(Etcd::creation_timestamp)
+        .zip(context.task.creation_timestamp());
+    created.is_some_and(|(etcd, task)| {
+        task.0.duration_since(etcd.0) <= TOGETHER && now.duration_since(etcd.0) < PATIENCE
+    }) && !unmet.is_empty()
+        && unmet.iter().all(|error| error.code == NOT_READY_CODE)
+}
+
+/// The members aren't etcd-druid's, which have no stewards.
+pub(crate) fn run_by_druid(etcd: &Etcd) -> Result<(), TaskError> {
+    if etcd.is_of_etcd_druid() {
+        let message = format!(
+            "Etcd {} isn't taken over from etcd-druid: see its condition TakenOver",
+            etcd.name_any()
+        );
+        return Err(TaskError::permanent(NOT_READY_CODE, "NotTakenOver", message));
+    }
+    Ok(())
 }
 
 /// No recovery has locked the Etcd.

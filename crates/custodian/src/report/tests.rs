@@ -4,6 +4,7 @@ mod backups;
 mod causes;
 mod client_tls;
 mod data_volumes;
+mod etcd_druid;
 mod member_conditions;
 mod origin;
 mod reconciling;

@@ -31,7 +31,7 @@ impl StewardJob {
         image: &str,
     ) -> Result<Self, UnknownStoreProvider> {
         let backup = &etcd.spec.backup;
-        let own_image = backup.image.as_deref().filter(|image| !image.is_empty());
+        let own_image = etcd.spec.steward_image().filter(|image| !image.is_empty());
         let is_local = store.spec.provider()? == Some(StoreProvider::Local);
         let mut job = Self {
             image: own_image.unwrap_or(image).to_owned(),

@@ -1,6 +1,6 @@
 //! What all types of tasks share: preconditions, their order, results, the time to live, and intents.
 
-use api::v1alpha1::Etcd;
+use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
 use e2e::{
     namespace::{etcd, run},
     store::Store,
@@ -22,6 +22,21 @@ async fn ops_01_tasks_run_in_order_with_a_local_store() -> anyhow::Result<()> {
 #[ignore = "needs Druid in the dev cluster"]
 async fn ops_01_tasks_run_in_order_and_expire_with_s3() -> anyhow::Result<()> {
     run_and_expire(Store::S3).await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_task_that_is_applied_with_its_etcd_waits_for_the_cluster() -> anyhow::Result<()> {
+    run("together", |ns| async move {
+        ns.apply::<Etcd>(&etcd("t1", 1, &ns.backup(Store::S3).await?)).await?;
+        ns.apply::<EtcdOpsTask>(&json!({
+            "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "metadata": {"name": "full"},
+            "spec": {"etcdName": "t1", "config": config_of("task-snapshot.yaml")?},
+        })).await?;
+        ns.wait_until("full", "succeed", |task: &EtcdOpsTask| {
+            task.status.as_ref().is_some_and(|status| status.state == Some(TaskState::Succeeded))
+        }).await.map(drop)
+    }).await
 }
 
 /// Without an Etcd, with one that hibernates and has no store, and with a single member that serves.

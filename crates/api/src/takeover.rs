@@ -1,0 +1,164 @@
+//! Clusters that move between etcd-druid and Druid: how users ask for it, and how controllers tell whose a cluster is.
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use kube::ResourceExt as _;
+
+use crate::{
+    labels,
+    v1alpha1::{Etcd, EtcdSpec},
+};
+
+/// Label of an Etcd: the [`Operator`] that is to run its cluster.
+pub const OPERATOR_LABEL: &str = "druid.gardener.cloud/operator";
+/// Annotation of an Etcd, with the value `true`: a takeover may go from etcd 3.4 to 3.5, which closes the way back.
+pub const ALLOW_UPGRADE: &str = "druid.gardener.cloud/allow-etcd-upgrade";
+/// The container of etcd-backup-restore in etcd-druid's pods.
+pub const SIDECAR: &str = "backup-restore";
+/// The key of the members' ConfigMap that etcd-druid's pods read.
+pub const CONFIG_FILE: &str = "etcd.conf.yaml";
+/// The last part of the repository of etcd-druid's image for etcd.
+pub const WRAPPER_IMAGE: &str = "etcd-wrapper";
+const SIDECAR_IMAGES: [&str; 2] = ["etcdbrctl", "etcd-backup-restore"];
+
+/// Whether Druid runs a cluster that etcd-druid has created. Absent for other clusters.
+pub mod taken_over {
+    pub const TYPE: &str = "TakenOver";
+    pub const POSSIBLE: &str = "TakeoverPossible";
+    pub const BLOCKED: &str = "TakeoverBlocked";
+    pub const TAKING_OVER: &str = "TakingOver";
+    pub const MEMBERS_STARTING: &str = "MembersStarting";
+    pub const COMPLETE: &str = "TakeoverComplete";
+    pub const HAND_BACK_BLOCKED: &str = "HandBackBlocked";
+    pub const HANDING_BACK: &str = "HandingBack";
+    pub const HANDED_BACK: &str = "HandedBack";
+}
+
+/// Only present, and false, while the spec names images of etcd-druid.
+pub mod images_as_specified {
+    pub const TYPE: &str = "ImagesAsSpecified";
+    pub const REPLACED: &str = "DefaultImagesUsed";
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operator {
+    Druid,
+    EtcdDruid,
+}
+
+impl Etcd {
+    /// The operator that [`OPERATOR_LABEL`] names.
+    pub fn wanted_operator(&self) -> Option<Operator> {
+        match self.labels().get(OPERATOR_LABEL)?.as_str() {
+            "druid" => Some(Operator::Druid),
+            "etcd-druid" => Some(Operator::EtcdDruid),
+            _ => None,
+        }
+    }
+
+    /// Whether members run in pods of etcd-druid, or would. Tasks and Jobs leave such a cluster and its backups alone.
+    pub fn is_of_etcd_druid(&self) -> bool {
+        if let Some(condition) = self.condition(taken_over::TYPE) {
+            return condition.is_false();
+        }
+        // Until the etcd-controller has looked, the status shows who wrote it.
+        self.status.as_ref().is_some_and(|status| {
+            status
+                .conditions
+                .iter()
+                .any(|condition| condition.last_update_time.is_some())
+                && !status
+                    .selector
+                    .as_ref()
+                    .is_some_and(|selector| selector.contains(labels::COMPONENT))
+        })
+    }
+}
+
+impl EtcdSpec {
+    /// `etcd.image`, unless it is etcd-druid's. That has no program `etcd`, so it stands for the default.
+    pub fn etcd_image(&self) -> Option<&str> {
+        self.etcd
+            .image
+            .as_deref()
+            .filter(|image| name_and_tag(image).0 != WRAPPER_IMAGE)
+    }
+
+    /// `backup.image`, unless it is etcd-druid's, which stands for the default.
+    pub fn steward_image(&self) -> Option<&str> {
+        self.backup
+            .image
+            .as_deref()
+            .filter(|image| !SIDECAR_IMAGES.contains(&name_and_tag(image).0))
+    }
+}
+
+/// The last part of an image's repository, and its tag. Some mirrors join the parts of a path with `_`.
+pub fn name_and_tag(image: &str) -> (&str, Option<&str>) {
+    let image = image.split('@').next().unwrap_or(image);
+    let last = image.rsplit('/').next().unwrap_or(image);
+    let (name, tag) = last
+        .split_once(':')
+        .map_or((last, None), |(name, tag)| (name, Some(tag)));
+    (name.rsplit('_').next().unwrap_or(name), tag)
+}
+
+/// Whether a pod or a template has etcd-druid's sidecar.
+pub fn has_sidecar(pod: &PodSpec) -> bool {
+    pod.containers.iter().any(|container| container.name == SIDECAR)
+}
+
+pub fn is_pod_of_etcd_druid(pod: &Pod) -> bool {
+    pod.spec.as_ref().is_some_and(has_sidecar)
+}
+
+/// The ConfigMap that records a takeover, and the pod that takes the snapshot before it.
+pub fn object_name(etcd: &str) -> String {
+    format!("{etcd}-takeover")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn images_of_etcd_druid_stand_for_the_defaults() {
+        for (etcd, backup, are_used) in [
+            (
+                "example.com:5000/gardener/etcd-wrapper:v0.6.2",
+                "gardener/etcdbrctl:v0.41.2",
+                false,
+            ),
+            (
+                "mirror/gardener_etcd-wrapper@sha256:00",
+                "etcd-backup-restore",
+                false,
+            ),
+            ("etcd-wrapper/etcd:3.5", "etcdbrctl/etcd-steward:1", true),
+        ] {
+            let spec = json!({"replicas": 1, "etcd": {"image": etcd}, "backup": {"image": backup}});
+            let spec: EtcdSpec = serde_json::from_value(spec).unwrap();
+            assert_eq!(spec.etcd_image(), are_used.then_some(etcd));
+            assert_eq!(spec.steward_image(), are_used.then_some(backup));
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_known_as_etcd_druids_before_the_first_reconcile() {
+        let theirs = json!({"type": "Ready", "status": "True", "lastUpdateTime": "2026-01-01T00:00:00Z"});
+        for (conditions, expected) in [
+            (json!([]), false),
+            (json!([theirs]), true),
+            (
+                json!([theirs, {"type": taken_over::TYPE, "status": "True"}]),
+                false,
+            ),
+            (json!([{"type": taken_over::TYPE, "status": "False"}]), true),
+        ] {
+            let mut etcd = Etcd::new("main", EtcdSpec::default());
+            etcd.status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
+            assert_eq!(etcd.is_of_etcd_druid(), expected, "{conditions}");
+        }
+    }
+}
