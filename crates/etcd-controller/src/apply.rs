@@ -7,7 +7,7 @@ mod update;
 
 use api::{
     labels::{self, COMPONENT, component},
-    member_record,
+    member_record, takeover,
     v1alpha1::Etcd,
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
@@ -269,7 +269,18 @@ async fn remove_orphans(
     )
     .await?;
     keep_only(context, etcd, &caches.services, services).await?;
-    keep_only(context, etcd, &caches.config_maps, [&objects.config_map]).await?;
+    let config_maps = [
+        objects.config_map.name_any(),
+        takeover::object_name(&etcd.name_any()),
+    ];
+    delete_orphans(
+        &context.client,
+        &caches.config_maps,
+        etcd,
+        &labels::of_etcd(&etcd.name_any()),
+        &config_maps,
+    )
+    .await?;
     keep_only(context, etcd, &caches.role_bindings, [&objects.role_binding]).await?;
     keep_only(context, etcd, &caches.roles, [&objects.role]).await?;
     keep_only(

@@ -22,7 +22,7 @@ use operator::{
 
 use crate::{
     error::ChildError,
-    observe::caches::Caches,
+    observe::{caches::Caches, stateful_set::has_template_of_etcd_druid},
     ownership::{Ownership, ownership},
 };
 
@@ -67,7 +67,7 @@ pub(crate) async fn apply_secret(
     Ok(context.applier.apply(wanted, existing).await?)
 }
 
-/// Refuses a StatefulSet that another program has created. To be called before anything is written:
+/// Refuses a StatefulSet that neither Druid nor etcd-druid has created. To be called before anything is written:
 /// server-side apply would leave the other program's containers and volumes beside Druid's, and no pod of
 /// such a mixture can run.
 pub(crate) async fn refuse_takeover(
@@ -89,6 +89,12 @@ pub(crate) async fn refuse_takeover(
         None => None,
     };
     match existing {
+        Some(set)
+            if has_template_of_etcd_druid(&set)
+                && (etcd.wanted_operator().is_some() || etcd.is_of_etcd_druid()) =>
+        {
+            Ok(())
+        }
         Some(set) if !set.annotations().contains_key(APPLIED_HASH) => {
             Err(ChildError::TakeoverUnsupported(wanted.name_any()))
         }

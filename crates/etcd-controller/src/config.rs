@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Images of Etcds that don't name their own.
     pub images: Images,
+    /// An image of etcd 3.5, for clusters that are taken over from etcd-druid.
+    pub takeover_image: String,
     /// Reconciles every change of a spec at once. If off, the annotation `druid.gardener.cloud/operation:
     /// reconcile` requests it.
     pub auto_reconcile: bool,
@@ -22,6 +24,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             images: Images::default(),
+            takeover_image: "registry.k8s.io/etcd:3.5.35-0".to_owned(),
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,

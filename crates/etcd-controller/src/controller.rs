@@ -37,6 +37,7 @@ use crate::{
     },
     requeue::{no_later_than, requeue_after},
     rollout::{Rollout, Rollouts, may_roll_out, stage},
+    takeover::{self, Move, Stage},
     tls::{TlsStep, druid_ca::DruidCa, metrics::CertificateMetrics},
     validate::validate,
 };
@@ -69,11 +70,20 @@ impl Reconciler for EtcdController {
         if requested_operation(etcd).is_some() {
             self.forget_secrets(etcd);
         }
+        let moving = match Box::pin(takeover::assess(ctx, &self.config, etcd)).await? {
+            Stage::Own => None,
+            Stage::Moving(moving) => Some(moving),
+            Stage::Watched(pause) => {
+                self.rollouts.hold(ctx, etcd);
+                return Ok(Action::requeue(pause));
+            }
+        };
         pass_on_recovery(ctx, etcd).await?;
 
         let mut tls = TlsStep::new(ctx, &self.druid_ca, &self.metrics, etcd);
-        let delay = if !is_suspended(etcd) && may_reconcile_spec(etcd, self.config.auto_reconcile) {
-            self.reconcile_spec(etcd, &mut tls).await
+        let is_due = !is_suspended(etcd) && may_reconcile_spec(etcd, self.config.auto_reconcile);
+        let delay = if is_due || moving.is_some() {
+            self.reconcile_spec(etcd, &mut tls, moving.as_deref()).await
         } else {
             self.reconcile_without_spec(etcd, &mut tls).await
         };
@@ -94,10 +104,16 @@ impl Reconciler for EtcdController {
 impl EtcdController {
     /// Applies the spec, rolls it out, and reports the outcome. If the spec fails, the certificates are still renewed.
     /// Returns when to reconcile again.
-    async fn reconcile_spec(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<Duration, ReconcileError> {
+    async fn reconcile_spec(
+        &self,
+        etcd: &Etcd,
+        tls: &mut TlsStep<'_>,
+        moving: Option<&Move>,
+    ) -> Result<Duration, ReconcileError> {
         let ctx = self.step_context();
-        let (Rollout { blockage, next_step }, result) = match self.apply_spec(etcd, tls).await {
+        let (Rollout { blockage, next_step }, result) = match self.apply_spec(etcd, tls, moving).await {
             Ok(progress) => (self.rollouts.proceed(ctx, etcd, &progress).await, Ok(progress)),
+            Err(error) if moving.is_some() => (self.rollouts.hold(ctx, etcd), Err(error)),
             Err(error) => {
                 keep_clients_without_spec(ctx, etcd).await;
                 let error = tls.renew_despite(error).await;
@@ -181,14 +197,24 @@ impl EtcdController {
     }
 
     /// Takes the objects of the cluster one step towards the spec.
-    async fn apply_spec(&self, etcd: &Etcd, tls: &mut TlsStep<'_>) -> Result<Progress, ReconcileError> {
+    async fn apply_spec(
+        &self,
+        etcd: &Etcd,
+        tls: &mut TlsStep<'_>,
+        moving: Option<&Move>,
+    ) -> Result<Progress, ReconcileError> {
         let ctx = self.step_context();
         tls.request().await;
         let cluster = self.validated_cluster(etcd, tls).await;
         let issuance = tls.issuer_progress(cluster.is_ok());
         // An invalid Etcd gets the finalizer too. The issuer's error comes first: it explains a missing Secret.
         ensure_finalizer(ctx.client(), etcd).await?;
-        let (issuance, cluster) = (issuance?, cluster?);
+        let (issuance, mut cluster) = (issuance?, cluster?);
+        if let Some(moving) = moving {
+            tls.apply(&cluster.tls).await?;
+            return Box::pin(moving.apply(ctx, &self.config, &self.snapshot_attempts, etcd, &cluster)).await;
+        }
+        takeover::hold_version(ctx, &self.config, etcd, &mut cluster);
 
         let planned = plan(ctx, &self.snapshot_attempts, &self.raft_snapshots, etcd, &cluster).await?;
         let objects = build(&cluster, &planned.plan)?;

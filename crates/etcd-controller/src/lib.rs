@@ -28,6 +28,7 @@ mod progress;
 mod report;
 mod requeue;
 mod rollout;
+mod takeover;
 mod tls;
 
 use std::sync::Arc;

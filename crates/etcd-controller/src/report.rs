@@ -22,6 +22,7 @@ use crate::{
     etcd_version::MemberVersions,
     operation::is_observed,
     progress::{Blockage, Progress},
+    takeover::held_image,
     validate::version::target,
 };
 
@@ -101,7 +102,9 @@ pub(crate) async fn write_status(
         let members = ctx.caches.etcd_members_of(etcd);
         members.iter().map(|member| member.name_any()).collect()
     });
-    let image = etcd.spec.etcd.image.as_ref().unwrap_or(&config.images.etcd);
+    let image = held_image(ctx.caches, config, etcd)
+        .or_else(|| etcd.spec.etcd_image())
+        .unwrap_or(&config.images.etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
     let target = versions.and_then(|running| target(&running, image));
     // Descriptions of faults may count attempts, so only a new code gets an Event.

@@ -5,6 +5,7 @@
 //! rollout continues after a crash, and follows a template that changes meanwhile.
 
 mod decision;
+mod etcd_druid;
 pub(crate) mod limit;
 mod lost_volumes;
 mod member;
@@ -199,6 +200,7 @@ async fn take_step(
     };
     let records = decoded(ctx.caches.members_of(etcd));
     let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
+    etcd_druid::add_roles(ctx.caches, etcd, &pods, &mut members);
     offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
     let mut are_asked = false;
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {

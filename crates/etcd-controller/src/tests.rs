@@ -18,6 +18,7 @@ mod rollout_stages;
 mod rollouts;
 mod scaling;
 mod take_back;
+mod takeover;
 mod upgrades;
 mod versions;
 mod volumes;
@@ -239,7 +240,7 @@ async fn a_stateful_set_of_another_operator_is_not_changed() {
     let server = Server::new();
     server.put::<Etcd>(etcd("main", 1));
     let mut set = owned("StatefulSet", "main", "u2");
-    let containers = json!([{"name": "etcd"}, {"name": "backup-restore"}]);
+    let containers = json!([{"name": "etcd"}, {"name": "other-sidecar"}]);
     set["spec"] = json!({
         "selector": {}, "serviceName": "main-peer", "template": {"spec": {"containers": containers}},
     });

@@ -47,7 +47,7 @@ fn complete(
 ) -> Result<ValidatedCluster, ValidateError> {
     let spec = &etcd.spec;
     let replicas = u32::try_from(spec.replicas).unwrap_or(0);
-    let etcd_image = spec.etcd.image.as_ref().unwrap_or(&images.etcd);
+    let etcd_image = spec.etcd_image().unwrap_or(&images.etcd);
     steward::check_settings(etcd)?;
     Ok(ValidatedCluster {
         name: etcd.name_any(),
@@ -61,8 +61,8 @@ fn complete(
         applied: referenced.stateful_set.clone(),
 
         images: Images {
-            etcd: etcd_image.clone(),
-            steward: spec.backup.image.as_ref().unwrap_or(&images.steward).clone(),
+            etcd: etcd_image.to_owned(),
+            steward: spec.steward_image().unwrap_or(&images.steward).to_owned(),
             pull_secrets: images.pull_secrets.clone(),
         },
         launcher_image: images.steward.clone(),

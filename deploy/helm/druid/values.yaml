@@ -14,6 +14,8 @@ etcd:
   image: registry.k8s.io/etcd:3.6.16-0
   # For Etcds that don't set spec.backup.image. Default: <registry>/etcd-steward:<tag>.
   stewardImage: ""
+  # etcd 3.5, for clusters that are taken over from etcd-druid.
+  takeoverImage: registry.k8s.io/etcd:3.5.35-0
 
 # How members and Jobs are adapted to the cluster. See docs/usage/platforms.md.
 platform: {}

@@ -50,7 +50,7 @@ pub fn hash(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> String {
     config.as_object().map(etcd_config_hash).unwrap_or_default()
 }
 
-fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, EncodeError> {
+pub(crate) fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, EncodeError> {
     serde_saphyr::to_string(value).map_err(|source| EncodeError {
         file: file.to_owned(),
         source,
@@ -90,7 +90,7 @@ fn scheme(tls: bool) -> &'static str {
     if tls { "https" } else { "http" }
 }
 
-fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember {
+pub(crate) fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember {
     let host = names::pod_host(&cluster.name, &cluster.namespace, ordinal);
     let name = cluster.member_name(ordinal);
     let mut peer_urls = vec![format!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::{
     conditions::{member as reason, member_fault},
+    takeover::is_pod_of_etcd_druid,
     v1alpha1::{Alarm, Condition, EtcdMemberStatus, RestorationStatus, RestorationType, find_condition},
 };
 use jiff::Timestamp;
@@ -21,6 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(35);
 
 /// `None` if the member serves, or has been missing only for a moment.
 pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timestamp) -> Option<Finding> {
+    // Without a steward in the pod, a report is missing or outdated.
+    if is_pod_of_etcd_druid(pod) {
+        return None;
+    }
     let (name, ready) = (pod.name_any(), readiness(report));
     let of_pod = pod_condition(pod, "Ready")
         .and_then(|ready| ready.last_transition_time.as_ref())

@@ -23,9 +23,9 @@ pub enum ChildError {
     /// Finalizers hold an earlier object of the same name.
     #[error("the earlier {0} is still being deleted")]
     PredecessorLeft(String),
-    /// The pods are those of etcd-druid, or of another program.
+    /// The pods are those of an unknown program.
     #[error(
-        "StatefulSet {0} wasn't created by Druid, and this version doesn't take over the pods of another operator. \
+        "StatefulSet {0} wasn't created by Druid, and only the pods of etcd-druid can be taken over. \
          Nothing is changed: leave the cluster to the operator that created it, and bring its data over by a backup"
     )]
     TakeoverUnsupported(String),

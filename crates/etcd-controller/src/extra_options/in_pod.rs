@@ -49,7 +49,7 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
 
 fn may_exist(file: &Path, spec: &EtcdSpec) -> bool {
     let Ok(name) = file.strip_prefix(path::ETCD_TLS) else {
-        return spec.etcd.image.is_some() || file.starts_with(path::DATA) || file.starts_with(path::RUN);
+        return spec.etcd_image().is_some() || file.starts_with(path::DATA) || file.starts_with(path::RUN);
     };
     match name.to_str().unwrap_or_default() {
         tls::CLIENT_CA | tls::CLIENT_SERVER_CERT | tls::CLIENT_SERVER_KEY => {

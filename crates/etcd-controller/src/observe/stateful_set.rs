@@ -1,6 +1,6 @@
 //! Reads sizes from the members' StatefulSet and their claims. Pure.
 
-use api::quantity;
+use api::{quantity, takeover::has_sidecar};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 
 pub(crate) const STORAGE: &str = "storage";
@@ -19,4 +19,11 @@ pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Option<u64> {
 pub(crate) fn replicas(set: &StatefulSet) -> u32 {
     let replicas = set.spec.as_ref().and_then(|spec| spec.replicas);
     u32::try_from(replicas.unwrap_or(0)).unwrap_or(0)
+}
+
+pub(crate) fn has_template_of_etcd_druid(set: &StatefulSet) -> bool {
+    set.spec
+        .as_ref()
+        .and_then(|spec| spec.template.spec.as_ref())
+        .is_some_and(has_sidecar)
 }

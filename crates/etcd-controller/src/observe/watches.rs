@@ -74,6 +74,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         etcd.0.is_ok(),
         meta.generation,
         meta.annotations.clone(),
+        meta.labels.clone(),
         meta.deletion_timestamp.clone(),
         status.and_then(|status| status.version.clone()),
         status.and_then(|status| status.recovery.clone()),

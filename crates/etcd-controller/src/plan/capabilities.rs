@@ -15,7 +15,7 @@ pub(super) fn wait_for(
 ) -> Option<Progress> {
     let member = capability.lacked_by(&ctx.caches.formed_members(etcd))?.name_any();
     let cause = format!("the steward of {member} is too old for {change}");
-    Some(if etcd.spec.backup.image.is_some() {
+    Some(if etcd.spec.steward_image().is_some() {
         Progress::Blocked {
             code: "StewardOutdated",
             description: format!("{cause}: remove spec.backup.image, or name a newer one"),

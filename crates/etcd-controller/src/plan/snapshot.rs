@@ -38,6 +38,8 @@ pub(crate) enum Purpose {
     HibernationWhileServing,
     /// The members change to this minor version of etcd.
     Version(EtcdVersion),
+    /// The cluster goes back to etcd-druid.
+    HandBack,
 }
 
 impl fmt::Display for Purpose {
@@ -49,6 +51,7 @@ impl fmt::Display for Purpose {
                 applied_index,
             } => write!(f, "hibernation-{ordinal}-{applied_index}"),
             Self::HibernationWhileServing => f.write_str("hibernation"),
+            Self::HandBack => f.write_str("hand-back"),
             Self::Version(version) => write!(f, "etcd-{version}"),
         }
     }

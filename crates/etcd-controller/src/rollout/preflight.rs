@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::{
     labels::{self, component},
     names,
+    takeover::has_sidecar,
     v1alpha1::Etcd,
 };
 use jiff::Timestamp;
@@ -50,7 +51,8 @@ pub(super) async fn check(
     let (Some(before), Some(after)) = (&old.spec, &new.spec) else {
         return Ok(Verdict::Clear);
     };
-    if demands(before) == demands(after) {
+    // etcd-druid's images lack the commands, and its template has run before.
+    if demands(before) == demands(after) || has_sidecar(after) {
         return Ok(Verdict::Clear);
     }
     let anywhere = spec(&old.name_any(), before, after);

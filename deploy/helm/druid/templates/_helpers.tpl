@@ -32,6 +32,9 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 {{- $config = merge $config (dict "protectSecrets" true) }}
 {{- end }}
 {{- $images = merge $images (dict "etcd" .root.Values.etcd.image "pullSecrets" .root.Values.image.pullSecrets) }}
+{{- with .root.Values.etcd.takeoverImage }}
+{{- $config = merge $config (dict "takeoverImage" .) }}
+{{- end }}
 {{- end }}
 {{- if eq .name "opstask-controller" }}
 {{- $images = merge $images (dict "pullSecrets" .root.Values.image.pullSecrets) }}

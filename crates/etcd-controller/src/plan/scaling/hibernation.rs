@@ -91,7 +91,7 @@ pub(in crate::plan) async fn hibernate(
 /// Whether a steward can't stop its etcd, and the rollout is about to replace it.
 fn gets_newer_stewards(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let members = ctx.caches.formed_members(etcd);
-    etcd.spec.backup.image.is_none()
+    etcd.spec.steward_image().is_none()
         && Capability::HoldEtcd.lacked_by(&members).is_some()
         && ctx
             .caches

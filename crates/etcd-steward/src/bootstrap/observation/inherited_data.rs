@@ -12,6 +12,7 @@ use tracing::warn;
 use super::{
     RECORDS_TIMEOUT, Setbacks, VOLUMES_TIMEOUT,
     member_records::recorded_cluster,
+    peer_clusters::query_peers,
     peer_volumes::{PeerVolume, have_data_of, query_volumes},
 };
 use crate::{
@@ -114,7 +115,12 @@ pub(super) async fn compare_with_backups(
             (InheritedData::Uncompared, note)
         }
     };
-    if have_data_of(&query_volumes(context, VOLUMES_TIMEOUT).await, &hex_id(cluster.0)) {
+    // During a takeover, the other members run the cluster without stewards.
+    let (volumes, running) = tokio::join!(
+        query_volumes(context, VOLUMES_TIMEOUT),
+        query_peers(context, VOLUMES_TIMEOUT)
+    );
+    if have_data_of(&volumes, &hex_id(cluster.0)) || running.iter().any(|running| running.id == cluster.0) {
         return InheritedData::Usable;
     }
     notes.push(note);

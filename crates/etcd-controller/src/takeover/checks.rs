@@ -1,0 +1,337 @@
+//! What stands in the way of a move, and what differs after a takeover. Pure.
+
+use api::{
+    labels::{self, annotation::SUSPEND_SPEC_RECONCILE},
+    port,
+    takeover::{ALLOW_UPGRADE, CONFIG_FILE, SIDECAR, WRAPPER_IMAGE, is_pod_of_etcd_druid, name_and_tag},
+    v1alpha1::{CompressionPolicy, Etcd},
+};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, Pod, PodTemplateSpec},
+};
+use kube::ResourceExt as _;
+use serde_json::{Map, Value};
+
+use super::record::{Phase, Record};
+use crate::{
+    etcd_version::{EtcdVersion, MemberVersions},
+    observe::{
+        certificate_sources::{PortSources, of_client_port, of_peer_port},
+        stateful_set::{has_template_of_etcd_druid, replicas},
+    },
+    operation::{is_observed, is_suspended},
+    pending_update::has_outdated_pods,
+};
+
+/// The only minor version that both operators run.
+pub(super) const ETCD_3_5: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 5,
+    patch: None,
+};
+
+/// Three of the periods in which etcd-druid, by default, sets `lastUpdateTime` of its conditions.
+const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(45);
+
+/// What exists of a cluster.
+#[derive(Debug, Default)]
+pub(super) struct Situation {
+    pub(super) set: Option<StatefulSet>,
+    pub(super) record: Option<Record>,
+    /// Only read for a move, after the StatefulSet.
+    pub(super) pods: Vec<Pod>,
+    /// The members' ConfigMap. Like `spec_error`, only known while the pod template is etcd-druid's.
+    pub(super) config: Option<ConfigMap>,
+    pub(super) spec_error: Option<String>,
+    /// What stewards have reported.
+    pub(super) versions: Option<MemberVersions>,
+    pub(super) now: Timestamp,
+}
+
+impl Situation {
+    pub(super) fn has_their_template(&self) -> bool {
+        self.set.as_ref().is_some_and(has_template_of_etcd_druid)
+    }
+
+    /// The record with which a takeover would begin now.
+    pub(super) fn new_record(&self, etcd: &Etcd) -> Option<Record> {
+        let template = self.set.as_ref()?.spec.as_ref()?.template.clone();
+        let config = serde_saphyr::from_str(self.config.as_ref()?.data.as_ref()?.get(CONFIG_FILE)?).ok()?;
+        Some(Record {
+            phase: Phase::TakingOver,
+            upgrades: !runs_3_5(etcd, &template, &config),
+            spec: etcd.spec.clone(),
+            template,
+            config,
+        })
+    }
+
+    /// What halts a move in either direction.
+    pub(super) fn interference(&self, etcd: &Etcd) -> Vec<String> {
+        let conditions = etcd.status.iter().flat_map(|status| &status.conditions);
+        let mut updates = conditions.filter_map(|condition| condition.last_update_time.as_ref());
+        those_that_hold([
+            (
+                updates.any(|time| self.now.duration_since(time.0) < STOPPED_AFTER),
+                "etcd-druid has written the status within the last 45 seconds: scale it to 0",
+            ),
+            (
+                is_suspended(etcd),
+                &format!("the Etcd is suspended: remove the annotation {SUSPEND_SPEC_RECONCILE}"),
+            ),
+        ])
+    }
+
+    pub(super) fn against_takeover(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
+        let selector = set
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.selector.match_labels.as_ref());
+        let has_consent = etcd
+            .annotations()
+            .get(ALLOW_UPGRADE)
+            .is_some_and(|value| value == "true");
+        let mut obstacles = those_that_hold([
+            (
+                selector != Some(&labels::of_etcd(&etcd.name_any())),
+                "the StatefulSet has an outdated selector: let a current etcd-druid reconcile the Etcd",
+            ),
+            (
+                etcd.annotations()
+                    .contains_key("druid.gardener.cloud/disable-etcd-runtime-component-creation"),
+                "the members run outside of the StatefulSet, which Druid doesn't support",
+            ),
+            (
+                !runs_as_specified(etcd, record),
+                "the members have other ports or certificates than the spec: let etcd-druid reconcile the Etcd, or take \
+                 the change back",
+            ),
+            (
+                !is_settled(set),
+                "not all pods are ready and up to date: wait, or repair the cluster with etcd-druid",
+            ),
+            (
+                template_version(set) > Some(ETCD_3_5),
+                "the members run a later etcd than 3.5: move the data with a backup",
+            ),
+            (
+                record.upgrades && !has_consent,
+                &format!(
+                    "the members run etcd 3.4, or their image doesn't tell, and going to 3.5 closes the way back: agree \
+                     with the annotation {ALLOW_UPGRADE}=true"
+                ),
+            ),
+        ]);
+        obstacles.extend(unusable_images(etcd, record));
+        obstacles.extend(self.spec_error.clone());
+        obstacles.extend(self.interference(etcd));
+        obstacles
+    }
+
+    /// Whether the data may be of a later etcd than etcd-druid's pods run. It stays that of 3.4 while one of them is left.
+    pub(super) fn is_way_back_closed(&self, set: &StatefulSet, record: &Record) -> bool {
+        let stays = |pod: &Pod| is_pod_of_etcd_druid(pod) && pod.metadata.deletion_timestamp.is_none();
+        let has_run = replicas(set) > 0 || self.versions.is_some();
+        let reported = self.versions.as_ref().map(|versions| versions.highest.release());
+        (record.upgrades && has_run && !self.pods.iter().any(stays))
+            || reported.max(template_version(set)) > Some(ETCD_3_5)
+    }
+
+    pub(super) fn against_hand_back(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
+        let is_idle = is_observed(etcd)
+            && etcd.recovery().is_none()
+            && i64::from(replicas(set)) == i64::from(etcd.spec.replicas);
+        let (client, peer) = (
+            etcd.spec.etcd.client_url_tls.as_ref(),
+            etcd.spec.etcd.peer_url_tls.as_ref(),
+        );
+        let mut obstacles = those_that_hold([
+            (
+                self.is_way_back_closed(set, record),
+                "the members have gone to a later etcd than etcd-druid's pods run",
+            ),
+            (!is_idle, "a change of the spec or a recovery has to end first"),
+            (
+                etcd.spec.backup.compression() == Some(CompressionPolicy::Zstd),
+                "etcd-backup-restore can't read zstd: change spec.backup.compression",
+            ),
+            (
+                client.is_some_and(|tls| tls.tls_ca_secret_ref.is_none())
+                    || peer.is_some_and(|tls| tls.tls_ca_secret_ref.is_none()),
+                "etcd-druid issues no certificates: name Secrets in the spec",
+            ),
+        ]);
+        obstacles.extend(changed_fields(etcd, set, record));
+        obstacles.extend(self.interference(etcd));
+        obstacles
+    }
+}
+
+/// Images in the spec that Druid's pods can't run beside etcd-druid's.
+pub(super) fn unusable_images(etcd: &Etcd, record: &Record) -> Vec<String> {
+    let (own, steward) = (etcd.spec.etcd_image(), etcd.spec.steward_image());
+    those_that_hold([
+        (
+            own.is_some_and(|image| minor_version(image) != Some(ETCD_3_5)),
+            "spec.etcd.image is neither etcd-wrapper nor etcd 3.5: remove it",
+        ),
+        (
+            steward.is_some() && steward == image_of(&record.template, SIDECAR),
+            "spec.backup.image is etcd-backup-restore under another name: remove it",
+        ),
+    ])
+}
+
+/// Changes of the spec that the recorded pod template lacks. Without pods they don't matter: etcd-druid makes a new
+/// template when the cluster wakes up.
+pub(super) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Option<String> {
+    let (now, then) = (&etcd.spec, &record.spec);
+    let fields = those_that_hold([
+        (
+            now.etcd.client_url_tls != then.etcd.client_url_tls,
+            "etcd.clientUrlTls",
+        ),
+        (now.etcd.peer_url_tls != then.etcd.peer_url_tls, "etcd.peerUrlTls"),
+        (
+            now.etcd.client_port() != then.etcd.client_port(),
+            "etcd.clientPort",
+        ),
+        (
+            now.etcd.server_port() != then.etcd.server_port(),
+            "etcd.serverPort",
+        ),
+        (
+            now.etcd.auth_secret_ref != then.etcd.auth_secret_ref,
+            "etcd.authSecretRef",
+        ),
+        (now.backup.tls != then.backup.tls, "backup.tls"),
+        (now.backup.store != then.backup.store, "backup.store"),
+        (now.runs_as_root() != then.runs_as_root(), "runAsRoot"),
+    ]);
+    (replicas(set) > 0 && !fields.is_empty()).then(|| {
+        format!(
+            "etcd-druid's pods don't know the change of {}: take it back",
+            fields.join(", ")
+        )
+    })
+}
+
+/// What users notice of this cluster's takeover.
+pub(super) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
+    let spec = &etcd.spec;
+    those_that_hold([
+        (
+            replicas(set) == 1,
+            "the only member is down while its pod is replaced",
+        ),
+        (
+            replicas(set) == 2,
+            "two members have no quorum while a pod is replaced",
+        ),
+        (record.upgrades, "etcd goes to 3.5"),
+        (
+            !is_observed(etcd),
+            "changes of the spec that etcd-druid hasn't applied take effect",
+        ),
+        (
+            spec.backup.store.is_none(),
+            "there is no store, so no snapshot is taken first",
+        ),
+        (true, "the container backup-restore becomes etcd-steward"),
+        (
+            true,
+            "the containers' ports named server become peer and steward, and the client Service loses that port",
+        ),
+        (
+            true,
+            &format!(
+                "port {} needs a client certificate, and the sidecar's metrics are on port {}",
+                spec.backup.port(),
+                port::STEWARD_HEALTH
+            ),
+        ),
+    ])
+}
+
+/// Whether all wanted pods and no others exist, are ready, and have the newest template.
+pub(super) fn is_settled(set: &StatefulSet) -> bool {
+    set.status.as_ref().is_some_and(|status| {
+        status.observed_generation >= set.metadata.generation
+            && [status.replicas, status.ready_replicas.unwrap_or(0)].map(i64::from)
+                == [i64::from(replicas(set)); 2]
+            && !has_outdated_pods(set)
+    })
+}
+
+/// The minor version of etcd in the pod template, if its image tells.
+pub(super) fn template_version(set: &StatefulSet) -> Option<EtcdVersion> {
+    minor_version(image_of(&set.spec.as_ref()?.template, "etcd")?)
+}
+
+fn minor_version(image: &str) -> Option<EtcdVersion> {
+    EtcdVersion::of_image(image).map(EtcdVersion::release)
+}
+
+fn runs_3_5(etcd: &Etcd, template: &PodTemplateSpec, config: &Map<String, Value>) -> bool {
+    let (name, tag) = name_and_tag(image_of(template, "etcd").unwrap_or_default());
+    match tag.and_then(EtcdVersion::parse) {
+        // etcd-wrapper embeds etcd 3.5 since its version 0.7.
+        Some(version) if name == WRAPPER_IMAGE => (version.major, version.minor) >= (0, 7),
+        Some(version) => version.release() == ETCD_3_5,
+        // etcd-druid writes this option if its default image is that of 3.5.
+        None => etcd.spec.etcd.image.is_none() && config.contains_key("backend-bbolt-freelist-type"),
+    }
+}
+
+/// Whether pods that are built from the spec can talk to the existing ones. etcd-druid may not have applied the spec.
+fn runs_as_specified(etcd: &Etcd, record: &Record) -> bool {
+    let volumes = record
+        .template
+        .spec
+        .iter()
+        .flat_map(|pod| pod.volumes.iter().flatten());
+    let mounted: Vec<_> = volumes
+        .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref())
+        .collect();
+    let listens = |option: &str, port: i32, tls: Option<PortSources>| {
+        let url = format!(
+            "{}://0.0.0.0:{port}",
+            if tls.is_some() { "https" } else { "http" }
+        );
+        record.config.get(option).and_then(Value::as_str) == Some(url.as_str())
+            && tls
+                .iter()
+                .flat_map(PortSources::secrets)
+                .all(|secret| mounted.contains(&secret))
+    };
+    listens(
+        "listen-client-urls",
+        etcd.spec.etcd.client_port(),
+        of_client_port(etcd),
+    ) && listens(
+        "listen-peer-urls",
+        etcd.spec.etcd.server_port(),
+        of_peer_port(etcd),
+    )
+}
+
+fn image_of<'a>(template: &'a PodTemplateSpec, container: &str) -> Option<&'a str> {
+    template
+        .spec
+        .as_ref()?
+        .containers
+        .iter()
+        .find(|found| found.name == container)?
+        .image
+        .as_deref()
+}
+
+fn those_that_hold<const N: usize>(statements: [(bool, &str); N]) -> Vec<String> {
+    statements
+        .into_iter()
+        .filter(|(holds, _)| *holds)
+        .map(|(_, text)| text.to_owned())
+        .collect()
+}

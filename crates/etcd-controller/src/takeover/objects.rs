@@ -1,0 +1,68 @@
+//! The objects of a cluster that has pods of both operators. Pure.
+
+use api::{labels::annotation::TEMPLATE_HASH, takeover::CONFIG_FILE};
+use kube::ResourceExt as _;
+use serde_json::{Map, Value, json};
+
+use super::record::{Phase, Record};
+use crate::{
+    build::{Objects, build, config, members, rbac},
+    cluster::{MemberObjects, Plan, ValidatedCluster},
+    error::EncodeError,
+};
+
+/// Druid's objects, with what etcd-druid's pods need, and with the pod template of the move's destination.
+pub(super) fn for_both(
+    cluster: &ValidatedCluster,
+    plan: &Plan,
+    record: &Record,
+) -> Result<Objects, EncodeError> {
+    let mut objects = build(cluster, plan)?;
+    // etcd-backup-restore reads and patches the Leases of its member and of the snapshots, and no other object.
+    let with_leases = Plan {
+        member_objects: MemberObjects::Leases,
+        ..plan.clone()
+    };
+    objects.role = rbac::role(cluster, &with_leases);
+    objects.snapshot_leases = members::snapshot_leases(cluster, &with_leases);
+    objects.service_account.automount_service_account_token = Some(true);
+    // It reads this file again whenever a container restarts.
+    let file = config::yaml(CONFIG_FILE, &their_config(cluster, plan, record))?;
+    objects
+        .config_map
+        .data
+        .get_or_insert_default()
+        .insert(CONFIG_FILE.to_owned(), file);
+    if record.phase == Phase::HandingBack {
+        objects.stateful_set.annotations_mut().remove(TEMPLATE_HASH);
+        objects.stateful_set.spec.get_or_insert_default().template = record.template.clone();
+    }
+    Ok(objects)
+}
+
+/// The recorded configuration. On the way back, the cluster may have other members and a larger database.
+fn their_config(cluster: &ValidatedCluster, plan: &Plan, record: &Record) -> Map<String, Value> {
+    let mut options = record.config.clone();
+    if record.phase == Phase::HandingBack {
+        let members = || (0..plan.replicas).map(|ordinal| config::member(cluster, ordinal));
+        let current = [
+            (
+                "initial-cluster",
+                json!(config::initial_cluster(cluster, plan.replicas)),
+            ),
+            (
+                "initial-advertise-peer-urls",
+                members().map(|member| (member.name, member.peer_urls)).collect(),
+            ),
+            (
+                "advertise-client-urls",
+                members()
+                    .map(|member| (member.name, member.client_urls))
+                    .collect(),
+            ),
+            ("quota-backend-bytes", json!(cluster.etcd.quota)),
+        ];
+        options.extend(current.map(|(name, value)| (name.to_owned(), value)));
+    }
+    options
+}
