@@ -27,7 +27,8 @@ program() { # program NAME: its image
 }
 
 plain_etcd() { # plain_etcd MINOR
-  "$HERE/image.sh" "etcd:$1" '["etcd"]' "$BIN/etcd-$1"/{etcd,etcdctl,etcdutl}=/usr/local/bin/
+  local files=("$BIN/etcd-$1"/etcd*)
+  "$HERE/image.sh" "etcd:$1" '["etcd"]' "${files[@]/%/=/usr/local/bin/}"
 }
 
 one() {

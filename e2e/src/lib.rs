@@ -19,6 +19,7 @@ pub mod simulation;
 pub mod slow_store;
 pub mod store;
 pub mod store_gate;
+pub mod takeover;
 pub mod task_flows;
 pub mod tasks;
 pub mod tls;

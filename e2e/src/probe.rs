@@ -76,6 +76,15 @@ impl WriteProbe {
         .await
     }
 
+    /// Starts to write to a URL, with fixed certificates if any.
+    pub async fn start_at(ns: &TestNamespace, url: String, tls: Option<TlsOptions>) -> anyhow::Result<Self> {
+        Self::with(Some(ns.clone()), move || {
+            let (url, tls) = (url.clone(), tls.clone());
+            async move { connect_writer(&[url], tls).await }
+        })
+        .await
+    }
+
     /// Starts to write to members on loopback. After a failure it turns to the next of these members.
     pub async fn start_with_members(urls: Vec<String>) -> anyhow::Result<Self> {
         let failures = AtomicUsize::new(0);

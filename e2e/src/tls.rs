@@ -73,6 +73,7 @@ impl TestNamespace {
         let namespace = &self.name;
         let names = vec![
             format!("{etcd}-local"),
+            format!("{etcd}-client"),
             "localhost".to_owned(),
             "127.0.0.1".to_owned(),
             format!("*.{etcd}-peer.{namespace}.svc"),

@@ -8,6 +8,7 @@ use e2e::{
     interruptions::run_interrupted,
     namespace::has,
     store::Store,
+    takeover::stand_in::there_and_back,
 };
 use serde_json::json;
 
@@ -62,5 +63,14 @@ async fn controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
             etcd.delete().await
         },
     )
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Druid in the dev cluster, and no other test there"]
+async fn controllers_die_at_each_write_of_a_takeover_and_a_hand_back() -> anyhow::Result<()> {
+    run_interrupted("takeover", &["etcd-controller"], |ns| {
+        there_and_back(ns, 3, false)
+    })
     .await
 }

@@ -4,4 +4,5 @@ mod changes;
 mod gcs;
 mod reactions;
 mod steady;
+mod takeover;
 mod tasks;

@@ -9,6 +9,7 @@ mod rollouts;
 mod scaling;
 mod scope;
 mod status;
+mod takeover;
 mod tasks;
 mod typed_clients;
 mod versions;
