@@ -127,13 +127,16 @@ pub fn watch_classes(
 ///
 /// Readiness follows the event that ends the first listing and not `Store::wait_until_ready`, because that wakes only
 /// one of its waiters, and the controller waits for it too.
-fn watch_news<K: Cacheable, S: Storage<K>>(
+fn watch_news<K: Cacheable, S: Storage<K>, F>(
     apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
-    is_news: impl Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool + Send + 'static,
-) -> (S, impl Objects<K>) {
+    is_news: F,
+) -> (S, impl Objects<K> + use<K, S, F>)
+where
+    F: Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool + Send + 'static,
+{
     let kind = K::kind(&()).into_owned();
     let (cache, mut write) = S::with_writer();
     if apis.iter().any(|api| api.namespace().is_some()) {

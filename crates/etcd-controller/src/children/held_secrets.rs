@@ -31,7 +31,7 @@ pub(crate) async fn hold_secrets(
     let named = secrets_of_user(etcd);
     let is_held = |secret: &Secret| secret.finalizers().iter().any(|name| name == finalizer::DRUID);
     // The API server adds no finalizer to an object that is being deleted.
-    let wanted: Vec<&Secret> = named
+    let mut wanted: Vec<&Secret> = named
         .iter()
         .filter_map(|name| referenced.secrets.get(name))
         .filter(|secret| is_held(secret) || (protects && secret.metadata.deletion_timestamp.is_none()))
@@ -40,7 +40,8 @@ pub(crate) async fn hold_secrets(
     if names != recorded(etcd) {
         replace_record(ctx, etcd, &names).await?;
     }
-    for secret in wanted.iter().filter(|secret| !is_held(secret)) {
+    wanted.retain(|secret| !is_held(secret));
+    for secret in wanted {
         ctx.caches.recent_secrets.forget(etcd);
         let secret = secret.metadata.clone().into_response_partial::<Secret>();
         let added = finalizers::add(ctx.client(), &secret, finalizer::DRUID).await;
