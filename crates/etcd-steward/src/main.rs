@@ -52,7 +52,7 @@ fn main() -> ExitCode {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
+    let runtime = service::runtime::build().context("start the runtime")?;
     let result = runtime.block_on(execute(command));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match result? {

@@ -118,7 +118,7 @@ where
     };
     // The first provider wins; nothing else installs one before this line.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match service::runtime::build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(component, &error.into()),
     };
