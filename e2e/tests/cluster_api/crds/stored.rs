@@ -144,7 +144,7 @@ async fn change_elsewhere(api: &Api<DynamicObject>, stored: &[(String, Value)]) 
         if manifest["spec"]["backup"]["store"].is_object() {
             edit["spec"]["backup"]["store"]["secretRef"] = other.clone();
         }
-        if manifest["spec"]["etcd"]["clientUrlTls"].is_object() {
+        if manifest["spec"]["etcd"]["clientUrlTls"]["tlsCASecretRef"].is_object() {
             edit["spec"]["etcd"]["clientUrlTls"]["serverTLSSecretRef"] = other;
         }
         let name = manifest["metadata"]["name"].as_str().context("no name")?;
