@@ -84,6 +84,7 @@ fn etcd_hash(etcd: &Guarded<Etcd>) -> Option<u64> {
     let etcd = etcd.0.as_ref().ok()?;
     let watched = (
         &etcd.metadata.uid,
+        labels::class_of(etcd),
         etcd.metadata.generation,
         etcd.recovery().is_some(),
         etcd.is_of_etcd_druid(),
