@@ -72,6 +72,20 @@ pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
     ))
 }
 
+/// For tasks that make a new cluster: they can't stop members that aren't the Etcd's, and two clusters would serve.
+pub(crate) fn has_only_own_members(etcd: &Etcd) -> Result<(), TaskError> {
+    if etcd.spec.etcd.bootstrap_with_existing_cluster.is_none() {
+        return Ok(());
+    }
+    let message = "members of the existing cluster may still serve: stop them for good, and remove \
+                   spec.etcd.bootstrapWithExistingCluster";
+    Err(TaskError::permanent(
+        NOT_READY_CODE,
+        "InExistingCluster",
+        message.to_owned(),
+    ))
+}
+
 /// A quorum of the members is ready.
 pub(crate) fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
     // Conditions aren't updated while an Etcd is scaled to zero.

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::{names, v1alpha1::Etcd};
+use api::{
+    names,
+    v1alpha1::{Etcd, TaskState},
+};
 use e2e::{
     TestNamespace,
     namespace::{etcd, example, has, has_no_errors, run},
     store::Store,
-    tasks::snapshot,
+    tasks::{config_of, snapshot},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -132,12 +135,12 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
         let old = ns.members("old").await?.remove(0).status.context("a status")?;
         let host = names::pod_host("old", &ns.name, 0);
         let members = json!([{"name": "old-0", "peerUrls": [format!("http://{host}:2380")]}]);
-        let mut manifest = etcd("new", 3, &ns.backup(Store::S3).await?);
+        let mut manifest = etcd("t1", 3, &ns.backup(Store::S3).await?);
         manifest["spec"]["etcd"]["bootstrapWithExistingCluster"] =
             json!({"members": members, "clientEndpoints": [format!("http://{host}:2379")]});
         ns.start_etcd(&manifest).await?;
         let joined = ns
-            .wait_until("new", "have joined", |etcd: &Etcd| {
+            .wait_until("t1", "have joined", |etcd: &Etcd| {
                 has(etcd, JOINED) && has_no_errors(etcd)
             })
             .await?;
@@ -147,13 +150,17 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
             json!(joined.bootstrap_with_existing_cluster)["members"] == members,
             "{joined:?}"
         );
+        ns.start_task("recovery", &config_of("task-quorum-loss-recovery.yaml")?)
+            .await?;
+        ns.wait_for_task("recovery", TaskState::Rejected, "members of the existing cluster")
+            .await?;
 
         delete(&ns, "old").await?;
-        ns.etcdctl("new-0", &["member", "remove", &old.id.context("an ID")?])
+        ns.etcdctl("t1-0", &["member", "remove", &old.id.context("an ID")?])
             .await?;
         manifest["spec"]["etcd"] = json!({});
         ns.apply::<Etcd>(&manifest).await?;
-        let alone = ns.wait_until("new", "go on alone", |etcd: &Etcd| {
+        let alone = ns.wait_until("t1", "go on alone", |etcd: &Etcd| {
             [JOINED, "AllMembersUpdated", "AllMembersReady", "BackupReady"]
                 .iter()
                 .all(|type_| has(etcd, type_))
@@ -161,8 +168,8 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
         });
         let alone = alone.await?.status.context("a status")?;
         ensure!(alone.bootstrap_with_existing_cluster == joined.bootstrap_with_existing_cluster);
-        ensure!(ns.count_keys("new-2", "/kept/").await? == 3, "keys are missing");
-        ns.check_cluster("new", 3).await
+        ensure!(ns.count_keys("t1-2", "/kept/").await? == 3, "keys are missing");
+        ns.check_cluster("t1", 3).await
     })
     .await
 }

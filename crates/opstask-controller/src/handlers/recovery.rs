@@ -76,6 +76,7 @@ impl Handler for QuorumLossRecovery {
             [
                 preconditions::awake(etcd).and_then(|()| not_ready(etcd)),
                 preconditions::some_steward_can(context, Capability::Recover, ERROR_CODE),
+                preconditions::has_only_own_members(etcd),
                 if needs_store {
                     preconditions::backups_enabled(etcd)
                 } else {

@@ -62,6 +62,7 @@ impl Handler for Rewind {
                     preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
                 }),
                 config(&context.task).and_then(|config| plan::check_past(&config.to, Timestamp::now())),
+                preconditions::has_only_own_members(etcd),
             ]
         })
     }
