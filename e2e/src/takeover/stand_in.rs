@@ -119,6 +119,10 @@ async fn renew(etcd: &MovingEtcd, leases: &Api<Lease>, pod: &Pod) -> Result<()> 
     };
     let holder = format!("{:x}:{:x}:{role}", header.member_id(), header.cluster_id());
     let patch = json!({"spec": {"holderIdentity": holder, "renewTime": MicroTime(Timestamp::now())}});
+    // The real sidecar needs this right whenever etcd starts.
+    Api::<StatefulSet>::namespaced(leases.clone().into_client(), &etcd.ns.name)
+        .get("t1")
+        .await?;
     leases
         .patch(&pod.name_any(), &PatchParams::default(), &Patch::Merge(patch))
         .await?;
@@ -150,7 +154,7 @@ async fn create_objects(etcd: &MovingEtcd, owner: &Etcd, version: &str) -> Resul
     let (ns, role, replicas) = (&etcd.ns, names::role("t1"), owner.spec.replicas);
     let account = json!({"automountServiceAccountToken": true});
     create::<ServiceAccount>(ns, owner, component::SERVICE_ACCOUNT, "t1", account).await?;
-    let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["get", "patch", "update"]});
+    let rule = json!({"apiGroups": ["coordination.k8s.io", "apps"], "resources": ["leases", "statefulsets"], "verbs": ["get", "patch", "update"]});
     create::<Role>(ns, owner, component::ROLE, &role, json!({"rules": [rule]})).await?;
     let binding = json!({
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": role},

@@ -109,6 +109,10 @@ impl Situation {
                  the change back",
             ),
             (
+                !stores_as_specified(etcd, record),
+                "the members have another store or user than the spec: let etcd-druid reconcile the Etcd, or take the change back",
+            ),
+            (
                 !is_settled(set),
                 "not all pods are ready and up to date: wait, or repair the cluster with etcd-druid",
             ),
@@ -315,6 +319,33 @@ fn runs_as_specified(etcd: &Etcd, record: &Record) -> bool {
         etcd.spec.etcd.server_port(),
         of_peer_port(etcd),
     )
+}
+
+/// Whether pods that are built from the spec find the backups of the existing ones, and own their files.
+fn stores_as_specified(etcd: &Etcd, record: &Record) -> bool {
+    let Some(pod) = &record.template.spec else {
+        return false;
+    };
+    let store = etcd.spec.backup.store.as_ref();
+    let mut args = pod
+        .containers
+        .iter()
+        .flat_map(|container| container.args.iter().flatten());
+    let mut env = pod
+        .containers
+        .iter()
+        .flat_map(|container| container.env.iter().flatten());
+    let prefix = args.find_map(|arg| arg.strip_prefix("--store-prefix="));
+    let bucket = env
+        .find(|var| var.name == "STORAGE_CONTAINER")
+        .and_then(|var| var.value.as_deref());
+    let user = pod
+        .security_context
+        .as_ref()
+        .and_then(|context| context.run_as_user);
+    prefix.is_none_or(|prefix| store.is_some_and(|store| store.prefix == prefix))
+        && bucket.is_none_or(|bucket| store.is_some_and(|store| store.container() == Some(bucket)))
+        && user.is_none_or(|user| (user == 0) == etcd.spec.runs_as_root())
 }
 
 fn image_of<'a>(template: &'a PodTemplateSpec, container: &str) -> Option<&'a str> {

@@ -1,7 +1,7 @@
 //! Makes this controller the manager of the fields that etcd-druid has written. Server-side apply only removes a
 //! manager's own fields, so the containers, ports and labels of both operators would otherwise be merged.
 
-use api::labels;
+use api::{labels, v1alpha1::Etcd};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry};
 use kube::{
     Api, ResourceExt as _,
@@ -40,6 +40,26 @@ pub(super) async fn adopt<K: Child>(context: &Context, wanted: &K) -> Result<(),
         api.patch(&name, &PatchParams::default(), &Patch::Merge(patch))
             .await
             .map_err(failed())?;
+    }
+    Ok(())
+}
+
+/// Ends etcd-druid's share in the status of the Etcd, so that Druid's controllers can remove members and conditions.
+pub(super) async fn release_status(context: &Context, etcd: &Etcd) -> Result<(), ChildError> {
+    let Some(live) = read(context, etcd).await? else {
+        return Ok(());
+    };
+    let mut entries = live.managed_fields().to_vec();
+    entries.retain(|entry| {
+        entry.subresource.as_deref() != Some("status") || entry.operation.as_deref() == Some("Apply")
+    });
+    if entries.len() < live.managed_fields().len() {
+        let patch =
+            json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
+        Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace().unwrap_or_default())
+            .patch(&etcd.name_any(), &PatchParams::default(), &Patch::Merge(patch))
+            .await
+            .map_err(request_error("adopt the status of the Etcd"))?;
     }
     Ok(())
 }

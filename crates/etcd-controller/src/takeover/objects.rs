@@ -1,6 +1,7 @@
 //! The objects of a cluster that has pods of both operators. Pure.
 
 use api::{labels::annotation::TEMPLATE_HASH, takeover::CONFIG_FILE};
+use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
@@ -18,12 +19,20 @@ pub(super) fn for_both(
     record: &Record,
 ) -> Result<Objects, EncodeError> {
     let mut objects = build(cluster, plan)?;
-    // etcd-backup-restore reads and patches the Leases of its member and of the snapshots, and no other object.
+    // etcd-backup-restore reads and patches the Leases of its member and of the snapshots.
     let with_leases = Plan {
         member_objects: MemberObjects::Leases,
         ..plan.clone()
     };
     objects.role = rbac::role(cluster, &with_leases);
+    // Up to v0.43, it starts no etcd of a larger cluster without reading the StatefulSet.
+    objects.role.rules.get_or_insert_default().push(PolicyRule {
+        api_groups: Some(vec!["apps".to_owned()]),
+        resources: Some(vec!["statefulsets".to_owned()]),
+        resource_names: Some(vec![objects.stateful_set.name_any()]),
+        verbs: vec!["get".to_owned()],
+        ..PolicyRule::default()
+    });
     objects.snapshot_leases = members::snapshot_leases(cluster, &with_leases);
     objects.service_account.automount_service_account_token = Some(true);
     // It reads this file again whenever a container restarts.

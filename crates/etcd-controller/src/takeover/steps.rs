@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::{
     checks::is_settled,
     decision::Move,
-    field_managers::adopt,
+    field_managers::{adopt, release_status},
     objects::for_both,
     record::{Phase, Record},
     snapshot,
@@ -80,6 +80,7 @@ impl Move {
         };
         if has_template_of_etcd_druid(&self.set) {
             Box::pin(snapshot::delete_pod(ctx, etcd)).await?;
+            Box::pin(release_status(ctx.operator, etcd)).await?;
             Box::pin(adopt_fields(ctx, &objects)).await?;
         }
         Box::pin(apply(ctx, etcd, &planned, objects)).await?;

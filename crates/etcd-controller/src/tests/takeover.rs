@@ -17,7 +17,7 @@ fn cluster(wrapper: &str, replicas: u32) -> Arc<Server> {
         json!([{"name": "etcd", "image": wrapper}, {"name": "backup-restore", "image": "renamed"}]);
     set["spec"] = json!({
         "replicas": replicas, "selector": {"matchLabels": labels::of_etcd("main")},
-        "template": {"spec": {"containers": containers}},
+        "template": {"spec": {"containers": containers, "securityContext": {"runAsUser": 65532}}},
     });
     set["status"] = json!({"replicas": replicas, "readyReplicas": replicas, "updatedReplicas": replicas});
     server.put::<StatefulSet>(set);
@@ -79,6 +79,7 @@ async fn without_the_label_druid_only_looks() {
 async fn obstacles_are_named_and_prevent_all_writes() {
     let fresh = json!([{"type": "Ready", "status": "True", "lastUpdateTime": Timestamp::now()}]);
     for (patch, text) in [
+        (json!({"spec": {"runAsRoot": true}}), "another store or user"),
         (json!({"status": {"conditions": fresh}}), "scale it to 0"),
         (
             json!({"metadata": {"annotations": {annotation::SUSPEND_SPEC_RECONCILE: ""}}}),
