@@ -49,24 +49,24 @@ pub struct ApiServer {
 impl ApiServer {
     /// Starts it. The audit log has the requests of `audited_users`.
     pub async fn start(audited_users: &[&str]) -> anyhow::Result<Self> {
-        Self::start_with(audited_users, None).await
+        Self::start_with(audited_users, false, None).await
     }
 
     /// Starts it on the etcd at this URL.
     pub async fn start_on(etcd: String) -> anyhow::Result<Self> {
-        Self::start_with(&[], Some(etcd)).await
-    }
-
-    async fn start_with(audited_users: &[&str], etcd: Option<String>) -> anyhow::Result<Self> {
-        Self::start_with(audited_users, false).await
+        Self::start_with(&[], false, Some(etcd)).await
     }
 
     /// Starts one in which ServiceAccounts have only the rights of their roles. [`ADMIN`] impersonates them, and is audited.
     pub async fn start_with_rbac() -> anyhow::Result<Self> {
-        Self::start_with(&[ADMIN], true).await
+        Self::start_with(&[ADMIN], true, None).await
     }
 
-    async fn start_with(audited_users: &[&str], has_rbac: bool) -> anyhow::Result<Self> {
+    async fn start_with(
+        audited_users: &[&str],
+        has_rbac: bool,
+        etcd: Option<String>,
+    ) -> anyhow::Result<Self> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let authority = Authority::new()?;
         let mut api = Self {
