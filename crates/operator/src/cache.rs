@@ -185,6 +185,14 @@ where
     (reader, news)
 }
 
+/// For [`watch_trimmed`]: removes the copy of the manifest that `kubectl apply` keeps in an annotation.
+pub fn trim_last_applied<K: Resource>(object: &mut K) {
+    object.meta_mut().annotations.take_if(|annotations| {
+        annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        annotations.is_empty()
+    });
+}
+
 /// The class stays whatever `trim` removes: it decides whether the object is reconciled at all.
 fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
     object.meta_mut().managed_fields = None;

@@ -86,7 +86,8 @@ pub(crate) async fn dereference(
     let namespace = etcd.namespace().unwrap_or_default();
     let api = Api::<Secret>::namespaced(client.clone(), &namespace);
     let (applied_config, formed_members) = (caches.applied_config(etcd), caches.formed_members(etcd));
-    let mut with_data = secrets_with_data(etcd);
+    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
+    let mut with_data = secrets_with_data(etcd, source);
     let cluster = applied_config.as_ref().and_then(cluster_of);
     if may_use_tls(etcd, cluster.as_ref(), &formed_members) {
         with_data.insert(names::etcd_tls_secret(&etcd.name_any()));
@@ -195,9 +196,10 @@ fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
     }
 }
 
-/// Names of the Secrets that the spec refers to, without those that Druid or cert-manager makes for this Etcd.
+/// Names of the Secrets that the spec refers to, without those that Druid or cert-manager makes for this Etcd. Those of
+/// `restoreFrom` are needed only once, and left out too.
 pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
-    let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd);
+    let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd, None);
     let (name, peer) = (etcd.name_any(), etcd.spec.etcd.peer_url_tls.as_ref());
     all.remove(&names::managed_tls_secret(&name));
     if serves_managed_clients(etcd) {
@@ -238,7 +240,7 @@ fn stores(etcd: &Etcd) -> impl Iterator<Item = &StoreSpec> {
 
 /// Names of the Secrets whose content is copied or read: certificates, and the password of etcd's root user.
 /// Credentials of a store aren't among them, but for provider Local, whose Secret only names a folder.
-fn secrets_with_data(etcd: &Etcd) -> BTreeSet<String> {
+fn secrets_with_data(etcd: &Etcd, source: Option<&StoreSpec>) -> BTreeSet<String> {
     let ports = [of_client_port(etcd), of_peer_port(etcd), of_steward_port(etcd)];
     let ports = ports.iter().flatten();
     let mut names: BTreeSet<_> = ports.flat_map(PortSources::secrets).cloned().collect();
@@ -247,7 +249,6 @@ fn secrets_with_data(etcd: &Etcd) -> BTreeSet<String> {
     }
     let name_of = |reference: &SecretReference| reference.name.clone();
     names.extend(etcd.spec.etcd.auth_secret_ref.as_ref().and_then(name_of));
-    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
     for store in stores(etcd).chain(source) {
         if matches!(store.provider(), Ok(Some(StoreProvider::Local))) {
             names.extend(store.secret_ref.as_ref().and_then(name_of));

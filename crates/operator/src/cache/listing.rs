@@ -55,7 +55,7 @@ impl<K: Cacheable> Listing<K> {
         let (mut listed, mut objects, mut old) = (Vec::new(), Vec::new(), None);
         match &event {
             Event::Apply(object) | Event::InitApply(object) => {
-                old = cache.lookup(&ObjectRef::from_obj(object))
+                old = cache.lookup(&ObjectRef::from_obj(object));
             }
             // Objects that were deleted while nobody watched have to be read before the listing replaces them.
             Event::InitDone => {
