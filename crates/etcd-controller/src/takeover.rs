@@ -155,18 +155,15 @@ async fn report(ctx: StepContext<'_>, etcd: &Etcd, condition: Condition) -> Resu
 pub(crate) fn held_image<'a>(caches: &Caches, config: &'a Config, etcd: &Etcd) -> Option<&'a str> {
     Record::cached(caches, etcd)?;
     let own = etcd.spec.etcd_image();
-    let is_held = match MemberVersions::of(&caches.formed_members(etcd)) {
-        Some(running) => {
-            running.highest.release() <= ETCD_3_5 && own.is_none() && etcd.wanted_operator().is_some()
-        }
-        None => {
-            let applied = caches
-                .stateful_set(etcd)
-                .as_ref()
-                .and_then(checks::template_version);
-            applied <= Some(ETCD_3_5)
-                && own.and_then(EtcdVersion::of_image).map(EtcdVersion::release) != Some(ETCD_3_5)
-        }
+    let is_held = if let Some(running) = MemberVersions::of(&caches.formed_members(etcd)) {
+        running.highest.release() <= ETCD_3_5 && own.is_none() && etcd.wanted_operator().is_some()
+    } else {
+        let applied = caches
+            .stateful_set(etcd)
+            .as_ref()
+            .and_then(checks::template_version);
+        applied <= Some(ETCD_3_5)
+            && own.and_then(EtcdVersion::of_image).map(EtcdVersion::release) != Some(ETCD_3_5)
     };
     is_held.then_some(config.takeover_image.as_str())
 }
