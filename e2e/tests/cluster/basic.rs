@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember};
+use api::v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, RestorationType};
 use e2e::{
     TestNamespace,
     namespace::{etcd, has, run},
@@ -185,9 +185,12 @@ async fn recreate_the_etcd(ns: &TestNamespace, store: Store) -> anyhow::Result<(
         "the recreated Etcd lacks keys"
     );
     let first = ns.api::<EtcdMember>().get("t1-0").await?;
+    ensure!(cluster_id(&first) == cluster, "it isn't the same cluster");
+    let restoration = first.status.unwrap_or_default().last_restoration;
+    let source = restoration.map(|restoration| restoration.type_);
     ensure!(
-        cluster_id(&first) == cluster && first.status.unwrap_or_default().last_restoration.is_none(),
-        "it isn't the same cluster"
+        source == (replicas > 1).then_some(RestorationType::FromLeader),
+        "t1-0 got its data {source:?}"
     );
     Ok(())
 }

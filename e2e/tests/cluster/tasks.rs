@@ -85,16 +85,18 @@ async fn check_metrics(ns: &TestNamespace, bytes: u64) -> anyhow::Result<()> {
             .await?;
     }
     let own: Vec<_> = text.lines().filter(|line| line.contains(&ns.name)).collect();
-    for (name, state, etcd, expected) in [
-        ("tasks_total", "succeeded", "t1", Some(2)),
-        ("task_duration_seconds_count", "succeeded", "t1", Some(2)),
-        ("task_result_bytes_total", "succeeded", "t1", Some(bytes)),
-        ("tasks_total", "rejected", "t2", Some(1)),
-        ("task_duration_seconds_count", "rejected", "t2", None),
+    let succeeded = ("succeeded", "t1", "");
+    let rejected = ("rejected", "t2", "ERR_BACKUP_NOT_ENABLED");
+    for (name, (state, etcd, code), expected) in [
+        ("tasks_total", succeeded, Some(2)),
+        ("task_duration_seconds_count", succeeded, Some(2)),
+        ("task_result_bytes_total", succeeded, Some(bytes)),
+        ("tasks_total", rejected, Some(1)),
+        ("task_duration_seconds_count", rejected, Some(1)),
     ] {
         let labels = format!(r#"type="OnDemandSnapshot",state="{state}",etcd="{etcd}""#);
         let series = format!(
-            r#"etcddruid_operator_{name}{{{labels},etcd_namespace="{}"}} "#,
+            r#"etcddruid_operator_{name}{{{labels},etcd_namespace="{}",error_code="{code}"}} "#,
             ns.name
         );
         let value = own.iter().find_map(|line| line.strip_prefix(&series));
