@@ -82,7 +82,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         watch::<PersistentVolumeClaim, Cache<_>>(context.watched(), managed(), readiness);
 
     context.metrics.registry.register(|registry| {
-        registry.register_collector(Box::new(StatusCollector(etcds.clone(), context.scope.clone())))
+        registry.register_collector(Box::new(StatusCollector(etcds.clone(), context.scope.clone())));
     });
     let lease_stream = observed_by(Arc::clone(&heartbeats), lease_stream, leases.clone());
     let controller = Controller::for_stream(etcd_stream, etcds.clone())

@@ -106,7 +106,7 @@ mod tests {
         let (store, mut writer) = reflector::store();
         let metrics = Registry::default();
         metrics.register(|registry| {
-            registry.register_collector(Box::new(StatusCollector(store, Scope::default())))
+            registry.register_collector(Box::new(StatusCollector(store, Scope::default())));
         });
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("a", "True")));
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("b", "Unknown")));
