@@ -130,6 +130,15 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
         wait_for_cache(&cache, &["new", "precious"]).await?;
         expect_failure(&ns, "again", &config, "ConsentMismatch").await?;
 
+        // The revisions of the abandoned history can still be chosen.
+        let same = look(
+            &ns,
+            "look-again",
+            json!({"revision": config["rewind"]["consent"]["lastRevision"]}),
+        )
+        .await?;
+        ensure!(same["rewind"]["consent"]["afterRevision"] == config["rewind"]["consent"]["lastRevision"]);
+
         let undo = look(&ns, "look-undo", json!({"snapshot": back.undo_snapshot})).await?;
         ns.run_task("undo", &undo).await?;
         wait_for_cache(&cache, &["later"]).await?;
