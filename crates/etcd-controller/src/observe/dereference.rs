@@ -232,13 +232,6 @@ fn mounted_secrets(etcd: &Etcd) -> BTreeSet<String> {
     stores.chain(signing).map(str::to_owned).collect()
 }
 
-/// The Secret that names the folder of `spec.restoreFrom`. It gets no finalizer: the restore needs it only once.
-fn secret_of_local_source(etcd: &Etcd) -> Option<String> {
-    let store = &etcd.spec.restore_from.as_ref()?.store;
-    let is_local = store.provider() == Ok(Some(StoreProvider::Local));
-    store.secret_name().filter(|_| is_local).map(str::to_owned)
-}
-
 fn stores(etcd: &Etcd) -> impl Iterator<Item = &StoreSpec> {
     let backup = &etcd.spec.backup;
     let secondary = backup.secondary.as_ref().map(|secondary| &secondary.store);
