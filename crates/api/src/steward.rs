@@ -195,9 +195,6 @@ pub struct RestoreSourceConfig {
     pub store: StoreSpec,
     #[serde(default)]
     pub point: RestorePoint,
-    /// Whether `spec.backup.store` is the same place.
-    #[serde(default)]
-    pub is_own_store: bool,
 }
 
 /// A cluster and its members.

@@ -278,17 +278,21 @@ impl Bootstrap {
         attempts: &mut Attempts,
     ) -> Result<InitialCluster, BootstrapError> {
         let context = &self.context;
-        if let (Decision::Restore, Some(source)) = (decision, &self.restore_source)
-            && restores_source(&observation.input)
-        {
-            let still_decided = self.still_decides(decision, observation, attempts);
-            let restored = Box::pin(source.restore(context, self.backups.as_ref(), still_decided)).await;
-            return restored
-                .map(|()| InitialCluster::New)
-                .map_err(|error| BootstrapError::Source {
-                    location: source.backups.store.location().to_owned(),
-                    source: Box::new(error),
-                });
+        if let (Decision::Restore, Some(source)) = (decision, &self.restore_source) {
+            let failed = |error| BootstrapError::Source {
+                location: source.backups.store.location().to_owned(),
+                source: Box::new(error),
+            };
+            if restores_source(&observation.input) {
+                let still_decided = self.still_decides(decision, observation, attempts);
+                Box::pin(source.restore(context, still_decided))
+                    .await
+                    .map_err(failed)?;
+                return Ok(InitialCluster::New);
+            }
+            if let (ClusterFormation::Never, Some(own)) = (observation.input.formation, &self.backups) {
+                source.check_differs_from(own).await.map_err(failed)?;
+            }
         }
         match (decision, &observation.cluster) {
             (Decision::StartOnData, _) => {

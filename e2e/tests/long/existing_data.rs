@@ -154,6 +154,12 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
             .await?;
         ns.wait_for_task("recovery", TaskState::Rejected, "members of the existing cluster")
             .await?;
+        let mut hibernated = manifest.clone();
+        hibernated["spec"]["replicas"] = json!(0);
+        ns.apply::<Etcd>(&hibernated).await?;
+        ns.wait_for_error("t1", "may need this Etcd for its quorum")
+            .await?;
+        ns.start_etcd(&manifest).await?;
 
         delete(&ns, "old").await?;
         ns.etcdctl("t1-0", &["member", "remove", &old.id.context("an ID")?])

@@ -48,6 +48,12 @@ pub enum ValidateError {
     },
     #[error("{0}: not a port number")]
     Port(&'static str),
+    /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete them.
+    #[error(
+        "spec.backup.store is the same place as spec.restoreFrom.store, which must only be read: give spec.backup.store \
+         a new prefix; or, to go on with the newest backups there, remove spec.restoreFrom"
+    )]
+    SourceIsOwnStore,
     /// Members that have started to form a cluster can't be left out of it.
     #[error(
         "spec.replicas: {running} members are just forming the cluster, and {replicas} of them may never have a \

@@ -15,31 +15,40 @@ async fn pod_with(server: &Arc<Server>, spec: &Value) -> PodSpec {
 
 #[tokio::test]
 async fn pods_start_without_the_secrets_of_the_source() {
-    for (prefix, is_own_store) in [("/main/", true), ("old", false)] {
-        let spec = json!({
-            "backup": {"store": {"provider": "S3", "container": "bkp", "prefix": "main"}},
-            "restoreFrom": {
-                "store": {"provider": "aws", "container": "bkp", "prefix": prefix, "secretRef": {"name": "gone"}},
-                "signing": {"secretRef": {"name": "gone"}},
-                "point": {"revision": 7},
-            },
-        });
-        let pod = pod_with(&Server::new(), &spec).await;
-        let secrets = pod
-            .volumes
-            .into_iter()
-            .flatten()
-            .filter_map(|volume| volume.secret);
-        let of_source = secrets.filter(|secret| secret.secret_name.as_deref() == Some("gone"));
-        assert_eq!(
-            of_source.map(|secret| secret.optional).collect::<Vec<_>>(),
-            [Some(true); 2]
-        );
-        let args = pod.init_containers.unwrap().pop().unwrap().args.unwrap();
-        let source: Value = serde_json::from_str(args[1].strip_prefix("--restore-from=").unwrap()).unwrap();
-        assert_eq!(source["point"]["revision"], 7);
-        assert_eq!(source["isOwnStore"], is_own_store);
-    }
+    let spec = json!({
+        "backup": {"store": {"provider": "S3", "container": "bkp", "prefix": "main"}},
+        "restoreFrom": {
+            "store": {"provider": "aws", "container": "bkp", "prefix": "old", "secretRef": {"name": "gone"}},
+            "signing": {"secretRef": {"name": "gone"}},
+            "point": {"revision": 7},
+        },
+    });
+    let pod = pod_with(&Server::new(), &spec).await;
+    let secrets = pod
+        .volumes
+        .into_iter()
+        .flatten()
+        .filter_map(|volume| volume.secret);
+    let of_source = secrets.filter(|secret| secret.secret_name.as_deref() == Some("gone"));
+    assert_eq!(
+        of_source.map(|secret| secret.optional).collect::<Vec<_>>(),
+        [Some(true); 2]
+    );
+    let args = pod.init_containers.unwrap().pop().unwrap().args.unwrap();
+    let source: Value = serde_json::from_str(args[1].strip_prefix("--restore-from=").unwrap()).unwrap();
+    assert_eq!(source["point"]["revision"], 7);
+}
+
+#[tokio::test]
+async fn an_etcd_that_would_write_to_its_source_gets_no_pods() {
+    let (server, mut manifest) = (Server::new(), etcd("main", 1));
+    manifest["spec"]["backup"]["store"] = json!({"provider": "Local", "prefix": "main"});
+    manifest["spec"]["restoreFrom"]["store"] =
+        json!({"provider": "local", "container": "default.bkp", "prefix": "/main/"});
+    server.put::<Etcd>(manifest);
+    let (_, error) = refused(&server, "main").await;
+    assert!(error.contains("a new prefix"), "{error}");
+    assert_eq!(server.get::<StatefulSet>("main"), None);
 }
 
 #[tokio::test]

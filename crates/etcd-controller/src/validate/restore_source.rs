@@ -20,11 +20,6 @@ pub(super) fn config(spec: &EtcdSpec) -> Option<RestoreSourceConfig> {
     Some(RestoreSourceConfig {
         store,
         point: source.point.clone().unwrap_or_default(),
-        is_own_store: spec
-            .backup
-            .store
-            .as_ref()
-            .is_some_and(|own| is_same_place(own, &source.store)),
     })
 }
 
@@ -32,6 +27,14 @@ pub(super) fn mounts(spec: &EtcdSpec, referenced: &Referenced) -> Result<StoreMo
     let Some(source) = &spec.restore_from else {
         return Ok(StoreMounts::default());
     };
+    if spec
+        .backup
+        .store
+        .as_ref()
+        .is_some_and(|own| is_same_place(own, &source.store))
+    {
+        return Err(ValidateError::SourceIsOwnStore);
+    }
     let mut mounts = store_mounts(&source.store, referenced)?;
     if let Some(signing) = source.signing.as_ref().or(spec.backup.signing.as_ref()) {
         mounts = mounts.and(StoreMounts::of_signing_as(signing, StoreRole::Source));
@@ -76,8 +79,17 @@ fn is_local(store: &StoreSpec) -> bool {
 
 /// Secrets aren't compared: the source may have credentials that only read.
 fn is_same_place(one: &StoreSpec, other: &StoreSpec) -> bool {
+    let endpoint = |store: &StoreSpec| {
+        Some(
+            store
+                .endpoint_override
+                .as_ref()?
+                .trim_end_matches('/')
+                .to_lowercase(),
+        )
+    };
     one.provider() == other.provider()
-        && one.endpoint_override == other.endpoint_override
+        && endpoint(one) == endpoint(other)
         && one.container() == other.container()
         && one.prefix.trim_matches('/') == other.prefix.trim_matches('/')
 }

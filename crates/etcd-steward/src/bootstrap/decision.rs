@@ -18,7 +18,7 @@ mod message;
 
 use self::input::{
     ClusterFormation, ConfiguredMembers, DataState, DecisionInput, ListedAs, MemberPosition, PeerData,
-    RecoveryRole, StoredBackups,
+    RecoveryRole, SourceState, StoredBackups,
 };
 
 /// How to start the member, if it may start.
@@ -143,14 +143,10 @@ pub fn decide(input: &DecisionInput) -> Decision {
 /// Whether a restore reads the backups of `spec.restoreFrom`: only while the Etcd has nothing of its own.
 pub fn restores_source(input: &DecisionInput) -> bool {
     input.intent.source.is_some_and(|source| {
-        let has_own_backups = match input.backups {
-            StoredBackups::Absent | StoredBackups::NoStore => false,
-            StoredBackups::Present => !source.is_own_store,
-            StoredBackups::Behind | StoredBackups::Unknown => true,
-        };
+        let has_own_backups = !matches!(input.backups, StoredBackups::Absent | StoredBackups::NoStore);
         let has_peer_data = input.position != MemberPosition::Only
             && matches!(input.peer_data, PeerData::Usable | PeerData::NoneUsable);
-        let is_new = input.formation == ClusterFormation::Never || source.was_interrupted;
+        let is_new = input.formation == ClusterFormation::Never || source == SourceState::Interrupted;
         is_new && input.data == DataState::Missing && !has_peer_data && !has_own_backups
     })
 }

@@ -207,6 +207,8 @@ impl Observation {
             self.notes.push(note.to_owned());
             self.input.formation = ClusterFormation::Unconfirmed;
         }
+        // Backups that were reported may still exist: a Local store is empty on another node.
+        self.input.intent.may_start_empty &= backups.is_none() || records.uncovered.is_none();
         self.uncovered = records.uncovered;
         if records.is_leaving {
             self.input.position = MemberPosition::Leaving;
@@ -319,6 +321,11 @@ impl Observation {
         }
         if !data_cluster_runs && self.input.data == DataState::Valid {
             self.hold_inherited_data(data_dir, &volumes, setbacks);
+            if self.inherited.is_some()
+                && existing_cluster::is_other_than(context, &data_cluster, &mut self.notes).await
+            {
+                self.input.data = DataState::Unconfirmed;
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use api::{
 };
 use etcd_backup::catalog::{Catalog, FindError, RestorePoint};
 use jiff::Timestamp;
-use snapstore::{SnapshotKind, SnapshotStore, StoredSnapshot};
+use snapstore::{SnapshotStore, StoredSnapshot};
 
 use super::{
     backup_source::BackupSource,
@@ -18,8 +18,6 @@ use crate::member::MemberContext;
 #[derive(Debug, Clone)]
 pub struct RestoreSource {
     pub backups: BackupSource,
-    /// Whether the Etcd stores its own backups in the same place.
-    pub is_own_store: bool,
 }
 
 /// Why the source wasn't restored.
@@ -30,11 +28,15 @@ pub(super) enum SourceError {
     #[error("{0} is in the future")]
     Future(Timestamp),
     #[error(
-        "another Etcd has stored backups in spec.backup.store since that point, up to {0}, so it may have been restored \
-         before. To go on with the newest backups, remove the field; to restore the point, give spec.backup.store a new \
-         prefix"
+        "two clusters have stored backups there: {highest} has the highest revision, but {newest} was taken last. Name \
+         one of them in point.snapshot"
     )]
-    UsedBefore(String),
+    TwoClusters { highest: String, newest: String },
+    #[error(
+        "spec.backup.store has the same backups, and their newest state would win over the point: give it a new \
+         prefix; or, for the newest state, remove spec.restoreFrom"
+    )]
+    SameAsOwn,
     #[error(transparent)]
     Store(#[from] snapstore::Error),
     #[error(transparent)]
@@ -49,21 +51,34 @@ impl RestoreSource {
             last.reason.as_deref() == Some(condition::RESTORE_SOURCE)
                 && last.status != RestorationStatus::Success
         });
-        SourceState {
-            is_own_store: self.is_own_store,
-            // A member has an ID once its etcd has run.
-            was_interrupted: is_unfinished && status.cluster_id.is_some() && status.id.is_none(),
+        // A member has an ID once its etcd has run.
+        if is_unfinished && status.cluster_id.is_some() && status.id.is_none() {
+            SourceState::Interrupted
+        } else {
+            SourceState::Configured
         }
     }
 
-    /// `own` are the Etcd's own backups. See [`restore::run`] for `still_decided`.
+    /// Fails if the backups that a new Etcd takes for its `own` are the source under another address. A source that can't
+    /// be read is in nobody's way: its Secret may be gone for good.
+    pub(super) async fn check_differs_from(&self, own: &BackupSource) -> Result<(), SourceError> {
+        if self.backups.point != RestorePoint::Latest
+            && let Some(newest) = own.store.list().await?.snapshots.pop()
+            && let Ok(listing) = self.backups.store.list().await
+            && listing.snapshots.iter().any(|stored| stored.name == newest.name)
+        {
+            return Err(SourceError::SameAsOwn);
+        }
+        Ok(())
+    }
+
+    /// See [`restore::run`] for `still_decided`.
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
-        own: Option<&BackupSource>,
         still_decided: impl Future<Output = bool>,
     ) -> Result<(), SourceError> {
-        self.check(own).await?;
+        self.check().await?;
         Ok(Box::pin(restore::run(
             context,
             Some(&self.backups),
@@ -75,7 +90,7 @@ impl RestoreSource {
 
     /// Finds what is wrong without a download. The pod of a member that reports a restore isn't replaced, and only a new
     /// pod gets a corrected source.
-    async fn check(&self, own: Option<&BackupSource>) -> Result<(), SourceError> {
+    async fn check(&self) -> Result<(), SourceError> {
         let BackupSource { store, point, .. } = &self.backups;
         if let RestorePoint::Time(time) = point
             && *time > Timestamp::now()
@@ -86,32 +101,32 @@ impl RestoreSource {
         if listing.is_empty() {
             return Err(SourceError::Empty);
         }
-        let mut catalog = Catalog::new(listing);
-        let plan = catalog.find_plan(store, point, false).await?;
-        let base = catalog.snapshots(&plan.chain).next();
-        // A manifest that is applied again, for example after a disaster, must not take the data back a second time.
-        if let (Some(own), Some(base)) = (own, base)
-            && let Some(newest) = newest_full(&own.store).await?
-            && etcd_uid(&own.store, &newest).await? != etcd_uid(store, base).await?
+        let described: Vec<_> = listing
+            .snapshots
+            .iter()
+            .filter(|stored| stored.manifest.is_some() && !stored.excluded)
+            .collect();
+        if *point == RestorePoint::Latest
+            && let Some(highest) = described.iter().max_by_key(|stored| stored.name.last_revision)
+            && let Some(newest) = described.iter().max_by_key(|stored| stored.name.created_on)
+            && cluster_of(store, highest).await? != cluster_of(store, newest).await?
         {
-            return Err(SourceError::UsedBefore(newest.name.to_string()));
+            return Err(SourceError::TwoClusters {
+                highest: highest.name.to_string(),
+                newest: newest.name.to_string(),
+            });
         }
+        Catalog::new(listing).find_plan(store, point, false).await?;
         Ok(())
     }
 }
 
-async fn newest_full(store: &SnapshotStore) -> Result<Option<StoredSnapshot>, snapstore::Error> {
-    let snapshots = store.list().await?.snapshots.into_iter();
-    let fulls = snapshots.filter(|stored| stored.name.kind == SnapshotKind::Full && !stored.excluded);
-    Ok(fulls.max_by_key(|full| (full.name.last_revision, full.name.created_on)))
-}
-
-async fn etcd_uid(
+async fn cluster_of(
     store: &SnapshotStore,
     stored: &StoredSnapshot,
 ) -> Result<Option<String>, snapstore::Error> {
     Ok(store
         .metadata(stored)
         .await?
-        .and_then(|metadata| metadata.etcd_uid))
+        .and_then(|metadata| metadata.cluster_id))
 }

@@ -46,12 +46,10 @@ pub(super) fn restore_source(
         backups: BackupSource {
             store: store.context("spec.restoreFrom.store has no provider")?,
             endpoint: source.store.endpoint_override.clone(),
-            // No snapshot is stored beside one with a higher revision.
-            bump_revision: backup.raises_revision() || source.is_own_store,
+            bump_revision: backup.raises_revision(),
             may_lose_auth: backup.restore_without_authentication == Some(true),
             point: catalog_point(&source.point),
         },
-        is_own_store: source.is_own_store,
     })
 }
 

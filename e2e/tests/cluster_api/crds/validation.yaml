@@ -342,9 +342,14 @@ cases:
 - about: another existing cluster while members join
   kind: Etcd
   with: *join
-  status: &joining {conditions: [{type: BootstrappedWithExistingCluster, status: "False", lastTransitionTime: "2026-01-01T00:00:00Z", reason: BootstrapInProgress, message: ""}]}
+  status: &joining {clusterID: c1, conditions: [{type: BootstrappedWithExistingCluster, status: "False", lastTransitionTime: "2026-01-01T00:00:00Z", reason: BootstrapInProgress, message: ""}]}
   then: {spec: {etcd: {bootstrapWithExistingCluster: {clientEndpoints: ["http://other.example.org:2379"]}}}}
   refused: can't be changed while members join the existing cluster
+- about: another existing cluster before a member has found it
+  kind: Etcd
+  with: *join
+  status: {conditions: [{type: BootstrappedWithExistingCluster, status: "False", reason: BootstrapInProgress}]}
+  then: {spec: {etcd: {bootstrapWithExistingCluster: {clientEndpoints: ["http://other.example.org:2379"]}}}}
 - about: another edit while members join
   kind: Etcd
   with: *join

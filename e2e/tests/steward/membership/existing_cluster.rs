@@ -18,7 +18,17 @@ fn start_joining(rig: &mut Rig, existing: &Member, peer_url: &str) -> anyhow::Re
 async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::Result<()> {
     let mut old = Rig::start(Setup::without_backups(2, "3.5")).await?;
     old.put("/kept/", 3).await?;
-    let mut rig = Rig::new(Setup::without_backups(1, "3.5"))?;
+    // This Etcd has inherited another cluster's data, and its member has the name of an existing one.
+    let mut rig = Rig::start(Setup::without_backups(1, "3.5")).await?;
+    rig.put("/stale/", 1).await?;
+    rig.kill_all();
+    rig.recreate_etcd("u-3")?;
+    for cause in ["isn't of the cluster to join", "WrongCluster"] {
+        start_joining(&mut rig, &old.members[1], &old.members[1].peer_url())?;
+        rig.wait_for_condition("Initialized", cause).await?;
+        rig.kill_all();
+        rig.members[0].wipe_volume()?;
+    }
     "new-0".clone_into(&mut rig.members[0].name);
     rig.recreate_etcd("u-2")?;
 

@@ -1,14 +1,15 @@
 //! New clusters that begin with the backups of another, and the empty start of an only member.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 use testkit::rig::{Rig, Setup};
+use tokio::time::sleep;
 
 /// Starts all members with a source, as new pods would.
 fn start_from(rig: &mut Rig, folder: &Path, point: &Value) -> anyhow::Result<()> {
-    let source = json!({"store": {"provider": "Local", "container": folder}, "point": point, "isOwnStore": folder == rig.store()});
+    let source = json!({"store": {"provider": "Local", "container": folder}, "point": point});
     rig.kill_all();
     for member in &mut rig.members {
         member.set_env("DRUID_RESTORE_FROM", source.to_string());
@@ -86,23 +87,27 @@ async fn a_signed_source_is_corrected_and_gives_way_to_own_backups() -> anyhow::
 }
 
 #[tokio::test]
-async fn a_point_in_the_own_store_is_restored_only_once() -> anyhow::Result<()> {
+async fn ambiguous_sources_are_refused() -> anyhow::Result<()> {
     let mut rig = Rig::new(Setup::single())?;
     let (point, store) = (json!({"revision": back_up(&mut rig).await?}), rig.store());
-    rig.keep_revision_after_restore()?;
     create_again(&mut rig, "u-2")?;
     start_from(&mut rig, &store, &point)?;
-    expect_keys(&rig, 3).await?;
-    rig.wait_until_stored(rig.put("/own/", 2).await?).await?;
-
+    rig.wait_for_condition("Initialized", "has the same backups")
+        .await?;
     rig.kill_all();
-    rig.members[0].delete_data_dir()?;
-    rig.start_all()?;
-    expect_keys(&rig, 5).await?;
 
-    create_again(&mut rig, "u-3")?;
-    rig.start_all()?;
-    rig.wait_for_condition("Initialized", "it may have been restored before")
+    // Names of snapshots have whole seconds.
+    sleep(Duration::from_secs(1)).await;
+    let mut later = Rig::start(Setup::single()).await?;
+    later.wait_until_stored(1).await?;
+    create_again(&mut later, "u-3")?;
+    for file in fs::read_dir(later.store().join("v2"))? {
+        let file = file?;
+        fs::rename(file.path(), store.join("v2").join(file.file_name()))?;
+    }
+    start_from(&mut later, &store, &json!({}))?;
+    later
+        .wait_for_condition("Initialized", "two clusters have stored backups")
         .await
 }
 

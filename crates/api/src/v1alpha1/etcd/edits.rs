@@ -52,9 +52,11 @@ pub(super) fn bootstrap_only_at_creation() -> Rule {
     .message("can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster")
 }
 
+/// A mistake can be corrected until a member has found the cluster.
 pub(super) fn bootstrap_fixed_while_joining() -> Rule {
     Rule::new(
-        "!has(self.status) || !has(self.status.conditions) || !self.status.conditions.exists(c, \
+        "!has(self.status) || !has(self.status.clusterID) || !has(self.status.conditions) \
+         || !self.status.conditions.exists(c, \
            c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') \
          || !has(self.spec.etcd.bootstrapWithExistingCluster) \
          || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) \

@@ -10,7 +10,7 @@ use crate::v1alpha1::{RestorePoint, StoreSpec};
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[x_kube(validation = has_provider())]
 pub struct RestoreFromSpec {
-    /// Where the backups are. The restore only reads there.
+    /// Where the backups are. It is only read, so `spec.backup.store` must be another place.
     pub store: StoreSpec,
     /// The state to restore. Default: the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -22,6 +22,7 @@ use self::hold::{Hold, change_hold};
 use crate::{
     context::StepContext,
     pending_update::has_outdated_pods,
+    plan::membership::blocks_hibernation,
     plan::snapshot::{
         Purpose, attempts::SnapshotAttempts, require_snapshot, required_store, while_snapshot_runs,
     },
@@ -50,7 +51,9 @@ pub(in crate::plan) async fn hibernate(
 ) -> Result<HibernationStep, RequestError> {
     let has_clients = selects_pods(ctx, etcd) == Some(true);
     let uid = etcd.uid().unwrap_or_default();
-    let progress = if required_store(etcd).is_none() {
+    let progress = if let Some(blocked) = blocks_hibernation(ctx, etcd).await {
+        blocked
+    } else if required_store(etcd).is_none() {
         Progress::Done
     } else if let Some(cause) = attempts.recent_failure(&uid) {
         failed(&cause)

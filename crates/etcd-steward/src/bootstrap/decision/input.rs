@@ -31,13 +31,13 @@ pub struct Intent {
     pub may_start_empty: bool,
 }
 
-/// How the backups of `spec.restoreFrom` relate to this Etcd.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SourceState {
-    /// Whether they are in the place of the Etcd's own backups.
-    pub is_own_store: bool,
-    /// Whether their restore has recorded its cluster, and ended before the data was in place.
-    pub was_interrupted: bool,
+/// How far this member has got with `spec.restoreFrom`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceState {
+    /// A recorded cluster means that the source was used, or wasn't needed.
+    Configured,
+    /// Its restore has recorded the cluster, and ended before the data was in place.
+    Interrupted,
 }
 
 /// What a recovery from the loss of the quorum, to which a person has consented, wants from this member.

@@ -95,7 +95,7 @@ impl fmt::Display for RefusalReason {
             }
             Self::WrongCluster => {
                 "a cluster that isn't this Etcd's answers at the addresses of the other members; nothing was \
-                 changed there. Correct the addresses"
+                 changed there. Correct the addresses. In an existing cluster, no member may have this one's name"
             }
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \

@@ -8,7 +8,10 @@ use service::error_chain;
 use tokio::time::timeout;
 
 use super::running_cluster::RunningCluster;
-use crate::{etcd::hex_id, member::MemberContext};
+use crate::{
+    etcd::{CALL_TIMEOUT, hex_id},
+    member::MemberContext,
+};
 
 /// The answers of the endpoints that lead to the right cluster. Once members of this Etcd are in a `known` cluster, no other
 /// is right: after a recovery, the one that they had joined may still run.
@@ -44,6 +47,20 @@ pub(super) async fn query(
         }
     }
     clusters
+}
+
+/// Whether the existing cluster answers, and isn't that of data which an earlier Etcd has left. A person has to choose then.
+pub(super) async fn is_other_than(
+    context: &MemberContext,
+    data_cluster: &str,
+    notes: &mut Vec<String>,
+) -> bool {
+    let clusters = query(context, &BTreeSet::new(), CALL_TIMEOUT, notes).await;
+    let is_other = clusters.iter().any(|cluster| hex_id(cluster.id) != data_cluster);
+    if is_other {
+        notes.push("the data isn't of the cluster to join: delete the claims and the pods, or remove bootstrapWithExistingCluster".to_owned());
+    }
+    is_other
 }
 
 fn describe(members: &[Member]) -> String {

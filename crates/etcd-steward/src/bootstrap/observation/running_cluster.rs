@@ -88,8 +88,19 @@ impl RunningCluster {
     }
 
     pub(in crate::bootstrap) fn listed_as(&self, context: &MemberContext) -> ListedAs {
+        let is_own = |url: &String| {
+            context
+                .member
+                .peer_urls
+                .iter()
+                .any(|own| host_port(own) == host_port(url))
+        };
         match self.own_entry(context) {
             None => ListedAs::NotListed,
+            // A member of the existing cluster has the same name, and a rejoin would remove it.
+            Some(member) if context.existing_cluster.is_some() && !member.peer_urls().iter().any(is_own) => {
+                ListedAs::OtherCluster
+            }
             Some(member) if !member.client_urls().is_empty() => ListedAs::Started,
             Some(member) if member.is_learner() => ListedAs::UnstartedLearner,
             Some(_) => ListedAs::UnstartedVoter,

@@ -1,6 +1,6 @@
 //! What each field of the spec changes, for all combinations of the other inputs.
 
-use super::{super::input::SourceState, *};
+use super::*;
 
 /// Each input with `intent`, and its decision without it.
 fn inputs_with(intent: Intent) -> impl Iterator<Item = (DecisionInput, Decision)> {
@@ -12,7 +12,7 @@ fn inputs_with(intent: Intent) -> impl Iterator<Item = (DecisionInput, Decision)
 #[test]
 fn a_source_takes_the_place_of_an_empty_cluster_and_of_nothing_else() {
     for (input, before) in inputs_with(Intent {
-        source: Some(SourceState::default()),
+        source: Some(SourceState::Configured),
         ..Intent::default()
     }) {
         let expected = match (before, input.listed_as, input.position) {
@@ -29,10 +29,7 @@ fn a_source_takes_the_place_of_an_empty_cluster_and_of_nothing_else() {
 
 #[test]
 fn an_interrupted_restore_of_the_source_is_repeated() {
-    let source = Some(SourceState {
-        was_interrupted: true,
-        is_own_store: false,
-    });
+    let source = Some(SourceState::Interrupted);
     for (input, before) in inputs_with(Intent {
         source,
         may_start_empty: true,
