@@ -12,7 +12,7 @@ use steward_client::StewardCalls;
 use crate::{
     apply::{apply, recovery::pass_on_recovery},
     build::build,
-    children::held_secrets::hold_secrets,
+    children::held_secrets::{self, hold_secrets, hold_secrets_without_spec},
     cluster::ValidatedCluster,
     config::Config,
     context::StepContext,
@@ -74,6 +74,7 @@ impl Reconciler for EtcdController {
             Stage::Own => None,
             Stage::Moving(moving) => Some(moving),
             Stage::Watched(pause) => {
+                Box::pin(hold_secrets_without_spec(ctx, etcd, false)).await;
                 self.rollouts.hold(ctx, etcd);
                 return Ok(Action::requeue(pause));
             }
@@ -158,6 +159,9 @@ impl EtcdController {
     ) -> Result<Duration, ReconcileError> {
         let ctx = self.step_context();
         keep_clients_without_spec(ctx, etcd).await;
+        if self.config.protect_secrets || !held_secrets::recorded(etcd).is_empty() {
+            Box::pin(hold_secrets_without_spec(ctx, etcd, self.config.protect_secrets)).await;
+        }
         let can_renew = tls.can_renew();
         let renewed = if can_renew {
             tls.request().await;

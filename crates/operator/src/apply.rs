@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 pub const APPLIED_HASH: &str = "druid.gardener.cloud/applied-hash";
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
-const VERSION_OF_NONE: &str = "1";
+pub const VERSION_OF_NONE: &str = "1";
 
 /// An object couldn't be applied.
 #[derive(Debug, thiserror::Error)]

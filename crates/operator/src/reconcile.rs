@@ -29,7 +29,7 @@ use service::{Backoff, Reason, Retry, error_chain};
 use tokio::time::timeout;
 use tracing::{Instrument as _, debug, error, info_span, warn};
 
-use crate::{RequestError, request_error, runtime::Context};
+use crate::{RequestError, request_error, runtime::Context, scope::listed};
 
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_mins(5);
@@ -163,12 +163,12 @@ pub async fn run<R: Reconciler>(
 
 impl<R: Reconciler> Driver<R> {
     async fn reconcile(&self, guard: Arc<Guarded<R::Object>>) -> Result<Action, DriverError<R::Error>> {
+        let (namespace, name) = (guard.namespace().unwrap_or_default(), guard.name_any());
         // Before the first listing is complete, objects that exist would be taken for absent.
         tokio::select! {
-            () = self.context.readiness.ready() => {}
+            () = listed(&self.context.readiness, &namespace) => {}
             () = self.context.shutdown.cancelled() => return Ok(Action::await_change()),
         }
-        let (namespace, name) = (guard.namespace().unwrap_or_default(), guard.name_any());
         let scope = &self.context.scope;
         if !scope.selects(&namespace) || self.reconciler.class(&guard).await? != scope.class() {
             if let Ok(object) = &guard.0 {

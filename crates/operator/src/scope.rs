@@ -21,7 +21,25 @@ use service::health::Readiness;
 use tokio::sync::watch;
 use tracing::warn;
 
-const FIRST_LISTING: &str = "first listing of Namespace";
+const IN_NAMESPACE: &str = " in namespace ";
+
+/// The condition of readiness for a watch of one namespace, or of all.
+pub(crate) fn first_listing(kind: &str, namespace: Option<&str>) -> String {
+    match namespace {
+        Some(namespace) => format!("first listing of {kind}{IN_NAMESPACE}{namespace}"),
+        None => format!("first listing of {kind}"),
+    }
+}
+
+/// Waits until the caches have the objects of a namespace. Another one may have been deleted with its Roles.
+pub(crate) async fn listed(readiness: &Readiness, namespace: &str) {
+    let matters = |condition: &str| {
+        condition
+            .split_once(IN_NAMESPACE)
+            .is_none_or(|(_, of)| of == namespace)
+    };
+    readiness.ready_for(matters).await;
+}
 
 /// By default, an installation manages the objects without a class in all namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +68,7 @@ impl Scope {
             ..Self::default()
         };
         if !scope.config.namespace_selector.is_empty() {
-            readiness.wait_for(FIRST_LISTING);
+            readiness.wait_for(first_listing("Namespace", None));
             tokio::spawn(scope.clone().follow_namespaces(client.clone(), readiness.clone()));
         }
         scope
@@ -104,7 +122,7 @@ impl Scope {
                 Ok(Event::InitApply(namespace)) => listed.push(namespace.name_any()),
                 Ok(Event::InitDone) => {
                     self.selected.send_replace(listed.drain(..).collect());
-                    readiness.done(FIRST_LISTING);
+                    readiness.done(&first_listing("Namespace", None));
                 }
                 Ok(Event::Apply(namespace)) => {
                     self.selected

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use api::{
-    labels::annotation::{DISABLE_PROTECTION, SUSPEND_SPEC_RECONCILE},
+    labels::annotation::{DISABLE_PROTECTION, RECOVERY, SUSPEND_SPEC_RECONCILE},
     v1alpha1::Etcd,
 };
 use e2e::{
@@ -59,6 +59,7 @@ async fn children_and_secrets_are_protected() -> Result<()> {
     );
     use_secret(&ns, "t2", "own").await?;
     ns.wait_until_deleted::<Secret>("shared").await?;
+    secrets_are_held_while_suspended(&plane, &ns).await?;
     // The garbage collector deletes this Service while its Etcd exists.
     plane
         .kubectl("-n team delete etcd t2 --cascade=foreground --timeout=3m")
@@ -85,6 +86,22 @@ async fn use_secret(ns: &TestNamespace, name: &str, secret: &str) -> Result<()> 
                 .any(|status| status.protected_secrets == [secret])
     };
     ns.wait_until(name, "hold its Secret", holds).await.map(drop)
+}
+
+async fn secrets_are_held_while_suspended(plane: &ControlPlane, ns: &TestNamespace) -> Result<()> {
+    plane.kubectl("-n team create secret generic client").await?;
+    let tls = json!({"tlsCASecretRef": {"name": "own"}, "serverTLSSecretRef": {"name": "own"}, "clientTLSSecretRef": {"name": "client"}});
+    let mut suspended = etcd("t3", 1, &json!({"tls": tls}));
+    suspended["metadata"]["annotations"] = json!({SUSPEND_SPEC_RECONCILE: ""});
+    ns.apply::<Etcd>(&suspended).await?;
+    ns.wait_until("client", "be held", |secret: &Secret| {
+        !secret.finalizers().is_empty()
+    })
+    .await?;
+    plane
+        .kubectl("-n team delete etcd/t3 secret/client --timeout=3m")
+        .await
+        .map(drop)
 }
 
 async fn attempt(plane: &ControlPlane, user: &str, change: &str) -> Result<String> {
@@ -144,6 +161,13 @@ async fn exemptions_pass(plane: &ControlPlane) -> Result<()> {
         ("alice", "label secret shared a=b"),
     ] {
         attempt(plane, user, change).await?;
+    }
+    for (user, change) in [(VELERO, "={}"), ("alice", "-")] {
+        plane
+            .kubectl(&format!(
+                "-n team --as={user} annotate etcdmember t1-0 {RECOVERY}{change}"
+            ))
+            .await?;
     }
     for (annotation, allowed, still_refused) in [
         (SUSPEND_SPEC_RECONCILE, SCALE, EDIT),

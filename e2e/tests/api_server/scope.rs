@@ -22,6 +22,7 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
     let plane = ControlPlane::start().await?;
     let client = plane.api.client().await?;
     let shared = TestNamespace::create(&client, "shared").await?;
+    TestNamespace::create(&client, "gone").await?;
     let late = TestNamespace::create(&client, "late").await?;
     plane.kubectl("label namespace shared druid=first").await?;
     plane
@@ -31,7 +32,7 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
         )
         .await?;
     plane
-        .install("second", "scope.class=canary,scope.namespaces={shared,late}")
+        .install("second", "scope.class=canary,scope.namespaces={shared,late,gone}")
         .await?;
     for overlapping in ["scope.class=canary", "scope.namespaces={shared}"] {
         let third = plane.install("third", overlapping).await;
@@ -46,6 +47,8 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
         "{bindings}"
     );
 
+    // A namespace that can't be read holds up no other.
+    plane.kubectl("-n gone delete rolebindings --all").await?;
     // These are there before the controllers, which get to them before any later object.
     for ns in [&shared, &late] {
         ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;

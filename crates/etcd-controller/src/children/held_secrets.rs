@@ -14,10 +14,12 @@ use kube::{
 };
 use operator::{RequestError, finalizers, request_error};
 use serde_json::json;
+use service::error_chain;
+use tracing::warn;
 
 use crate::{
     context::StepContext,
-    observe::dereference::{Referenced, secrets_of_user},
+    observe::dereference::{Referenced, dereference, secrets_of_user},
 };
 
 /// Releases the Secrets that the Etcd has ceased to name. If `protects`, those that it names get the finalizer.
@@ -51,6 +53,22 @@ pub(crate) async fn hold_secrets(
         )))?;
     }
     Ok(())
+}
+
+/// As [`hold_secrets`], while the spec isn't applied. A failure is only logged: certificates must still be renewed.
+pub(crate) async fn hold_secrets_without_spec(ctx: StepContext<'_>, etcd: &Etcd, protects: bool) {
+    let held = match dereference(ctx.client(), ctx.caches, etcd).await {
+        Ok(referenced) => hold_secrets(ctx, etcd, &referenced, protects)
+            .await
+            .map_err(Into::into),
+        Err(error) => Err(error),
+    };
+    if let Err(error) = held {
+        warn!(
+            error = error_chain(&error),
+            "failed to update the finalizers of the Secrets"
+        );
+    }
 }
 
 /// Releases all Secrets of an Etcd that is being deleted.
@@ -112,7 +130,8 @@ fn is_named(ctx: StepContext<'_>, etcd: &Etcd, secret: &str) -> bool {
         .is_some()
 }
 
-fn recorded(etcd: &Etcd) -> BTreeSet<String> {
+/// The names in `status.protectedSecrets`.
+pub(crate) fn recorded(etcd: &Etcd) -> BTreeSet<String> {
     etcd.status
         .iter()
         .flat_map(|status| &status.protected_secrets)

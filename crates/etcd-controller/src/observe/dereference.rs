@@ -94,6 +94,7 @@ pub(crate) async fn dereference(
     }
     let names: BTreeSet<_> = mounted_secrets(etcd)
         .into_iter()
+        .chain(secrets_of_user(etcd))
         .chain(with_data.clone())
         .collect();
     let secrets = try_join_all(names.into_iter().map(|name| {
@@ -201,6 +202,9 @@ fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
 pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
     let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd, None);
     let (name, peer) = (etcd.name_any(), etcd.spec.etcd.peer_url_tls.as_ref());
+    // Druid doesn't use this one, but etcd-druid has held it.
+    let steward_tls = etcd.spec.backup.tls.as_ref();
+    all.extend(steward_tls.and_then(|tls| tls.client_tls_secret_ref.as_ref()?.name.clone()));
     all.remove(&names::managed_tls_secret(&name));
     if serves_managed_clients(etcd) {
         for made in [

@@ -6,7 +6,7 @@ use std::{collections::HashSet, mem, sync::Arc};
 use kube::runtime::{reflector::ObjectRef, watcher::Event};
 
 use super::storage::{Cacheable, Storage, Writer};
-use crate::reconcile::Guarded;
+use crate::{reconcile::Guarded, scope::first_listing};
 
 /// The objects that trigger reconciles after an event.
 pub(super) struct News<K: Cacheable> {
@@ -38,10 +38,7 @@ impl<K: Cacheable> Listing<K> {
 
     /// What readiness waits for.
     pub(super) fn condition(&self) -> String {
-        match &self.namespace {
-            Some(namespace) => format!("first listing of {} in {namespace}", K::kind(&())),
-            None => format!("first listing of {}", K::kind(&())),
-        }
+        first_listing(&K::kind(&()), self.namespace.as_deref())
     }
 
     /// Writes an event. `is_news` gets the cached object and the new one.

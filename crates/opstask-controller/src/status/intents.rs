@@ -12,7 +12,7 @@ use kube::{
     Api, Client, ResourceExt as _,
     api::{Patch, PatchParams},
 };
-use operator::{RequestError, request_error};
+use operator::{RequestError, apply::VERSION_OF_NONE, request_error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -46,6 +46,9 @@ pub(crate) async fn take_turn(
         .get_opt(CONFIG_MAP)
         .await
         .map_err(request_error(format!("read ConfigMap {CONFIG_MAP}")))?;
+    let version = stored
+        .as_ref()
+        .and_then(|stored| stored.metadata.resource_version.clone());
     let text = stored.and_then(|stored| stored.data?.remove(KEY));
     let entries: Vec<Entry> = match serde_json::from_str(text.as_deref().unwrap_or("[]")) {
         Ok(entries) => entries,
@@ -58,7 +61,7 @@ pub(crate) async fn take_turn(
     let in_etcd = context.etcd.as_deref().map(recorded_intents).unwrap_or_default();
     let holder = holder(&own, &entries, in_etcd);
     if !entries.contains(&holder) {
-        store(&api, entries, holder.clone()).await?;
+        store(&api, version.as_deref(), entries, holder.clone()).await?;
     }
     if let Some(etcd) = &context.etcd {
         record_intent(client, etcd, holder.intent.clone()).await?;
@@ -98,12 +101,19 @@ fn holder(own: &Entry, entries: &[Entry], in_etcd: &[TaskIntent]) -> Entry {
     }
 }
 
-async fn store(api: &Api<ConfigMap>, mut entries: Vec<Entry>, new: Entry) -> Result<(), RequestError> {
+/// Fails unless the ConfigMap still has the `version` that was read: the installation of another class writes it too.
+async fn store(
+    api: &Api<ConfigMap>,
+    version: Option<&str>,
+    mut entries: Vec<Entry>,
+    new: Entry,
+) -> Result<(), RequestError> {
     entries.retain(|old| old.etcd != new.etcd || old.intent.name != new.intent.name);
     entries.push(new);
     let newest = json!(entries[entries.len().saturating_sub(MAX_ENTRIES)..]).to_string();
+    let metadata = json!({"name": CONFIG_MAP, "resourceVersion": version.unwrap_or(VERSION_OF_NONE)});
     let patch = Patch::Apply(
-        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CONFIG_MAP}, "data": {KEY: newest}}),
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {KEY: newest}}),
     );
     let params = PatchParams::apply("opstask-controller").force();
     let stored = api.patch(CONFIG_MAP, &params, &patch).await;

@@ -19,22 +19,14 @@
 {{- end }}
 {{- end }}
 
-{{/* Not empty if no Etcd is in both of two scopes. */}}
+{{/* Not empty if no Etcd can be in both of two scopes. */}}
 {{- define "druid.disjoint" -}}
 {{- $one := first . }}
 {{- $other := last . }}
-{{- if $other.namespaces }}{{ $one = last . }}{{ $other = first . }}{{ end }}
 {{- if ne (get $one "class") (get $other "class") }}classes
-{{- else if $one.namespaces }}
-{{- $shared := false }}
-{{- range $namespace := $one.namespaces }}
-{{- $matches := or (empty $other.namespaces) (has $namespace $other.namespaces) }}
-{{- range $key, $value := $other.namespaceSelector }}
-{{- $matches = and $matches (lookup "v1" "Namespace" "" $namespace | dig "metadata" "labels" $key "" | eq $value) }}
-{{- end }}
-{{- $shared = or $shared $matches }}
-{{- end }}
-{{- if not $shared }}namespaces{{ end }}
+{{- else if and $one.namespaces $other.namespaces }}
+{{- $all := concat $one.namespaces $other.namespaces }}
+{{- if eq (len $all) (len (uniq $all)) }}namespaces{{ end }}
 {{- else }}
 {{- range $key, $value := $one.namespaceSelector }}
 {{- if ne $value (dig "namespaceSelector" $key $value $other) }}labels{{ end }}

@@ -8,7 +8,10 @@ metadata:
   labels: {{- include "druid.labels" $controller | nindent 4 }}
 spec:
   matchConstraints:
+    {{- /* With a selector, any namespace may get the label after its copy was created. */}}
+    {{- if (.Values.scope).namespaces }}
     namespaceSelector: {{ include "druid.namespaceSelector" . }}
+    {{- end }}
     resourceRules:
     - apiGroups: [druid.gardener.cloud]
       apiVersions: ["*"]

@@ -39,6 +39,7 @@ spec:
       params.metadata.?labels[?'druid.gardener.cloud/class'].orValue('') != {{ (.Values.scope).class | default "" | quote }}
       || 'druid.gardener.cloud/disable-etcd-component-protection' in variables.annotations
       || request.kind.kind == 'Scale' && 'druid.gardener.cloud/suspend-etcd-spec-reconcile' in variables.annotations
+      || 'druid.gardener.cloud/recovery' in oldObject.metadata.?annotations.orValue({})
       || has(oldObject.metadata.deletionTimestamp)
   - name: exempt
     expression: request.userInfo.username in {{ toJson $exempt }}

@@ -32,8 +32,8 @@ metadata:
   labels: {{- include "druid.labels" $admin | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
-# Some runbooks make a cluster forget its members.
+# Some runbooks make a cluster forget its members, or end their recovery.
 - apiGroups: [druid.gardener.cloud]
   resources: [etcdmembers]
-  verbs: [delete, deletecollection]
+  verbs: [patch, delete, deletecollection]
 {{- end }}
