@@ -162,7 +162,8 @@ async fn cmp_03_cmp_07_each_failure_of_a_job_has_its_reason() -> anyhow::Result<
 
         gate.set(State::HangsAfter(0));
         start_again(&ns).await?;
-        let soon = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 1}}));
+        // A deadline of one second would mean that Druid has stopped the Job.
+        let soon = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 2}}));
         ns.api::<Job>().patch(JOB, &PatchParams::default(), &soon).await?;
         expect_reason(&ns, "DeadlineExceeded").await?;
         gate.set(State::Open);
