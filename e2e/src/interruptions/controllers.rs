@@ -195,8 +195,12 @@ fn start(name: &str, folder: &Path, log: File, api_server: &str) -> anyhow::Resu
 
 /// Sends a request to the API server. The last write of a life isn't answered, and nothing after it.
 async fn forward(State(life): State<Arc<Life>>, request: Request) -> Response {
-    // Events report steps, and aren't any.
-    if request.method() == Method::GET || request.uri().path().contains("/events") {
+    // Dry runs prepare steps and Events report them, but neither is one.
+    let is_dry_run = request
+        .uri()
+        .query()
+        .is_some_and(|query| query.contains("dryRun="));
+    if request.method() == Method::GET || is_dry_run || request.uri().path().contains("/events") {
         return send(&life.client, request).await;
     }
     let mut writes = life.writes.lock().await;
