@@ -232,9 +232,9 @@ impl Bootstrap {
     }
 
     fn intent(&self) -> Intent {
-        let state = |source: &RestoreSource| self.context.status.read(|status| source.state(status));
+        let state = self.context.status.read(RestoreSource::state);
         Intent {
-            source: self.restore_source.as_ref().map(state),
+            source: self.restore_source.is_some().then_some(state),
             joins_existing: self.context.existing_cluster.is_some(),
             may_start_empty: self.may_start_empty,
         }

@@ -46,7 +46,7 @@ pub(super) enum SourceError {
 }
 
 impl RestoreSource {
-    pub(super) fn state(&self, status: &EtcdMemberStatus) -> SourceState {
+    pub(super) fn state(status: &EtcdMemberStatus) -> SourceState {
         let is_unfinished = status.last_restoration.as_ref().is_some_and(|last| {
             last.reason.as_deref() == Some(condition::RESTORE_SOURCE)
                 && last.status != RestorationStatus::Success
