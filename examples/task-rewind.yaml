@@ -11,6 +11,6 @@ spec:
     rewind:
       to:
         time: "2026-05-01T14:04:00Z" # or revision, or snapshot
-      # consent: {etcdUID: …, clusterID: …, afterRevision: 4711, lastRevision: 4790}
+      # consent: {etcdUID: …, clusterID: …, afterRevision: 4711, lastRevision: 4790, authRevision: 1}
       # discardLaterWrites: true # if clients go on writing
   ttlSecondsAfterFinished: 86400

@@ -77,6 +77,22 @@ pub(super) fn without_recent_predecessors(
     }
 }
 
+/// Whether the first store has backups that [`without_recent_predecessors`] protects.
+pub(super) async fn has_recent_predecessors(context: &BackupContext) -> Result<bool, Error> {
+    let age = context
+        .origin()
+        .map(|own| Timestamp::now().duration_since(own.since));
+    if age.is_none_or(|age| age >= PREDECESSOR_RETENTION) {
+        return Ok(false);
+    }
+    let listing = prefix::collectable(context, &context.store, &context.origins).await?;
+    let all = listing.snapshots.len();
+    Ok(without_recent_predecessors(context, &context.origins, listing)
+        .snapshots
+        .len()
+        < all)
+}
+
 fn report_deleted(context: &BackupContext, collected: &RetentionSummary) {
     context.metrics.collected(collected);
     if collected.fulls + collected.deltas + collected.chunks + collected.uploads > 0 {

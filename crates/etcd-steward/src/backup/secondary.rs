@@ -28,7 +28,7 @@ use super::{
     fenced_store::FencedStore,
     findings::{origins::Origins, verified::VerifiedSnapshots},
     prefix,
-    retention::without_recent_predecessors,
+    retention::{has_recent_predecessors, without_recent_predecessors},
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
@@ -170,9 +170,16 @@ impl SecondarySync {
 
     async fn copy(&self, context: &BackupContext, secondary: &SecondaryStore) -> Result<(), SyncFailure> {
         let settings = &context.settings;
+        let has_predecessors = has_recent_predecessors(context).await;
+        let has_predecessors =
+            has_predecessors.map_err(|error| SyncFailure::new("copy to the second store", &error))?;
         let options = CopyOptions {
-            // Without a retention period nothing is deleted, so all snapshots are copied.
-            policy: settings.retention_period.map(|_| settings.retention.clone()),
+            // Without a retention period nothing is deleted, so all snapshots are copied. The policy doesn't
+            // apply to the backups of recent predecessors either.
+            policy: settings
+                .retention_period
+                .filter(|_| !has_predecessors)
+                .map(|_| settings.retention.clone()),
             unverified: context.plausible_fulls.implausible(),
             // Comparing content at every run would cost too much: snapshots with manifests are compared by
             // these, once.

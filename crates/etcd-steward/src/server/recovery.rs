@@ -7,7 +7,7 @@ use api::{
     v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
 use etcd_backup::catalog::RestorePoint;
-use etcd_storage::validate::DatabaseSummary;
+use etcd_storage::{auth::AuthState, validate::DatabaseSummary};
 use jiff::Timestamp;
 use service::error_chain;
 use steward_proto::v1::{
@@ -81,7 +81,11 @@ impl Api {
     async fn own_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
         let (context, recovery_uid) = (&self.context, request.recovery_uid.as_str());
         let runs = context.etcd.running().borrow().is_some();
-        let revision = if runs { self.read_revision().await } else { None };
+        let revision = if runs {
+            self.read_revision().await
+        } else {
+            Ok(None)
+        };
         let status = context.status.read(Clone::clone);
         let waiting = find_condition(&status.conditions, condition::INITIALIZED);
         let waiting = waiting.filter(|waiting| !runs && waiting.is_false());
@@ -93,7 +97,21 @@ impl Api {
             configured_members: context.cluster.members.len().try_into().unwrap_or(0),
             ..GetRecoveryStateResponse::default()
         };
-        if let Some(revision) = revision {
+        state.auth_revision = AuthState::of_data_dir(&context.data_dir).map_or(0, |auth| auth.revision);
+        if revision
+            .as_ref()
+            .is_err_and(|error| error.message().contains("authentication failed"))
+        {
+            let message = "etcd refuses the password in spec.etcd.authSecretRef: restored data needs the one that it had then";
+            let refused = Condition::new(
+                condition::READY,
+                ConditionStatus::False,
+                "PasswordRefused",
+                message.to_owned(),
+            );
+            state.waiting = Some(members::condition(&refused));
+        }
+        if let Ok(Some(revision)) = revision {
             state.revision = revision;
             state.set_availability(Availability::Serving);
             state.recovered = self.recovered_cluster(&status, recovery_uid).await;
@@ -122,14 +140,14 @@ impl Api {
         state
     }
 
-    /// `None` unless a linearizable read completes.
-    async fn read_revision(&self) -> Option<i64> {
+    /// `None` if a linearizable read times out.
+    async fn read_revision(&self) -> Result<Option<i64>, etcd::EtcdError> {
         // Outside the limit: a busy etcd takes seconds to check the password.
-        let mut client = self.context.connector.local().await.ok()?;
+        let mut client = self.context.connector.local().await?;
         timeout(READ_TIMEOUT, etcd::revision(&mut client))
             .await
-            .ok()?
             .ok()
+            .transpose()
     }
 
     async fn recovered_cluster(

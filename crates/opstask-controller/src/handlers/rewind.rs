@@ -33,7 +33,7 @@ use crate::{
     preconditions,
     status::{etcd::set_recovery, lifecycle},
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
-    work::operation::{steward_error, take_snapshot},
+    work::operation::{locate, steward_error, take_snapshot},
 };
 
 const FLUSH: &str = "Flush";
@@ -95,10 +95,7 @@ impl Handler for Rewind {
             config: config(&context.task)?,
         };
         let execution = Box::pin(run.next_step(progress)).await;
-        execution.map_err(|error| TaskError {
-            retryable: error.retryable && !is_outage_overdue(progress, Timestamp::now()),
-            ..error
-        })
+        limit_outage(execution, progress, Timestamp::now())
     }
 
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
@@ -264,6 +261,7 @@ impl Run<'_> {
             let loss = result(progress).loss.get_or_insert_default();
             let (_, newest) = plan::newest(&members)?;
             (loss.cluster_id, loss.last_revision) = (newest.cluster_id.clone(), newest.revision);
+            loss.auth_revision = plan::auth_revision(&members);
             plan::check_consent(self.config, loss)?;
             lock.highest_revision = newest.revision;
             set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
@@ -272,8 +270,12 @@ impl Run<'_> {
                 newest.revision
             )));
         }
-        if is_outage_overdue(progress, Timestamp::now()) {
-            return Err(plan::not_stopped(&members));
+        let started = progress.steps.last().and_then(|step| step.started_at.as_ref());
+        if started.is_some_and(|started| Timestamp::now().duration_since(started.0) > OUTAGE_RETRY_TIME) {
+            return Err(TaskError {
+                retryable: false,
+                ..plan::not_stopped(&members)
+            });
         }
         progress.message = match lock.phase {
             RecoveryPhase::Resuming => "an etcd was killed, so the members start once more".to_owned(),
@@ -288,11 +290,14 @@ impl Run<'_> {
     /// Stores the newest database of the stopped members.
     async fn save(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let last = held_lock(self.task, self.etcd)?.highest_revision;
-        let (ordinal, _) = plan::newest(&self.members().await)?;
-        let (steward, request) = (
-            [locator::location(self.etcd, ordinal)],
-            self.request(SAVE, SnapshotType::Full),
-        );
+        let steward = match locate(self.etcd, progress) {
+            Some((steward, _)) => [steward],
+            None => [locator::location(
+                self.etcd,
+                plan::newest(&self.members().await)?.0,
+            )],
+        };
+        let request = self.request(SAVE, SnapshotType::Full);
         let stored =
             match take_snapshot(&self.recovery.stewards, self.etcd, &steward, &request, progress).await? {
                 Break(running) => return Ok(running),
@@ -376,13 +381,23 @@ fn result(progress: &mut TaskProgress) -> &mut RewindResult {
     progress.result.rewind.get_or_insert_default()
 }
 
-fn is_outage_overdue(progress: &TaskProgress, now: Timestamp) -> bool {
-    let step = progress
-        .steps
-        .last()
-        .filter(|step| [STOP, SAVE, RESTORE].contains(&step.name.as_str()));
-    let started = step.and_then(|step| step.started_at.as_ref());
-    started.is_some_and(|started| now.duration_since(started.0) > OUTAGE_RETRY_TIME)
+/// Makes an error permanent once clients have waited too long for its end.
+fn limit_outage(
+    mut execution: Result<Execution, TaskError>,
+    progress: &mut TaskProgress,
+    now: Timestamp,
+) -> Result<Execution, TaskError> {
+    let is_stopped = progress.has_completed(LOCK) && !progress.has_completed(RESTORE);
+    if let Some(result) = &mut progress.result.rewind {
+        match &mut execution {
+            Err(error) if is_stopped => {
+                let since = result.failing_since.get_or_insert(Time(now));
+                error.retryable &= now.duration_since(since.0) <= OUTAGE_RETRY_TIME;
+            }
+            _ => result.failing_since = None,
+        }
+    }
+    execution
 }
 
 #[cfg(test)]

@@ -449,7 +449,7 @@ cases:
 - {about: recovery from an unknown source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Hope}}}}, refused: 'supported values: "Backup", "Survivor"'}
 - {about: a survivor with another source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Backup, survivor: etcd-main-1}}}}, refused: a survivor is chosen only with source Survivor}
 - {about: a minimum without a source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {minRevision: 1000}}}}, refused: minRevision needs a source}
-- {about: a rewind, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5}, consent: {etcdUID: u, clusterID: a, afterRevision: 5, lastRevision: 9}}}}}}
+- {about: a rewind, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5}, consent: {etcdUID: u, clusterID: a, afterRevision: 5, lastRevision: 9, authRevision: 1}}}}}}
 - {about: a rewind to nowhere, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {}}}}}, refused: say where to go back to}
 - {about: a rewind to two states, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5, snapshot: s}}}}}, refused: set only one of snapshot}
 - {about: compaction of snapshots, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandSnapshotCompaction: {}}}}}

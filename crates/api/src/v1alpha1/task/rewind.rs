@@ -1,5 +1,6 @@
 //! The settings and the result of a task that takes a running cluster back to an earlier state.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub struct RewindLoss {
     pub after_revision: i64,
     /// The last revision of the cluster.
     pub last_revision: i64,
+    /// The revision of its users and roles, which etcd counts separately.
+    pub auth_revision: i64,
 }
 
 /// What a rewind gives up, and what it has made.
@@ -64,4 +67,7 @@ pub struct RewindResult {
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
+    /// Since when the current step has failed without a break, while the members are stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Time>,
 }

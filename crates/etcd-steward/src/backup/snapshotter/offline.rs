@@ -195,6 +195,9 @@ impl OfflineSnapshots {
         marks: SnapshotMarks,
     ) -> Result<StoredSnapshot, BackupError> {
         let (context, settings) = (&self.context, &self.context.settings);
+        // A rewind that fails needs the older backups for its next attempt. Retention keeps them as long as the newer
+        // full snapshot doesn't state its number of keys.
+        let may_replace_older = !rewind::is_stopped(&self.member);
         let limit = scratch::limit(settings);
         let spooled = full::read(Arc::clone(&database), settings.compression, &settings.temp, limit).await?;
         let newest = chain.full.as_ref().map(|full| full.name.created_on);
@@ -204,7 +207,7 @@ impl OfflineSnapshots {
         let object = Upload {
             name: name.with_final(marks.is_final),
             metadata: SnapshotMetadata {
-                keys: spooled.summary.keys,
+                keys: spooled.summary.keys.filter(|_| may_replace_older),
                 fewer_keys_accepted: marks.accepts_fewer_keys,
                 database_sha256: Some(spooled.summary.sha256.to_string()),
                 last_event: last_event_in(&database).map_err(FullError::Database)?,

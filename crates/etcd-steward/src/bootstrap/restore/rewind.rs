@@ -20,7 +20,7 @@ use etcd_storage::{
 };
 use nix::sys::statvfs::statvfs;
 use service::error_chain;
-use snapstore::SnapshotStore;
+use snapstore::{SnapshotKind, SnapshotName, SnapshotStore};
 use steward_proto::v1::SourceCheck;
 use tokio::{runtime::Handle, task::spawn_blocking};
 use tokio_util::sync::CancellationToken;
@@ -124,12 +124,29 @@ async fn catalog_at(
     store: &Arc<SnapshotStore>,
     point: &RestorePoint,
 ) -> Result<Catalog, snapstore::Error> {
-    let mut catalog = Catalog::new(store.list().await?);
+    let mut listing = store.list().await?;
+    listing.snapshots.retain(|stored| !misleads(&stored.name, point));
+    let mut catalog = Catalog::new(listing);
     let running = context.status.read(|status| status.cluster_id.clone());
     catalog
         .keep_cluster_at(store, point, &context.cluster.uid, running.as_deref())
         .await?;
     Ok(catalog)
+}
+
+/// Whether a snapshot from after `point` would lead to a wrong plan.
+fn misleads(name: &SnapshotName, point: &RestorePoint) -> bool {
+    match (point, name.kind) {
+        // Deltas that retention has deleted would count as a gap, although a full snapshot may have their history.
+        (RestorePoint::Revision(revision), SnapshotKind::Delta) => name.start_revision > *revision,
+        // It has the same keys, but may have been taken because the users changed.
+        (RestorePoint::Snapshot(wanted), SnapshotKind::Full) => {
+            wanted.parse::<SnapshotName>().is_ok_and(|wanted| {
+                name.last_revision == wanted.last_revision && name.created_on > wanted.created_on
+            })
+        }
+        _ => false,
+    }
 }
 
 /// Why the plan may end before its time: only deltas say when a revision was written.
@@ -260,8 +277,8 @@ fn auth_change(
         ),
         (false, true) if !has_password => Err("authentication was on then: set spec.etcd.authSecretRef first"),
         _ => Ok((present != earlier).then_some(
-            "users, roles and passwords go back too: afterwards, the Secret in spec.etcd.authSecretRef needs the \
-             password of that time",
+            "users, roles and passwords go back too. If the password in spec.etcd.authSecretRef has changed since, put \
+             the old one back once the members have stopped",
         )),
     }
 }

@@ -104,11 +104,20 @@ pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Resu
         etcd_uid: etcd.uid().unwrap_or_default(),
         cluster_id: cluster.to_owned(),
         after_revision,
+        auth_revision: auth_revision(members),
         last_revision: members
             .iter()
             .map(|member| member.state.revision)
             .fold(0, i64::max),
     })
+}
+
+pub(super) fn auth_revision(members: &[Member]) -> i64 {
+    members
+        .iter()
+        .map(|member| member.state.auth_revision)
+        .fold(0, u64::max)
+        .cast_signed()
 }
 
 pub(super) fn describe_loss(loss: &RewindLoss, check: &SourceCheck) -> String {
@@ -137,6 +146,8 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
             "revision {}, and that state is at {}",
             consent.after_revision, loss.after_revision
         )
+    } else if consent.auth_revision != loss.auth_revision {
+        "other users, roles or passwords".to_owned()
     } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
         let message = format!(
             "the consent ends at revision {}, and clients have written up to {}: stop them and consent again, or set \

@@ -28,12 +28,14 @@ fn stopped(applied_index: Option<u64>) -> Member {
 
 #[test]
 fn consent_covers_what_was_shown_and_nothing_else() {
-    let shown = json!({"etcdUID": "u", "clusterID": "a", "afterRevision": 5, "lastRevision": 9});
+    let shown =
+        json!({"etcdUID": "u", "clusterID": "a", "afterRevision": 5, "lastRevision": 9, "authRevision": 1});
     for (field, now, discards, expected) in [
         ("lastRevision", json!(9), false, None),
         ("lastRevision", json!(10), false, Some("NewerDataFound")),
         ("lastRevision", json!(10), true, None),
         ("afterRevision", json!(4), true, Some("ConsentMismatch")),
+        ("authRevision", json!(2), true, Some("ConsentMismatch")),
         ("clusterID", json!("b"), true, Some("ConsentMismatch")),
         ("etcdUID", json!("v"), true, Some("ConsentMismatch")),
     ] {
@@ -104,21 +106,30 @@ fn a_database_is_saved_only_after_all_voters_have_stopped_cleanly() {
 }
 
 #[test]
-fn retries_end_early_only_while_clients_wait() {
+fn retries_end_early_only_after_unbroken_failures_while_clients_wait() {
     let mut progress = TaskProgress::default();
-    for (step, expected) in [
-        (REHEARSE, false),
-        (STOP, true),
-        (SAVE, true),
-        (RESTORE, true),
-        (JOIN, false),
+    result(&mut progress);
+    for (completed, minute, fails, gives_up) in [
+        (REHEARSE, 0, true, false),
+        (REHEARSE, 10, true, false),
+        (LOCK, 20, true, false),
+        (LOCK, 21, false, false),
+        (LOCK, 30, true, false),
+        (LOCK, 36, true, true),
+        (RESTORE, 40, true, false),
     ] {
-        progress.enter(step);
-        assert!(!is_outage_overdue(&progress, Timestamp::now()));
-        assert_eq!(
-            is_outage_overdue(&progress, Timestamp::now() + OUTAGE_RETRY_TIME * 2),
-            expected,
-            "{step}"
+        progress.enter(completed);
+        let waiting = progress.complete(String::new());
+        let execution = if fails {
+            Err(plan::not_stopped(&[]))
+        } else {
+            Ok(waiting)
+        };
+        let limited = limit_outage(
+            execution,
+            &mut progress,
+            Timestamp::from_second(minute * 60).unwrap(),
         );
+        assert_eq!(limited.is_err_and(|error| !error.retryable), gives_up, "{minute}");
     }
 }

@@ -105,3 +105,29 @@ fn data_comes_back_neither_open_nor_locked() {
         );
     }
 }
+
+#[test]
+fn later_snapshots_stay_out_of_the_plan() {
+    let delta = RestorePoint::Snapshot("Incr-00000009-00000014-110.gz".to_owned());
+    for (name, point, expected) in [
+        ("Incr-00000021-00000026-130.gz", &RestorePoint::Revision(20), true),
+        (
+            "Incr-00000021-00000026-130.gz",
+            &RestorePoint::Revision(21),
+            false,
+        ),
+        (
+            "Full-00000000-00000026-130.gz",
+            &RestorePoint::Revision(20),
+            false,
+        ),
+        ("Full-00000000-00000014-111.gz", &delta, true),
+        ("Full-00000000-00000008-100.gz", &delta, false),
+    ] {
+        assert_eq!(
+            misleads(&name.parse().unwrap(), point),
+            expected,
+            "{name} {point:?}"
+        );
+    }
+}
