@@ -556,12 +556,75 @@ spec:
                     - fieldPath: .minRevision
                       message: "minRevision needs a source: set source to Backup or Survivor"
                       rule: "!has(self.minRevision) || has(self.source)"
+                  rewind:
+                    description: Takes a running cluster back to a state in its backups.
+                    properties:
+                      consent:
+                        description: >-
+                          A copy of `status.result.rewind.loss` of an earlier task. This task fails
+                          rather than give up anything else.
+                        properties:
+                          afterRevision:
+                            description: The last revision that is kept.
+                            format: int64
+                            type: integer
+                          clusterID:
+                            description: ID of the cluster that is replaced, in hexadecimal.
+                            maxLength: 16
+                            type: string
+                          etcdUID:
+                            description: UID of the Etcd.
+                            maxLength: 64
+                            type: string
+                          lastRevision:
+                            description: The last revision of the cluster.
+                            format: int64
+                            type: integer
+                        required:
+                        - afterRevision
+                        - clusterID
+                        - etcdUID
+                        - lastRevision
+                        type: object
+                      discardLaterWrites:
+                        description: "Extends the consent to what clients write after its `lastRevision`, until the members stop. Default: false."
+                        type: boolean
+                      to:
+                        description: The state to go back to. A time counts in whole seconds.
+                        properties:
+                          revision:
+                            description: The state after this revision.
+                            format: int64
+                            minimum: 1.0
+                            type: integer
+                          snapshot:
+                            description: >-
+                              The state at the end of the full or delta snapshot of this name, as
+                              `etcd-steward list` shows it.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          time:
+                            description: The state at this time, like `2026-05-01T08:00:00Z`.
+                            format: date-time
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set only one of snapshot, revision and time
+                          rule: "[has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size() < 2"
+                    required:
+                    - to
+                    type: object
+                    x-kubernetes-validations:
+                    - fieldPath: .to
+                      message: "say where to go back to: set snapshot, revision or time"
+                      rule: has(self.to.snapshot) || has(self.to.revision) || has(self.to.time)
                 type: object
                 x-kubernetes-validations:
                 - message: >-
                     set exactly one of onDemandSnapshot, onDemandMaintenance, quorumLossRecovery,
-                    etcdCopyBackups and onDemandSnapshotCompaction
-                  rule: "[has(self.onDemandSnapshot), has(self.onDemandMaintenance), has(self.quorumLossRecovery), has(self.etcdCopyBackups), has(self.onDemandSnapshotCompaction)].exists_one(set, set)"
+                    etcdCopyBackups, onDemandSnapshotCompaction and rewind
+                  rule: "[has(self.onDemandSnapshot), has(self.onDemandMaintenance), has(self.quorumLossRecovery), has(self.etcdCopyBackups), has(self.onDemandSnapshotCompaction), has(self.rewind)].exists_one(set, set)"
               etcdName:
                 description: Name of the Etcd, in the same namespace. Only `etcdCopyBackups` does without.
                 maxLength: 253
@@ -572,7 +635,7 @@ spec:
                 minimum: 1.0
                 type: integer
               timeoutSeconds:
-                description: "Longest time from the start of the task to its end, in seconds. Default: an hour for maintenance, three for a recovery or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields."
+                description: "Longest time from the start of the task to its end, in seconds. Default: an hour for maintenance, three for a recovery, a rewind or a snapshot compaction, a day for a copy. Snapshots have their defaults in their own fields."
                 format: int32
                 minimum: 1.0
                 type: integer
@@ -874,12 +937,26 @@ spec:
                         description: The number of keys that were read from the recovered cluster.
                         format: int64
                         type: integer
-                      knownRevision:
+                      knownRevisions:
                         description: >-
-                          The highest revision that was known when the source was chosen. The task fails
-                          rather than give up a later one.
-                        format: int64
-                        type: integer
+                          What each source had when one was chosen. The task fails rather than give up
+                          later revisions.
+                        items:
+                          description: How far a source of a recovery was known to reach.
+                          properties:
+                            member:
+                              description: The member that has the database. Unset for the backups.
+                              maxLength: 253
+                              type: string
+                            revision:
+                              description: Its last revision.
+                              format: int64
+                              type: integer
+                          required:
+                          - revision
+                          type: object
+                        maxItems: 32
+                        type: array
                       options:
                         description: Every source of data, and every member that may be one but doesn't say so.
                         items:
@@ -916,6 +993,56 @@ spec:
                         description: The last revision of the data that was recovered.
                         format: int64
                         type: integer
+                    type: object
+                  rewind:
+                    description: What going back loses, and how to undo it.
+                    properties:
+                      clusterID:
+                        description: ID of the new cluster, in hexadecimal.
+                        maxLength: 16
+                        type: string
+                      keys:
+                        description: The number of keys in the earlier state.
+                        format: int64
+                        type: integer
+                      loss:
+                        description: What would be given up, or was.
+                        properties:
+                          afterRevision:
+                            description: The last revision that is kept.
+                            format: int64
+                            type: integer
+                          clusterID:
+                            description: ID of the cluster that is replaced, in hexadecimal.
+                            maxLength: 16
+                            type: string
+                          etcdUID:
+                            description: UID of the Etcd.
+                            maxLength: 64
+                            type: string
+                          lastRevision:
+                            description: The last revision of the cluster.
+                            format: int64
+                            type: integer
+                        required:
+                        - afterRevision
+                        - clusterID
+                        - etcdUID
+                        - lastRevision
+                        type: object
+                      undoSnapshot:
+                        description: >-
+                          The full snapshot with every write that the cluster had acknowledged. A rewind
+                          to it undoes this one.
+                        maxLength: 253
+                        type: string
+                      warnings:
+                        description: What else changes besides the keys, such as users or leases.
+                        items:
+                          maxLength: 1024
+                          type: string
+                        maxItems: 16
+                        type: array
                     type: object
                 type: object
               startedAt:
@@ -973,6 +1100,7 @@ spec:
                 - QuorumLossRecovery
                 - EtcdCopyBackups
                 - OnDemandSnapshotCompaction
+                - Rewind
                 type: string
             type: object
         required:

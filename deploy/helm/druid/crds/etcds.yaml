@@ -314,7 +314,7 @@ spec:
                     - Keep
                     type: string
                   scratchVolume:
-                    description: "A volume for the temporary files of each member and each Job. Default: an `emptyDir`, which counts as the pod's ephemeral storage."
+                    description: "A volume for the temporary files of each member and each compaction Job. Default: an `emptyDir`, which counts as the pod's ephemeral storage."
                     properties:
                       storageCapacity:
                         anyOf:
@@ -619,6 +619,9 @@ spec:
                         minimum: 1.0
                         type: integer
                     type: object
+                  startEmptyIfDataLost:
+                    description: "Lets an only member start as an empty cluster if its data is gone and there is no backup. Default: false, it waits for a person."
+                    type: boolean
                   store:
                     description: Where backups are kept. Unset turns backups off.
                     properties:
@@ -906,6 +909,18 @@ spec:
                     oldSelf.secondary.store.prefix) || has(oldSelf.store.endpointOverride) !=
                     has(oldSelf.secondary.store.endpointOverride) || (has(oldSelf.store.endpointOverride) &&
                     oldSelf.store.endpointOverride != oldSelf.secondary.store.endpointOverride))
+                - fieldPath: .startEmptyIfDataLost
+                  message: "can't be combined with secondary, which may still have backups: remove one of them"
+                  optionalOldSelf: true
+                  rule: >-
+                    oldSelf.hasValue() || (!has(self.secondary) || !has(self.startEmptyIfDataLost)
+                    || !self.startEmptyIfDataLost)
+                - fieldPath: .startEmptyIfDataLost
+                  message: "can't be combined with secondary, which may still have backups: remove one of them"
+                  rule: >-
+                    (!has(self.secondary) || !has(self.startEmptyIfDataLost) ||
+                    !self.startEmptyIfDataLost) || !(!has(oldSelf.secondary) || !has(oldSelf.startEmptyIfDataLost) ||
+                    !oldSelf.startEmptyIfDataLost)
                 - fieldPath: .signing.secretRef
                   message: name a Secret with at least one key, or set policy to Ignore
                   optionalOldSelf: true
@@ -1811,6 +1826,223 @@ spec:
                 x-kubernetes-validations:
                 - message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
                   rule: self <= 0 || (self < 10 && self % 2 == 1)
+              restoreFrom:
+                description: >-
+                  The backups that a new Etcd begins with. No member serves until they are
+                  restored. Not used if the Etcd has data or backups of its own. Can be corrected until
+                  the cluster has formed, and removed at any time.
+                properties:
+                  point:
+                    description: "The state to restore. Default: the newest."
+                    properties:
+                      revision:
+                        description: The state after this revision.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                      snapshot:
+                        description: >-
+                          The state at the end of the full or delta snapshot of this name, as
+                          `etcd-steward list` shows it.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      time:
+                        description: The state at this time, like `2026-05-01T08:00:00Z`.
+                        format: date-time
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set only one of snapshot, revision and time
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || ([has(self.snapshot), has(self.revision),
+                        has(self.time)].filter(is, is).size() < 2)
+                    - message: set only one of snapshot, revision and time
+                      rule: >-
+                        ([has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size()
+                        < 2) || !([has(oldSelf.snapshot), has(oldSelf.revision),
+                        has(oldSelf.time)].filter(is, is).size() < 2)
+                  signing:
+                    description: "The keys that these backups are signed with. Default: `spec.backup.signing`."
+                    properties:
+                      policy:
+                        description: "Which signatures are required before a snapshot is restored, compacted or copied. `Required`: every snapshot must be signed with one of the keys. `IfPresent`: unsigned snapshots are used too. `Ignore`: signatures aren't checked. Default: `Required`."
+                        enum:
+                        - Required
+                        - IfPresent
+                        - Ignore
+                        type: string
+                      secretRef:
+                        description: "Secret with the keys, each of at least 32 bytes. An entry's name is the key's ID. The last one by name signs, all of them are accepted: to change the key, add an entry whose name sorts after the others."
+                        properties:
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            type: string
+                            x-kubernetes-validations:
+                            - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                              rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
+                          namespace:
+                            description: "Ignored: the Secret is looked up in the namespace of the object that refers to it."
+                            maxLength: 253
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set the name of the Secret
+                          optionalOldSelf: true
+                          rule: oldSelf.hasValue() || (has(self.name) && self.name != '')
+                        - message: set the name of the Secret
+                          rule: >-
+                            (has(self.name) && self.name != '') || !(has(oldSelf.name) && oldSelf.name !=
+                            '')
+                    type: object
+                  store:
+                    description: Where the backups are. The restore only reads there.
+                    properties:
+                      container:
+                        description: >-
+                          Name of the bucket or container; for provider `Local` a directory below the
+                          host path, by default `default.bkp`.
+                        maxLength: 63
+                        type: string
+                        x-kubernetes-validations:
+                        - message: >-
+                            must be 3 to 63 letters, digits, dots, dashes or underscores, and start and end
+                            with a letter or digit
+                          rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
+                      endpointOverride:
+                        description: >-
+                          URL of the store's API in place of the provider's own, for example of an
+                          S3-compatible server.
+                        maxLength: 2048
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be a URL, like https://s3.example.org:9000
+                          rule: >-
+                            isURL(self) && url(self).getScheme() in ['http', 'https'] &&
+                            url(self).getHost() != ''
+                      immutability:
+                        description: >-
+                          Set this if objects in the container can't be changed or deleted for some time
+                          after their upload.
+                        properties:
+                          retentionType:
+                            description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                            enum:
+                            - bucket
+                            type: string
+                        required:
+                        - retentionType
+                        type: object
+                      prefix:
+                        description: >-
+                          Path in the container below which all snapshots are stored. Two clusters must
+                          not have the same one. Slashes at its start and end are ignored.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must not have . or .. as a part of the path
+                          rule: "!self.matches('(^|/)[.][.]?(/|$)')"
+                      provider:
+                        description: "Kind of the store: `S3` (or `aws`, `stackit`), `ABS` (`azure`), `GCS` (`gcp`), `Swift` (`openstack`), `OSS` (`alicloud`), `ECS` (`dell`), `OCS` (`openshift`) or `Local`; lower case is accepted too. Backups are off while it is unset or empty."
+                        maxLength: 32
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "unknown provider: use S3, ABS, GCS, Swift, OSS, ECS, OCS or Local"
+                          rule: >-
+                            self in ['', 'S3', 's3', 'aws', 'stackit', 'ABS', 'abs', 'azure', 'GCS', 'gcs',
+                            'gcp', 'Swift', 'swift', 'openstack', 'OSS', 'oss', 'alicloud', 'ECS', 'ecs',
+                            'dell', 'OCS', 'ocs', 'openshift', 'Local', 'local']
+                      secretRef:
+                        description: >-
+                          Secret with the store's credentials. Without one the pod's own identity is used
+                          (workload identity); provider `ECS` needs one.
+                        properties:
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            type: string
+                            x-kubernetes-validations:
+                            - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                              rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
+                          namespace:
+                            description: "Ignored: the Secret is looked up in the namespace of the object that refers to it."
+                            maxLength: 253
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set the name of the Secret
+                          optionalOldSelf: true
+                          rule: oldSelf.hasValue() || (has(self.name) && self.name != '')
+                        - message: set the name of the Secret
+                          rule: >-
+                            (has(self.name) && self.name != '') || !(has(oldSelf.name) && oldSelf.name !=
+                            '')
+                    type: object
+                    x-kubernetes-validations:
+                    - fieldPath: .prefix
+                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
+                        (has(self.prefix) && self.prefix != ''))
+                    - fieldPath: .prefix
+                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      rule: >-
+                        (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
+                        != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
+                        (has(oldSelf.prefix) && oldSelf.prefix != ''))
+                    - fieldPath: .container
+                      message: set the name of the bucket or container
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (!has(self.provider) || self.provider in ['', 'Local',
+                        'local'] || has(self.container))
+                    - fieldPath: .container
+                      message: set the name of the bucket or container
+                      rule: >-
+                        (!has(self.provider) || self.provider in ['', 'Local', 'local'] ||
+                        has(self.container)) || !(!has(oldSelf.provider) || oldSelf.provider in ['', 'Local',
+                        'local'] || has(oldSelf.container))
+                    - fieldPath: .secretRef
+                      message: provider ECS needs a Secret with endpoint, accessKeyID and secretAccessKey
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (!has(self.provider) || !(self.provider in ['ECS', 'ecs',
+                        'dell']) || has(self.secretRef))
+                    - fieldPath: .secretRef
+                      message: provider ECS needs a Secret with endpoint, accessKeyID and secretAccessKey
+                      rule: >-
+                        (!has(self.provider) || !(self.provider in ['ECS', 'ecs', 'dell']) ||
+                        has(self.secretRef)) || !(!has(oldSelf.provider) || !(oldSelf.provider in ['ECS', 'ecs',
+                        'dell']) || has(oldSelf.secretRef))
+                    - fieldPath: .immutability
+                      message: "providers Local and Swift can't protect objects from deletion: remove immutability"
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || (!has(self.immutability) || !has(self.provider) ||
+                        !(self.provider in ['Local', 'local', 'Swift', 'swift', 'openstack']))
+                    - fieldPath: .immutability
+                      message: "providers Local and Swift can't protect objects from deletion: remove immutability"
+                      rule: >-
+                        (!has(self.immutability) || !has(self.provider) || !(self.provider in ['Local',
+                        'local', 'Swift', 'swift', 'openstack'])) || !(!has(oldSelf.immutability) ||
+                        !has(oldSelf.provider) || !(oldSelf.provider in ['Local', 'local', 'Swift', 'swift',
+                        'openstack']))
+                required:
+                - store
+                type: object
+                x-kubernetes-validations:
+                - fieldPath: .store.provider
+                  message: set the provider of the store that has the backups
+                  optionalOldSelf: true
+                  rule: oldSelf.hasValue() || (has(self.store.provider) && self.store.provider != '')
+                - fieldPath: .store.provider
+                  message: set the provider of the store that has the backups
+                  rule: >-
+                    (has(self.store.provider) && self.store.provider != '') ||
+                    !(has(oldSelf.store.provider) && oldSelf.store.provider != '')
               runAsRoot:
                 description: "Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns."
                 type: boolean
@@ -2457,11 +2689,22 @@ spec:
                 oldSelf.etcd.additionalAdvertisePeerURLs.all(m, !m.memberName.matches('-[0-9]{1,3}$')
                 || int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1)) <
                 oldSelf.replicas))
+            - fieldPath: .restoreFrom
+              message: "members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.restoreFrom) ||
+                !has(self.etcd.bootstrapWithExistingCluster))
+            - fieldPath: .restoreFrom
+              message: "members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster"
+              rule: >-
+                (!has(self.restoreFrom) || !has(self.etcd.bootstrapWithExistingCluster)) ||
+                !(!has(oldSelf.restoreFrom) || !has(oldSelf.etcd.bootstrapWithExistingCluster))
             - fieldPath: .etcd.bootstrapWithExistingCluster
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `bootstrapWithExistingCluster`), opstask-controller (`recovery`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               bootstrapWithExistingCluster:
                 description: The result of joining an existing cluster.
@@ -2586,6 +2829,10 @@ spec:
                     description: The result or the error of the task.
                     maxLength: 4096
                     type: string
+                  missed:
+                    description: Which scheduled time after `lastScheduleTime` has got no task, and why.
+                    maxLength: 1024
+                    type: string
                   reason:
                     description: "Why the task was created: `Scheduled` or `ThresholdReached`."
                     maxLength: 128
@@ -2616,6 +2863,26 @@ spec:
                     maxLength: 253
                     type: string
                 type: object
+              knownRevisions:
+                description: >-
+                  What the last `quorumLossRecovery` without a source has found. The next
+                  recovery gives up no later revisions.
+                items:
+                  description: How far a source of a recovery was known to reach.
+                  properties:
+                    member:
+                      description: The member that has the database. Unset for the backups.
+                      maxLength: 253
+                      type: string
+                    revision:
+                      description: Its last revision.
+                      format: int64
+                      type: integer
+                  required:
+                  - revision
+                  type: object
+                maxItems: 32
+                type: array
               labelSelector:
                 description: "Deprecated and not written: see `selector`."
                 properties:
@@ -2778,6 +3045,13 @@ spec:
               peerUrlTLSEnabled:
                 description: Whether all members serve their peers with TLS.
                 type: boolean
+              protectedSecrets:
+                description: The Secrets that have Druid's finalizer because this Etcd names them.
+                items:
+                  maxLength: 253
+                  type: string
+                maxItems: 32
+                type: array
               ready:
                 description: Whether all wanted pods are ready and up to date.
                 type: boolean
@@ -2824,9 +3098,10 @@ spec:
                     format: int64
                     type: integer
                   phase:
-                    description: "`Stopping`, `Restoring` or `Joining`."
+                    description: "`Stopping`, `Resuming`, `Restoring` or `Joining`."
                     enum:
                     - Stopping
+                    - Resuming
                     - Restoring
                     - Joining
                     type: string
@@ -2834,6 +3109,37 @@ spec:
                     description: The one among them that makes the new cluster.
                     maxLength: 253
                     type: string
+                  rewindTo:
+                    description: "For a rewind: the state to restore, which is at `minRevision`. The members stop even if they serve."
+                    properties:
+                      revision:
+                        description: The state after this revision.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                      snapshot:
+                        description: >-
+                          The state at the end of the full or delta snapshot of this name, as
+                          `etcd-steward list` shows it.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      time:
+                        description: The state at this time, like `2026-05-01T08:00:00Z`.
+                        format: date-time
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set only one of snapshot, revision and time
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() || ([has(self.snapshot), has(self.revision),
+                        has(self.time)].filter(is, is).size() < 2)
+                    - message: set only one of snapshot, revision and time
+                      rule: >-
+                        ([has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size()
+                        < 2) || !([has(oldSelf.snapshot), has(oldSelf.revision),
+                        has(oldSelf.time)].filter(is, is).size() < 2)
                   source:
                     description: "Where it gets the data from: `Backup`, or its own volume as a `Survivor`."
                     enum:
@@ -2933,6 +3239,9 @@ spec:
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster.members
           message: "members of the existing cluster must not be named like members of this Etcd: give this Etcd another name or a memberNamePrefix"
           rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.bootstrapWithExistingCluster) || !self.spec.etcd.bootstrapWithExistingCluster.members.exists(m, m.name.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || !oldSelf.spec.etcd.bootstrapWithExistingCluster.members.exists(m, m.name.startsWith(prefix))))"
+        - fieldPath: .spec.restoreFrom
+          message: "can't be added later, or changed once the cluster has formed: create a new Etcd from these backups, or remove the field"
+          rule: "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) || !has(oldSelf.status.clusterID) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster
           message: "can't be changed while members join the existing cluster: wait for condition BootstrappedWithExistingCluster to be True, or remove the field"
           rule: "!has(self.status) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
