@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
     names,
-    takeover::{SIDECAR, has_sidecar},
+    takeover::{SIDECAR, has_sidecar, is_pod_of_etcd_druid},
     v1alpha1::{Etcd, EtcdMember, LastError, LastOperationState},
 };
 use jiff::Timestamp;
@@ -58,6 +58,20 @@ pub struct ObservedMember {
 }
 
 impl ObservedMember {
+    pub(crate) fn is_of_etcd_druid(&self) -> bool {
+        self.pod.as_deref().is_some_and(is_pod_of_etcd_druid)
+    }
+
+    /// Replaces the member's record by what its Lease and those of the snapshots say.
+    pub(crate) fn report_from_leases(&mut self, full: Option<&Lease>, delta: Option<&Lease>) {
+        self.etcd_member = Some(etcd_druid::record_of(
+            &self.name,
+            self.lease.as_deref(),
+            full,
+            delta,
+        ));
+    }
+
     /// Whether a condition of the pod is true; `None` without the pod or the condition.
     pub(crate) fn pod_condition(&self, type_: &str) -> Option<bool> {
         let mut conditions = self.pod.as_ref()?.status.as_ref()?.conditions.iter().flatten();
@@ -117,10 +131,10 @@ impl Caches {
             }
         });
         let mut members: Vec<_> = members.collect();
-        for member in members.iter_mut().filter(|member| etcd_druid::runs(member)) {
+        for member in members.iter_mut().filter(|member| member.is_of_etcd_druid()) {
             let full = cached(&self.leases, &namespace, &names::full_snapshot_lease(&name));
             let delta = cached(&self.leases, &namespace, &names::delta_snapshot_lease(&name));
-            etcd_druid::report_from_leases(member, full.as_deref(), delta.as_deref());
+            member.report_from_leases(full.as_deref(), delta.as_deref());
         }
         ObservedCluster {
             members,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::{
     conditions::{member::READY, member_summary::LEASE_SUCCEEDED},
     labels::annotation,
-    takeover::{images_as_specified, is_pod_of_etcd_druid},
+    takeover::images_as_specified,
     v1alpha1::{
         Condition, ConditionStatus, EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdSpec, MemberRole,
         MemberSnapshots, SnapshotInfo,
@@ -14,17 +14,18 @@ use api::{
 use k8s_openapi::{api::coordination::v1::Lease, apimachinery::pkg::apis::meta::v1::Time};
 use kube::{ResourceExt as _, core::DeserializeGuard};
 
-use crate::{cluster::ObservedMember, heartbeats::renew_time};
+use crate::heartbeats::renew_time;
 
-pub(crate) fn runs(member: &ObservedMember) -> bool {
-    member.pod.as_deref().is_some_and(is_pod_of_etcd_druid)
-}
-
-/// Replaces the member's record by what etcd-backup-restore writes to Leases: the member's own, and those of the `full`
+/// A member's record, made of what etcd-backup-restore writes to Leases: the member's own, and those of the `full`
 /// and `delta` snapshots. During a takeover the EtcdMember exists too, but is empty or outdated.
-pub(crate) fn report_from_leases(member: &mut ObservedMember, full: Option<&Lease>, delta: Option<&Lease>) {
-    let status = member.lease.as_deref().and_then(status_of);
-    let mut record = EtcdMember::new(&member.name, EtcdMemberSpec {});
+pub(crate) fn record_of(
+    member: &str,
+    own: Option<&Lease>,
+    full: Option<&Lease>,
+    delta: Option<&Lease>,
+) -> Arc<DeserializeGuard<EtcdMember>> {
+    let status = own.and_then(status_of);
+    let mut record = EtcdMember::new(member, EtcdMemberSpec {});
     record.status = status.map(|status| EtcdMemberStatus {
         snapshots: MemberSnapshots {
             last_full: full.and_then(snapshot),
@@ -39,7 +40,7 @@ pub(crate) fn report_from_leases(member: &mut ObservedMember, full: Option<&Leas
         },
         ..status
     });
-    member.etcd_member = Some(Arc::new(DeserializeGuard(Ok(record))));
+    Arc::new(DeserializeGuard(Ok(record)))
 }
 
 /// The holder is `<member>:<cluster>:<role>`, and before etcd-backup-restore 0.40 `<member>:<role>`.

@@ -6,10 +6,7 @@ use api::{
     v1alpha1::{Condition, ConditionStatus},
 };
 
-use crate::{
-    etcd_druid,
-    member::{AssessedMember, backup_owner},
-};
+use crate::member::{AssessedMember, backup_owner};
 
 /// The conditions that the backup owner reports about the whole cluster, with its name in the message. `BackupReady`
 /// isn't among them: `backup` assesses it.
@@ -38,7 +35,7 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
     let reported = || {
         members
             .iter()
-            .filter(|member| !etcd_druid::runs(member.observed))
+            .filter(|member| !member.observed.is_of_etcd_druid())
             .filter_map(|member| Some((member.name(), member.reported?)))
     };
     reported().next()?;

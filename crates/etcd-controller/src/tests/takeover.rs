@@ -17,6 +17,7 @@ fn cluster(wrapper: &str, replicas: u32) -> Arc<Server> {
         json!([{"name": "etcd", "image": wrapper}, {"name": "backup-restore", "image": "renamed"}]);
     set["spec"] = json!({
         "replicas": replicas, "selector": {"matchLabels": labels::of_etcd("main")},
+        "volumeClaimTemplates": [{"spec": {"resources": {"requests": {"storage": "16Gi"}}}}],
         "template": {"spec": {"containers": containers, "securityContext": {"runAsUser": 65532}}},
     });
     set["status"] = json!({"replicas": replicas, "readyReplicas": replicas, "updatedReplicas": replicas});

@@ -1,7 +1,6 @@
 //! Clusters with pods of etcd-druid.
 
 use super::*;
-use crate::etcd_druid::{report_from_leases, runs};
 
 #[test]
 fn members_and_backups_of_etcd_druid_are_judged_by_their_leases() {
@@ -19,12 +18,8 @@ fn members_and_backups_of_etcd_druid_are_judged_by_their_leases() {
             .clone()
             .set(0, "/lease/spec/holderIdentity", json!(holder))
             .observed();
-        assert!(runs(&observed.members[0]));
-        report_from_leases(
-            &mut observed.members[0],
-            Some(&lease(1700)),
-            Some(&lease(delta_age)),
-        );
+        assert!(observed.members[0].is_of_etcd_druid());
+        observed.members[0].report_from_leases(Some(&lease(1700)), Some(&lease(delta_age)));
         let status = Report::new(&observed, &EtcdStatus::default(), THRESHOLDS, now()).status;
         assert_condition(&status, "Ready", ("True", "Quorate"));
         assert_eq!(leader(&status), Some("main-0"));
