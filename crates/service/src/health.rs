@@ -67,15 +67,10 @@ impl Readiness {
     /// Waits until the conditions are met for which `matters` returns true.
     pub async fn ready_for(&self, matters: impl Fn(&str) -> bool) {
         let mut pending = self.pending.subscribe();
+        // Fails only when the sender is dropped, and `self` holds it.
         let _ = pending
             .wait_for(|all| !all.iter().any(|condition| matters(condition)))
             .await;
-    }
-
-    /// Waits until all conditions are met.
-    pub async fn ready(&self) {
-        // Fails only when the sender is dropped, and `self` holds it.
-        let _ = self.pending.subscribe().wait_for(BTreeSet::is_empty).await;
     }
 }
 

@@ -115,7 +115,7 @@ pub struct EtcdStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation: Option<AutomaticDefragmentation>,
     /// The Secrets that have Druid's finalizer because this Etcd names them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub protected_secrets: Vec<String>,
     /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
