@@ -77,7 +77,7 @@ async fn children_and_secrets_are_protected() -> Result<()> {
 
 async fn use_secret(ns: &TestNamespace, name: &str, secret: &str) -> Result<()> {
     let store = json!({"provider": "S3", "container": "bkp", "prefix": name, "secretRef": {"name": secret}});
-    ns.apply::<Etcd>(&etcd(name, 1, &json!({"store": store}))).await?;
+    ns.apply::<Etcd>(&etcd(name, 3, &json!({"store": store}))).await?;
     let holds = |etcd: &Etcd| {
         observed(etcd)
             && etcd
@@ -188,6 +188,6 @@ async fn exemptions_pass(plane: &ControlPlane) -> Result<()> {
 async fn roles_are_aggregated(plane: &ControlPlane) -> Result<()> {
     plane.kubectl("-n team --as=viewer get druid").await?;
     refused(plane, "viewer", "delete etcd t1", "cannot delete").await?;
-    attempt(plane, "editor", "scale etcd t1 --replicas=3").await?;
+    attempt(plane, "editor", "scale etcd t1 --replicas=5").await?;
     refused(plane, "editor", "delete etcdmember t1-0", "cannot delete").await
 }
