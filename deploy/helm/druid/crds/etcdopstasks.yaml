@@ -568,6 +568,10 @@ spec:
                             description: The last revision that is kept.
                             format: int64
                             type: integer
+                          authRevision:
+                            description: The revision of its users and roles, which etcd counts separately.
+                            format: int64
+                            type: integer
                           clusterID:
                             description: ID of the cluster that is replaced, in hexadecimal.
                             maxLength: 16
@@ -582,6 +586,7 @@ spec:
                             type: integer
                         required:
                         - afterRevision
+                        - authRevision
                         - clusterID
                         - etcdUID
                         - lastRevision
@@ -1001,6 +1006,12 @@ spec:
                         description: ID of the new cluster, in hexadecimal.
                         maxLength: 16
                         type: string
+                      failingSince:
+                        description: >-
+                          Since when the current step has failed without a break, while the members are
+                          stopped.
+                        format: date-time
+                        type: string
                       keys:
                         description: The number of keys in the earlier state.
                         format: int64
@@ -1010,6 +1021,10 @@ spec:
                         properties:
                           afterRevision:
                             description: The last revision that is kept.
+                            format: int64
+                            type: integer
+                          authRevision:
+                            description: The revision of its users and roles, which etcd counts separately.
                             format: int64
                             type: integer
                           clusterID:
@@ -1026,6 +1041,7 @@ spec:
                             type: integer
                         required:
                         - afterRevision
+                        - authRevision
                         - clusterID
                         - etcdUID
                         - lastRevision

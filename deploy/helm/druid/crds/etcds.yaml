@@ -1898,7 +1898,9 @@ spec:
                             '')
                     type: object
                   store:
-                    description: Where the backups are. The restore only reads there.
+                    description: >-
+                      Where the backups are. It is only read, so `spec.backup.store` must be another
+                      place.
                     properties:
                       container:
                         description: >-
@@ -3244,7 +3246,7 @@ spec:
           rule: "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) || !has(oldSelf.status.clusterID) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster
           message: "can't be changed while members join the existing cluster: wait for condition BootstrappedWithExistingCluster to be True, or remove the field"
-          rule: "!has(self.status) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
+          rule: "!has(self.status) || !has(self.status.clusterID) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
         - fieldPath: .spec.etcd.clientPort
           message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set replicas back"
           rule: "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) || oldSelf.status.replicas == 0)) || (has(self.spec.etcd.clientPort) ? self.spec.etcd.clientPort : 2379) == (has(oldSelf.spec.etcd.clientPort) ? oldSelf.spec.etcd.clientPort : 2379)"
