@@ -139,7 +139,8 @@ where
 {
     let kind = K::kind(&()).into_owned();
     let (cache, mut write) = S::with_writer();
-    if apis.iter().any(|api| api.namespace().is_some()) {
+    let is_by_namespace = apis.iter().any(|api| api.namespace().is_some());
+    if is_by_namespace {
         // No listing will replace the whole storage, and a controller doesn't start before one has.
         write(&watcher::Event::InitDone);
     }
@@ -163,7 +164,9 @@ where
             Ok(event) => event,
             Err(error) => {
                 warn!(kind, %error, "watch failed, retrying");
-                return stream::iter([Err(error)]).left_stream();
+                // After an error, a controller pauses all of its watches. A namespace whose Roles are gone would stop it.
+                let is_local = is_by_namespace && is_forbidden(&error);
+                return stream::iter((!is_local).then_some(Err(error))).left_stream();
             }
         };
         if let watcher::Event::Apply(object) | watcher::Event::InitApply(object) = &event {
@@ -202,6 +205,16 @@ fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
         if let Some(class) = class {
             object.labels_mut().insert(labels::CLASS.to_owned(), class);
         }
+    }
+}
+
+fn is_forbidden(error: &watcher::Error) -> bool {
+    match error {
+        watcher::Error::InitialListFailed(kube::Error::Api(status))
+        | watcher::Error::WatchStartFailed(kube::Error::Api(status))
+        | watcher::Error::WatchFailed(kube::Error::Api(status))
+        | watcher::Error::WatchError(status) => status.code == 403,
+        _ => false,
     }
 }
 
