@@ -1,16 +1,35 @@
 //! Recoveries from the loss of the quorum.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::{EtcdMember, TaskState::Failed, find_condition};
+use api::v1alpha1::{EtcdMember, RecoveryOption, TaskState::Failed, find_condition};
 use e2e::{
     TestNamespace,
-    namespace::run,
+    namespace::{WAIT_TIMEOUT, run},
     quorum_loss::{QuorumLoss, recovery},
     store::Store,
     task_flows::recovery::{recover_from_backups, wait_for_member},
 };
 use serde_json::json;
 use testkit::machine::execute;
+use tokio::time::{Instant, sleep};
+
+/// Runs and deletes tasks without a source until none lists a silent member: DNS caches hide new pods for a while.
+async fn options_once_all_answer(ns: &TestNamespace) -> anyhow::Result<Vec<RecoveryOption>> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let result = ns.run_task("look", &json!({"quorumLossRecovery": {}})).await?;
+        ns.delete_task("look").await?;
+        let options = result.quorum_loss_recovery.context("a result")?.options;
+        let mut messages = options.iter().filter_map(|option| option.message.as_deref());
+        if !messages.any(|message| message.contains("doesn't answer")) {
+            return Ok(options);
+        }
+        ensure!(Instant::now() < deadline, "members stay silent: {options:?}");
+        sleep(Duration::from_secs(5)).await;
+    }
+}
 
 /// A task without a source lists both, and one that wants more than its source has fails. Neither stops the survivor.
 async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) -> anyhow::Result<()> {
@@ -27,8 +46,7 @@ async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) 
         ))
     };
     let before = last_start().await?;
-    let result = ns.run_task("look", &json!({"quorumLossRecovery": {}})).await?;
-    let options = result.quorum_loss_recovery.context("a result")?.options;
+    let options = options_once_all_answer(ns).await?;
     let found: Vec<_> = options
         .iter()
         .map(|option| (option.member.as_ref(), option.revision))
@@ -45,7 +63,6 @@ async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) 
         options.iter().all(|option| option.timestamp.is_some()),
         "{options:?}"
     );
-    ns.delete_task("look").await?;
     ns.start_task(
         "demanding",
         &json!({"quorumLossRecovery": {"source": "Backup", "minRevision": loss.last_revision}}),
