@@ -190,13 +190,15 @@ fn member_hash(member: &Guarded<EtcdMember>) -> Option<u64> {
 /// The end of a task triggers a reconcile of the one that can start next, and a recovery triggers those that it ends.
 fn trigger_others(tasks: &TaskCache, trigger: &Trigger, task: &Guarded<EtcdOpsTask>) {
     let Ok(task) = &task.0 else { return };
-    let in_queue = || tasks.queue_of(task);
     if lifecycle::ended_at(task).is_some() {
-        if let Some(next) = queue::next(in_queue().iter().map(Arc::as_ref)) {
+        if let Some(next) = queue::next(tasks.queue_of(task).iter().map(Arc::as_ref)) {
             trigger.reconcile(task_ref(next));
         }
-    } else if queue::is_recovery(task) {
-        for other in in_queue()
+    } else if queue::is_recovery(task)
+        && let Some(etcd) = &task.spec.etcd_name
+    {
+        for other in tasks
+            .of_etcd(&task.namespace().unwrap_or_default(), etcd)
             .iter()
             .filter(|other| lifecycle::is_running(other) && !queue::is_recovery(other))
         {
@@ -211,7 +213,7 @@ fn running_tasks(tasks: &TaskCache, member: &Guarded<EtcdMember>) -> Vec<TaskRef
     else {
         return Vec::new();
     };
-    let mut running = tasks.queue(namespace, etcd);
+    let mut running = tasks.of_etcd(namespace, etcd);
     running.retain(|task| lifecycle::is_running(task));
     running.iter().map(|task| task_ref(task)).collect()
 }

@@ -1,4 +1,4 @@
-//! The cache of tasks, with an index by queue: a fleet has a task for each Etcd when a common schedule is due.
+//! The cache of tasks, with an index by queue and Etcd: a fleet has a task for each Etcd when a common schedule is due.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use operator::{
 
 use crate::{queue, work::watch::TaskRef};
 
-/// The namespace, the queue and the name of a task. None of them can be edited.
+/// The namespace, the queue or the Etcd, and the name of a task. None of them can be edited.
 type IndexEntry = [String; 3];
 
 #[derive(Clone, Debug)]
@@ -27,18 +27,25 @@ pub(crate) struct TaskCache {
 }
 
 impl TaskCache {
-    /// The tasks in the queue of this [name](queue::name).
-    pub(crate) fn queue(&self, namespace: &str, queue: &str) -> Vec<Arc<EtcdOpsTask>> {
+    /// The tasks that name this Etcd. Its copies are among them, although they wait in other queues.
+    pub(crate) fn of_etcd(&self, namespace: &str, etcd: &str) -> Vec<Arc<EtcdOpsTask>> {
+        self.indexed(namespace, etcd)
+    }
+
+    fn indexed(&self, namespace: &str, key: &str) -> Vec<Arc<EtcdOpsTask>> {
         let index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
-        let entries = index.range([namespace, queue, ""].map(str::to_owned)..);
-        let entries = entries.take_while(|entry| entry[..2] == [namespace, queue]);
+        let entries = index.range([namespace, key, ""].map(str::to_owned)..);
+        let entries = entries.take_while(|entry| entry[..2] == [namespace, key]);
         decoded(entries.filter_map(|[.., name]| self.store.get(&TaskRef::new(name).within(namespace))))
     }
 
     /// The tasks that share a queue with this one.
     pub(crate) fn queue_of(&self, task: &EtcdOpsTask) -> Vec<Arc<EtcdOpsTask>> {
-        let tasks = queue::name(task).map(|queue| self.queue(&task.namespace().unwrap_or_default(), &queue));
-        tasks.unwrap_or_default()
+        let tasks =
+            queue::name(task).map(|queue| self.indexed(&task.namespace().unwrap_or_default(), &queue));
+        let mut tasks = tasks.unwrap_or_default();
+        tasks.retain(|other| queue::is_same_queue(task, other));
+        tasks
     }
 }
 
@@ -54,9 +61,9 @@ impl Storage<EtcdOpsTask> for TaskCache {
             let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
             write(event);
             match event {
-                Event::Apply(task) => index.extend(index_entry(task)),
+                Event::Apply(task) => index.extend(index_entries(task)),
                 Event::Delete(task) => {
-                    if let Some(entry) = index_entry(task) {
+                    for entry in index_entries(task) {
                         index.remove(&entry);
                     }
                 }
@@ -64,7 +71,7 @@ impl Storage<EtcdOpsTask> for TaskCache {
                     *index = store
                         .state()
                         .iter()
-                        .filter_map(|task| index_entry(task))
+                        .flat_map(|task| index_entries(task))
                         .collect();
                 }
                 Event::Init | Event::InitApply(_) => {}
@@ -82,12 +89,11 @@ impl Storage<EtcdOpsTask> for TaskCache {
     }
 }
 
-fn index_entry(task: &Guarded<EtcdOpsTask>) -> Option<IndexEntry> {
-    Some([
-        task.namespace()?,
-        queue::name(task.0.as_ref().ok()?)?,
-        task.name_any(),
-    ])
+fn index_entries(task: &Guarded<EtcdOpsTask>) -> Vec<IndexEntry> {
+    let Ok(task) = &task.0 else { return Vec::new() };
+    let keys = queue::name(task).into_iter().chain(task.spec.etcd_name.clone());
+    keys.map(|key| [task.namespace().unwrap_or_default(), key, task.name_any()])
+        .collect()
 }
 
 #[cfg(test)]
@@ -113,10 +119,30 @@ mod tests {
         write(&Event::Delete(task("ns", "main", "b")));
         write(&Event::Apply(task("ns", "main-2", "b")));
         let names: String = cache
-            .queue("ns", "main")
+            .of_etcd("ns", "main")
             .iter()
             .map(|task| task.name_any())
             .collect();
         assert_eq!(names, "ac");
+    }
+
+    #[test]
+    fn a_copy_is_of_its_etcd_but_not_in_its_queue() {
+        let store = json!({"provider": "S3", "container": "bucket", "prefix": "main"});
+        let (cache, mut write) = TaskCache::with_writer();
+        for (name, config) in [
+            (
+                "copy",
+                json!({"etcdCopyBackups": {"sourceStore": store, "targetStore": store}}),
+            ),
+            ("recovery", json!({"quorumLossRecovery": {}})),
+        ] {
+            let spec = json!({"etcdName": "main", "config": config});
+            let task = json!({"metadata": {"namespace": "ns", "name": name}, "spec": spec});
+            write(&Event::Apply(serde_json::from_value(task).unwrap()));
+        }
+        let tasks = cache.of_etcd("ns", "main");
+        let queue_lengths: Vec<_> = tasks.iter().map(|task| cache.queue_of(task).len()).collect();
+        assert_eq!(queue_lengths, [1, 1]);
     }
 }
