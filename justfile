@@ -80,7 +80,7 @@ one program *filter: build
 [group("by hand")]
 drill *filter: install
     {{ cluster }}/stores.sh up gcs
-    {{ unlimited }} --test drills {{ filter }} -- --skip shake_controllers
+    {{ unlimited }} --test drills {{ filter }} -- --skip shake_controllers {{ if env("ETCD_DRUID", "") == "" { "--skip takeover::" } else { "" } }}
 
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 [group("by hand")]
