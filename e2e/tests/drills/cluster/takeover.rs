@@ -212,7 +212,6 @@ async fn finish(etcd: &MovingEtcd, keys: &[&str]) -> Result<()> {
 }
 
 async fn drill(replicas: u32, has_tls: bool, version: Version) -> Result<()> {
-    env::var("ETCD_DRUID").context("set ETCD_DRUID as docs/testing.md says")?;
     run("etcd-druid", |ns| async move {
         let mut etcd = MovingEtcd::new(ns, replicas, has_tls).await?;
         // Earlier chains have to stay for the checks.
