@@ -9,7 +9,7 @@ use tracing::warn;
 use super::{Api, error::ApiError};
 use crate::{
     backup_handle::{BackupHandle, SnapshotMarks},
-    maintenance::{Selection, Threshold},
+    maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
     operations::{OperationFailure, OperationRequest},
 };
@@ -143,21 +143,11 @@ impl Api {
         revision: i64,
         request_id: &str,
     ) -> Result<watch::Receiver<Operation>, ApiError> {
-        check_request_id(request_id)?;
-        non_negative("revision", revision)?;
         let maintenance = self.maintenance.clone();
-        let request = OperationRequest {
-            type_: "HashKeyspace",
-            parameters: revision.to_string(),
-            request_id,
-        };
-        let operation = self.operations.start(&request, |_| async move {
-            let result = maintenance.hash_keyspace(revision).await;
-            result
-                .map(operation::Result::HashKeyspace)
-                .map_err(|error| OperationFailure::from(&error))
-        });
-        Ok(operation?)
+        self.start_at_revision("HashKeyspace", revision, request_id, async move {
+            let hash = maintenance.hash_keyspace(revision).await?;
+            Ok(operation::Result::HashKeyspace(hash))
+        })
     }
 
     /// Starts the compaction of the history before `revision`; 0: all of it.
@@ -166,19 +156,32 @@ impl Api {
         revision: i64,
         request_id: &str,
     ) -> Result<watch::Receiver<Operation>, ApiError> {
+        let maintenance = self.maintenance.clone();
+        self.start_at_revision("Compact", revision, request_id, async move {
+            maintenance
+                .compact(revision)
+                .await
+                .map(operation::Result::Compact)
+        })
+    }
+
+    /// Starts an operation whose only parameter is a revision.
+    fn start_at_revision(
+        &self,
+        type_: &'static str,
+        revision: i64,
+        request_id: &str,
+        work: impl Future<Output = Result<operation::Result, MaintenanceError>> + Send + 'static,
+    ) -> Result<watch::Receiver<Operation>, ApiError> {
         check_request_id(request_id)?;
         non_negative("revision", revision)?;
-        let maintenance = self.maintenance.clone();
         let request = OperationRequest {
-            type_: "Compact",
+            type_,
             parameters: revision.to_string(),
             request_id,
         };
         let operation = self.operations.start(&request, |_| async move {
-            let result = maintenance.compact(revision).await;
-            result
-                .map(operation::Result::Compact)
-                .map_err(|error| OperationFailure::from(&error))
+            work.await.map_err(|error| OperationFailure::from(&error))
         });
         Ok(operation?)
     }
