@@ -170,6 +170,7 @@ pub struct StoredMember {
     pub name: String,
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
+    /// etcd up to 3.5.19 leaves this set after a promotion (etcd-io/etcd#19557). [`DbInfo::voters`] allows for that.
     pub is_learner: bool,
 }
 
@@ -198,16 +199,33 @@ fn last_record(db: &Db, bucket: &Bucket) -> Result<Revision, Error> {
     }
 }
 
-/// Members that can't be parsed count as voters, so that the result is never too low.
+/// Members that can't be parsed count as voters, so that the result is never too low. So do learners that vote according
+/// to raft. Its list alone won't do: it goes back to earlier states while etcd replays the log.
 fn voters(db: &Db, bucket: &Bucket) -> Result<Option<usize>, Error> {
+    let raft_voters = raft_voters(db)?;
     let (mut listed, mut learners) = (0, 0);
     let mut cursor = bucket.cursor(db);
     while let Some(entry) = cursor.next_entry()? {
         let member: serde_json::Value = serde_json::from_slice(entry.value).unwrap_or_default();
         listed += 1;
-        learners += usize::from(member["isLearner"] == true);
+        let votes = member["id"].as_u64().is_some_and(|id| raft_voters.contains(&id));
+        learners += usize::from(member["isLearner"] == true && !votes);
     }
     Ok((listed > 0).then_some(listed - learners))
+}
+
+/// IDs of the voters in raft's `ConfState`. Empty if that isn't stored, or can't be parsed.
+fn raft_voters(db: &Db) -> Result<Vec<u64>, Error> {
+    #[derive(Default, Deserialize)]
+    struct ConfState {
+        voters: Vec<u64>,
+    }
+    let Some(meta) = db.bucket(bucket::META)? else {
+        return Ok(Vec::new());
+    };
+    let json = meta.get(db, key::CONF_STATE)?.unwrap_or_default();
+    let state: ConfState = serde_json::from_slice(&json).unwrap_or_default();
+    Ok(state.voters)
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -217,6 +235,36 @@ fn text(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bolt::testing::create;
+
+    #[test]
+    fn counts_voters_whose_promotion_only_raft_has_stored() {
+        for (conf_state, expected) in [
+            (r#"{"voters":[1,2,18446744073709551615],"auto_leave":false}"#, 3),
+            (r#"{"voters":[1,2],"learners":[18446744073709551615]}"#, 2),
+            (r#"{"voters":[1],"learners":[2]}"#, 1),
+            // From before the listed members joined.
+            (r#"{"voters":[7,8]}"#, 1),
+            ("{}", 1),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("db");
+            create(&path, 4096, |writer| {
+                writer.bucket(bucket::MEMBERS, 0, 90)?;
+                writer.put(b"1", &[br#"{"id":1}"#])?;
+                writer.put(b"2", &[br#"{"id":2,"isLearner":true}"#])?;
+                writer.put(
+                    b"ffffffffffffffff",
+                    &[br#"{"id":18446744073709551615,"isLearner":true}"#],
+                )?;
+                writer.bucket(bucket::META, 0, 90)?;
+                writer.put(key::CONF_STATE, &[conf_state.as_bytes()])
+            })
+            .unwrap();
+            let info = DbInfo::read(&Db::open(&path).unwrap()).unwrap();
+            assert_eq!(info.voters, Some(expected), "{conf_state}");
+        }
+    }
 
     #[test]
     fn parses_versions_with_and_without_a_patch_level() {

@@ -97,6 +97,25 @@ async fn upg_04_promoted_members_stay_voters() -> anyhow::Result<()> {
     keeps_its_members(start_and_grow(json!({}), 3).await?).await
 }
 
+/// Its database lists the others as learners, and they go on without it.
+#[tokio::test]
+async fn upg_04_the_first_member_keeps_its_data() -> anyhow::Result<()> {
+    let mut rig = start_and_grow(json!({}), 3).await?;
+    let before = voters(&rig).await?;
+    rig.members[0].stop_launcher()?;
+    rig.members[0].kill_steward();
+    rig.wait_until("the others accept a write", async || {
+        rig.members[1].client().await?.put("/missed", "1", None).await?;
+        Ok(())
+    })
+    .await?;
+    rig.members[0].start()?;
+    rig.wait_until_all_vote().await?;
+    let after = voters(&rig).await?;
+    ensure!(after == before, "{before:?} became {after:?}");
+    Ok(())
+}
+
 #[tokio::test]
 async fn upg_20_removed_members_stay_away() -> anyhow::Result<()> {
     let mut rig = start_and_grow(json!({"snapshot-count": 10}), 4).await?;

@@ -7,7 +7,7 @@
 //! them at once: it would serve beside them, without a panic.
 
 use etcd_client::StatusResponse;
-use etcd_storage::{cluster::Id, validate::DataDir};
+use etcd_storage::{cluster::Id, schema::MinorVersion, validate::DataDir};
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use tracing::warn;
@@ -112,6 +112,19 @@ async fn entry_in_lease(context: &MemberContext, data_dir: &DataDir) -> Option<R
     })
 }
 
+/// Whether etcd would start from the data with this member as the only voter. The list of members may lack promotions.
+/// etcd 3.5 and 3.6 have them from raft, while 3.7 goes by the list.
+fn is_only_voter(data_dir: &DataDir, etcd_version: &str) -> bool {
+    let goes_by_raft = etcd_version
+        .parse::<MinorVersion>()
+        .is_ok_and(|minor| minor < MinorVersion::V3_7);
+    if goes_by_raft && data_dir.voters.is_some_and(|voters| voters > 1) {
+        return false;
+    }
+    let listed = data_dir.members.iter().filter(|member| !member.is_learner);
+    listed.map(|voter| Some(Id(voter.id))).eq([data_dir.member_id])
+}
+
 /// The entry that the log must have if it lists this member as the only voter. Nothing is committed without
 /// that voter, so it has the highest index that another member's etcd, steward, record or Lease shows.
 async fn entry_for_only_voter(
@@ -120,8 +133,8 @@ async fn entry_for_only_voter(
     cluster: Option<&RunningCluster>,
     volumes: &[PeerVolume],
 ) -> Option<RequiredEntry> {
-    let voters = data_dir.members.iter().filter(|member| !member.is_learner);
-    if voters.map(|voter| Id(voter.id)).ne([data_dir.member_id?]) {
+    let etcd_version = context.etcd.version().borrow().clone();
+    if !is_only_voter(data_dir, &etcd_version) {
         return None;
     }
     let id = hex_id(data_dir.cluster_id?.0);
@@ -231,7 +244,40 @@ fn has_room(context: &MemberContext, others: &[StatusResponse], notes: &mut Vec<
 
 #[cfg(test)]
 mod tests {
+    use etcd_storage::schema::StoredMember;
+
     use super::*;
+
+    /// The data lists member 1 as a voter, and member 2 as a learner.
+    #[test]
+    fn a_member_is_not_the_only_voter_beside_a_promoted_one() {
+        for (own, voters, etcd_version, expected) in [
+            (1, 2, "3.5.16", false),
+            (1, 2, "3.6.16", false),
+            (1, 2, "3.7.3", true),
+            (1, 2, "", true),
+            // The volume is from before the promotion.
+            (1, 1, "3.5.16", true),
+            (2, 1, "3.5.16", false),
+        ] {
+            let member = |id, is_learner| StoredMember {
+                id,
+                is_learner,
+                ..StoredMember::default()
+            };
+            let data_dir = DataDir {
+                members: vec![member(1, false), member(2, true)],
+                member_id: Some(Id(own)),
+                voters: Some(voters),
+                ..DataDir::default()
+            };
+            assert_eq!(
+                is_only_voter(&data_dir, etcd_version),
+                expected,
+                "{own} {voters} {etcd_version}"
+            );
+        }
+    }
 
     #[test]
     fn compares_committed_entries() {
