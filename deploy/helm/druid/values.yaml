@@ -50,8 +50,7 @@ scope:
 
 # See docs/usage/protection.md.
 protection:
-  # Let Druid's own accounts write only the children of Etcds. See docs/reference/permissions.md. What a mutating
-  # webhook adds to their requests counts as theirs: switch this off if one gives privileges or tokens to Jobs or StatefulSets.
+  # Let Druid's own accounts write only the children of Etcds. See docs/reference/permissions.md.
   accounts: true
   # Refuse changes to the children of Etcds.
   children: false

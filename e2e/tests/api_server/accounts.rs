@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use e2e::{
     accounts::client_as,
     installation::{ControlPlane, eventually},
 };
-use kube::Client;
+use kube::{Client, client::Body};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -32,6 +32,8 @@ struct Request {
     pod: Option<Value>,
     /// A part of the refusal. Without one, the request must be admitted.
     refused: Option<String>,
+    /// A part of the warning that `druid` gets, and of the refusal that the same account of `strict` gets.
+    restricted: Option<String>,
 }
 
 #[tokio::test]
@@ -57,11 +59,17 @@ async fn accounts_write_only_what_is_theirs() -> Result<()> {
         for (caller, requests) in &cases.requests {
             let (account, pod) = caller.split_once('@').unzip();
             let client = client_as(plane.api.config().await?, account.unwrap_or(caller), pod)?;
+            let strict = client_as(
+                plane.api.config().await?,
+                &caller.replace("druid:", "strict:"),
+                None,
+            )?;
             for request in requests
                 .iter()
                 .filter(|request| request.refused.is_some() == refusals)
             {
-                let checked = eventually(async || request.check(&client, &cases.objects).await).await;
+                let checked =
+                    eventually(async || request.check(&client, &strict, &cases.objects).await).await;
                 checked.with_context(|| format!("{caller}: {request:?}"))?;
             }
         }
@@ -80,7 +88,21 @@ impl Object {
 }
 
 impl Request {
-    async fn check(&self, client: &Client, objects: &[Object]) -> Result<()> {
+    async fn check(&self, client: &Client, strict: &Client, objects: &[Object]) -> Result<()> {
+        let mut answer = self.dry_run(client, objects).await;
+        if let Some(cause) = &self.restricted {
+            let warnings = answer?;
+            ensure!(warnings.contains(cause), "the warnings are {warnings}");
+            answer = self.dry_run(strict, objects).await;
+        }
+        match (answer, self.refused.as_ref().or(self.restricted.as_ref())) {
+            (Ok(warnings), None) if !warnings.contains("ValidatingAdmissionPolicy") => Ok(()),
+            (Err(error), Some(cause)) if error.to_string().contains(cause) => Ok(()),
+            (answer, _) => bail!("{answer:?}"),
+        }
+    }
+
+    async fn dry_run(&self, client: &Client, objects: &[Object]) -> Result<String> {
         let mut body = self.with.clone().unwrap_or_else(|| json!({}));
         if let Some(pod) = &self.pod {
             body["spec"]["template"]["spec"] = pod.clone();
@@ -97,18 +119,12 @@ impl Request {
         } else if body.get("status").is_some() {
             path.push_str("/status");
         }
-        match (
-            send(client, &self.method, &format!("{path}?dryRun=All"), &body).await,
-            &self.refused,
-        ) {
-            (Ok(()), None) => Ok(()),
-            (Err(error), Some(cause)) if error.to_string().contains(cause) => Ok(()),
-            (answer, _) => bail!("{answer:?}"),
-        }
+        send(client, &self.method, &format!("{path}?dryRun=All"), &body).await
     }
 }
 
-async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Result<()> {
+/// Returns the warnings of a request that is admitted.
+async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Result<String> {
     let format = if method == "PATCH" {
         "merge-patch+json"
     } else {
@@ -118,12 +134,16 @@ async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Result
         .method(method)
         .uri(path)
         .header("content-type", format!("application/{format}"))
-        .body(serde_json::to_vec(body)?)?;
-    match client.request_text(request).await {
-        // The name is checked after admission.
-        Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => Ok(()),
-        answer => Ok(answer.map(drop)?),
-    }
+        .body(Body::from(serde_json::to_vec(body)?))?;
+    let (head, answer) = client.send(request).await?.into_parts();
+    let answer: Value = serde_json::from_slice(&answer.collect_bytes().await?)?;
+    // The name is checked after admission.
+    ensure!(
+        head.status.is_success() || answer["reason"] == "AlreadyExists",
+        "{answer}"
+    );
+    let warnings: Vec<_> = head.headers.get_all(http::header::WARNING).iter().collect();
+    Ok(format!("{warnings:?}"))
 }
 
 /// A field that is `null` stays, and the API server drops it.

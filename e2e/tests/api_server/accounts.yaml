@@ -146,25 +146,31 @@ requests:
   - {method: DELETE, path: *foreignPod, refused: only write the children}
   - {method: POST, path: *set, with: {metadata: {name: null, generateName: t1-}}}
   - {method: PATCH, path: *set, pod: {priorityClassName: high}}
-  - {method: PATCH, path: *set, pod: {serviceAccountName: other}, refused: account of its Etcd}
-  - {method: PATCH, path: *set, pod: {hostPID: true}, refused: neither privileges}
+  - {method: PATCH, path: *set, pod: {serviceAccountName: other}, restricted: account of its Etcd}
+  - {method: PATCH, path: *set, pod: {hostPID: true}, restricted: neither privileges}
   - {method: PATCH, path: *etcd, with: {metadata: {finalizers: [druid.gardener.cloud/etcd-druid]}}}
-  - {method: PATCH, path: *etcd, with: {spec: {replicas: 5}}, refused: may not change the spec}
+  - {method: PATCH, path: *etcd, with: {spec: {replicas: 5}}, restricted: may not change the spec}
   - {method: POST, path: *networkPolicy}
   - {method: DELETE, path: *foreignNetworkPolicy, refused: only write the children}
   - {method: DELETE, path: *claim}
   - {method: DELETE, path: *foreignClaim, refused: only write the children}
   - {method: DELETE, path: /apis/druid.gardener.cloud/v1alpha1/namespaces/team/etcdmembers}
+  - {method: POST, path: *pod, with: {spec: {hostNetwork: true}}, restricted: neither privileges}
+  - {method: PATCH, path: *secret, with: &stamp {metadata: {labels: {example.com/team: a}}}, restricted: Secrets of others}
+  - {method: PATCH, path: *prepared, with: *stamp, restricted: ServiceAccounts of others}
+  - {method: PATCH, path: *ownSecret, with: *stamp}
+  - {method: PATCH, path: *secret, with: {metadata: {labels: *labels}}, refused: only write the children}
+  - {method: PATCH, path: *prepared, with: {metadata: {labels: *labels}}, refused: only write the children}
   # A takeover.
   - {method: POST, path: *pod, with: {metadata: {name: t1-takeover, labels: null}}}
   - {method: PATCH, path: *role, with: {rules: [{apiGroups: [apps], resources: [statefulsets], resourceNames: [t1], verbs: [get]}]}}
   "strict:etcd-controller":
   - {method: POST, path: *certificate}
+  - {method: PATCH, path: *certificate, with: *stamp}
   - {method: POST, path: *grant}
   - {method: POST, path: *grantBinding}
   - {method: POST, path: *set}
   - {method: POST, path: *outOfScope, refused: outside the scope}
-  - {method: POST, path: *pod, with: {spec: {hostNetwork: true}}, refused: neither privileges}
   "druid:custodian":
   - {method: POST, path: *leaderLease}
   - {method: POST, path: *leaderLease, with: {metadata: {name: etcd-controller}}, refused: only write the children}
@@ -179,23 +185,24 @@ requests:
   - {method: POST, path: *job}
   - {method: DELETE, path: *job}
   - {method: DELETE, path: *foreignJob, refused: only write the children}
-  - {method: POST, path: *job, pod: {serviceAccountName: other}, refused: account of its Etcd}
-  - {method: POST, path: *job, pod: {automountServiceAccountToken: null}, refused: neither a token}
-  - {method: POST, path: *job, pod: {volumes: [{name: a, projected: {sources: [{serviceAccountToken: {path: t}}]}}]}, refused: neither a token}
-  - {method: POST, path: *job, pod: {volumes: [{name: a, persistentVolumeClaim: {claimName: a}}]}, refused: nor a claim}
-  - {method: POST, path: *job, pod: {initContainers: [{name: a, image: i, securityContext: {capabilities: {add: [SYS_ADMIN]}}}]}, refused: neither privileges}
+  - {method: POST, path: *job, pod: {serviceAccountName: other}, restricted: account of its Etcd}
+  - {method: POST, path: *job, pod: {automountServiceAccountToken: null}, restricted: neither a token}
+  - {method: POST, path: *job, pod: {volumes: [{name: a, projected: {sources: [{serviceAccountToken: {path: t}}]}}]}, restricted: neither a token}
+  - {method: POST, path: *job, pod: {volumes: [{name: a, persistentVolumeClaim: {claimName: a}}]}, restricted: nor a claim}
+  - {method: POST, path: *job, pod: {initContainers: [{name: a, image: i, securityContext: {capabilities: {add: [SYS_ADMIN]}}}]}, restricted: neither privileges}
+  - {method: POST, path: *job, pod: {volumes: [{name: a, configMap: {name: other}}]}, restricted: may only mount}
   - {method: PATCH, path: *podOfJob, with: &stop {spec: {activeDeadlineSeconds: 1}}}
   - {method: PATCH, path: *pod, with: *stop, refused: only write the children}
   - method: PATCH
     path: *podOfJob
     with: {spec: {containers: [{name: c, image: other}]}}
-    refused: may not change the containers
+    restricted: may not change the containers
   "druid:opstask-controller":
   - {method: PATCH, path: *etcd, with: *recovery}
   - {method: POST, path: *task}
   - {method: POST, path: *task, with: {spec: {config: {onDemandMaintenance: null, verifyBackups: {}}}}}
   - {method: POST, path: *task, with: {spec: {config: {onDemandMaintenance: null, quorumLossRecovery: {}}}}, refused: only create the scheduled tasks}
-  - {method: PATCH, path: *task, with: {metadata: {ownerReferences: null}}, refused: may not change the spec or the owner}
+  - {method: PATCH, path: *task, with: {metadata: {ownerReferences: null}}, refused: may not change the owner}
   - {method: POST, path: *account, with: {metadata: *ofTask}}
   - {method: POST, path: *account, refused: only write the children}
   - {method: POST, path: *besideCA}
@@ -211,7 +218,6 @@ requests:
     pod: {initContainers: [{name: a, image: i, env: [{name: A, valueFrom: {secretKeyRef: {name: other, key: a}}}]}]}
     refused: not granted Secret other
   - {method: POST, path: *job, pod: {volumes: [{name: a, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}]}}
-  - {method: POST, path: *job, pod: {volumes: [{name: a, configMap: {name: other}}]}, refused: may only mount}
   - {method: POST, path: *job, pod: {volumes: [{name: a, hostPath: {path: /backups/team/bkp}}]}}
   - {method: POST, path: *job, pod: {volumes: [{name: a, hostPath: {path: /backups/teams/bkp}}]}, refused: folders of the node}
   "strict:opstask-controller":
@@ -228,6 +234,7 @@ requests:
   - {method: PATCH, path: *lease, with: {metadata: {annotations: {druid.gardener.cloud/leaves-cluster: null}}}, refused: only report its state}
   - {method: PATCH, path: *lease, with: {metadata: {labels: null}}, refused: only report its state}
   - {method: PATCH, path: *member, with: {metadata: {finalizers: [example.com/a]}}, refused: only report its state}
+  - {method: PATCH, path: *lease, with: *stamp}
   "team:t1@t1-11":
   - {method: PATCH, path: *member, with: *report, refused: only write its own}
   - {method: PATCH, path: *lease, with: *heartbeat, refused: only write its own}

@@ -8,7 +8,10 @@ those that Druid's accounts have to write.
 {{- if ne (toString (.Values.protection).accounts) "false" }}true{{ end }}
 {{- end }}
 
-{{/* A binding, and its policy up to `spec`. */}}
+{{/*
+A binding, and its policy up to `spec`. What a mutating webhook adds to a request counts as the caller's. So a policy that
+a platform's webhooks may violate is `byProfile`: outside the restricted profile it only warns.
+*/}}
 {{- define "druid.admissionPolicy" -}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -17,7 +20,7 @@ metadata:
   labels: {{- include "druid.labels" . | nindent 4 }}
 spec:
   policyName: {{ include "druid.clusterRole" . }}
-  validationActions: [Deny]
+  validationActions: [{{ if and .byProfile (not (include "druid.restricted" .root)) }}Warn{{ else }}Deny{{ end }}]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -62,6 +65,19 @@ metadata:
 {{- $checks = append $checks (printf "variables.new.?%s == variables.old.?%s" $path $path) }}
 {{- end }}
 {{- join " && " $checks }}
+{{- end }}
+
+{{/* An expression: an update leaves the labels by which Druid finds its objects as they are. */}}
+{{- define "druid.keepsOwnLabels" -}}
+{{- $keys := list "app.kubernetes.io/component" "app.kubernetes.io/managed-by" "app.kubernetes.io/part-of"
+  "druid.gardener.cloud/class" "gardener.cloud/owned-by" -}}
+{{ toJson $keys }}.all(key, variables.new.metadata.?labels[?key] == variables.old.metadata.?labels[?key])
+{{- end }}
+
+{{/* An expression: this object is a child. Claims, and children that were restored from a backup, have only the label. */}}
+{{- define "druid.isChild" -}}
+{{ . }}.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'etcd-druid' || {{ . -}}
+.metadata.?ownerReferences.orValue([]).exists(owner, owner.apiVersion.startsWith('druid.gardener.cloud/'))
 {{- end }}
 
 {{/* A pattern for the ends of the names of Druid's Jobs. A long name ends in a hash. */}}

@@ -26,14 +26,11 @@ spec:
   {{- include "druid.requestVariables" . | nindent 2 }}
   - {name: versions, expression: "[variables.new, variables.old].filter(version, version != null)"}
   - {name: name, expression: "variables.versions[0].metadata.?name.orValue('')"}
-  # Claims, and children that were restored from a backup, have only the label.
   - name: isChild
     expression: >-
       request.operation == 'CREATE' && variables.kind != 'Pod'
       ? variables.owner.kind in ['Etcd', 'EtcdOpsTask', 'EtcdCopyBackupsTask']
-      : variables.versions.all(version,
-        version.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'etcd-druid'
-        || version.metadata.?ownerReferences.orValue([]).exists(owner, owner.apiVersion.startsWith('druid.gardener.cloud/')))
+      : variables.versions.all(version, {{ include "druid.isChild" "version" }})
   - name: isOwnSecret
     expression: variables.kind == 'Secret' && variables.name in variables.ownSecrets
   - name: isTaskRecord
@@ -41,11 +38,11 @@ spec:
   # Users' Secrets get a finalizer, and those of cert-manager an owner.
   - name: holdsSecret
     expression: >-
-      variables.kind == 'Secret' && {{ include "druid.unchanged" "data immutable metadata.labels metadata.annotations" }}
+      variables.kind == 'Secret' && {{ include "druid.unchanged" "data immutable" }}
       && ({{ include "druid.unchanged" "metadata.ownerReferences" }} || variables.name.matches('-issued-(server|client|peer)$'))
   - name: completesPreparedAccount
     expression: >-
-      variables.kind == 'ServiceAccount' && {{ include "druid.unchanged" "metadata.labels metadata.ownerReferences" }}
+      variables.kind == 'ServiceAccount' && {{ include "druid.unchanged" "metadata.ownerReferences" }}
       && variables.old.metadata.?annotations.orValue({}).exists(key, key in [
         'druid.gardener.cloud/prepared', 'eks.amazonaws.com/role-arn', 'iam.gke.io/gcp-service-account',
         'azure.workload.identity/client-id'])
@@ -57,6 +54,7 @@ spec:
       variables.kind == 'Pod' && variables.controller != 'etcd-controller' ? variables.isPodOfJob
       : variables.isChild || variables.isOwnSecret || variables.isTaskRecord
       || request.operation == 'UPDATE' && (variables.holdsSecret || variables.completesPreparedAccount)
+      && {{ include "druid.keepsOwnLabels" . }}
     reason: Forbidden
     message: Druid's controllers may only write the children of Etcds and tasks
   {{- range $key, $value := (.Values.scope).namespaceSelector }}
@@ -66,9 +64,9 @@ spec:
   {{- end }}
   - expression: >-
       variables.kind != 'Pod' || request.operation != 'UPDATE'
-      || {{ include "druid.unchanged" "spec.containers spec.initContainers metadata.ownerReferences" }}
+      || {{ include "druid.unchanged" "metadata.ownerReferences" }}
     reason: Forbidden
-    message: Druid's controllers may not change the containers or the owner of a pod
+    message: Druid's controllers may not change the owner of a pod
   # Kubernetes would fill it with a token of any account.
   - expression: >-
       variables.kind != 'Secret' || request.operation != 'CREATE' || variables.new.type != 'kubernetes.io/service-account-token'

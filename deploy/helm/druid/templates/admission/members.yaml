@@ -31,12 +31,12 @@ spec:
     reason: Forbidden
     message: a member may only write its own EtcdMember and Lease, with the token of its pod
   - expression: >-
-      {{ include "druid.unchanged" "metadata.labels metadata.ownerReferences metadata.finalizers" }}
+      {{ include "druid.unchanged" "metadata.ownerReferences metadata.finalizers" }} && {{ include "druid.keepsOwnLabels" . }}
       && [variables.before, variables.after].all(annotations, annotations.all(key,
         variables.before[?key] == variables.after[?key]
         || !key.startsWith('druid.gardener.cloud/')
         || key.split('/')[1] in ['member-status', 'raft-index', 'raft-index-etcd-uid', 'accumulated-delta-size']
         || key == 'druid.gardener.cloud/create-as-learner' && !(key in variables.after)))
     reason: Forbidden
-    message: a member may only report its state, and not change labels, owners, finalizers or the controllers' annotations
+    message: a member may only report its state, and not change owners, finalizers, or the controllers' labels and annotations
 {{- end }}

@@ -1,5 +1,5 @@
 {{- if include "druid.bindsAccounts" . }}
-# Specs are users' orders. A controller that could write them would have the rights of the other controllers too.
+# Tasks and recoveries are users' orders. A controller that could give them would have the rights of the other controllers too.
 {{ include "druid.admissionPolicy" (dict "root" $ "name" "orders") }}
 spec:
   matchConstraints:
@@ -14,9 +14,9 @@ spec:
   {{- include "druid.requestVariables" . | nindent 2 }}
   validations:
   - expression: >-
-      request.operation != 'UPDATE' || {{ include "druid.unchanged" "metadata.generation metadata.ownerReferences" }}
+      request.operation != 'UPDATE' || {{ include "druid.unchanged" "metadata.ownerReferences" }}
     reason: Forbidden
-    message: Druid's controllers may not change the spec or the owner of an Etcd or a task
+    message: Druid's controllers may not change the owner of an Etcd or a task
   # With a second owner, a task would outlive an invented one, and then pass for a user's.
   - expression: >-
       request.operation != 'CREATE' || size(variables.new.metadata.?ownerReferences.orValue([])) == 1

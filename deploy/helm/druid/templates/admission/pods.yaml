@@ -1,7 +1,5 @@
-{{- if include "druid.bindsAccounts" . }}
-{{- $restricted := include "druid.restricted" . }}
-# Whoever creates a pod has its Secrets and its account.
-{{ include "druid.admissionPolicy" (dict "root" $ "name" "pods") }}
+{{/* The `spec` of a policy for new pods and templates, up to its variables. */}}
+{{- define "druid.podRequests" -}}
 spec:
   matchConstraints:
     resourceRules:
@@ -29,6 +27,21 @@ spec:
       + variables.containers.map(container,
         container.?envFrom.orValue([]).map(source, string(source.?secretRef.name.orValue(''))).join(' '))
       ).join(' ').split(' ').filter(name, name != '')
+{{- end }}
+
+{{- if include "druid.bindsAccounts" . }}
+# Whoever creates a pod has its Secrets and its account.
+{{ include "druid.admissionPolicy" (dict "root" $ "name" "credentials") }}
+{{ include "druid.podRequests" . }}
+  validations:
+  - expression: >-
+      !variables.secrets.exists(name, name in variables.ownSecrets)
+      && !(request.namespace == '{{ .Release.Namespace }}' && variables.account in {{ keys .Values.controllers | sortAlpha | toJson }})
+    reason: Forbidden
+    message: no pod of an Etcd or a task may have the Secrets or the accounts of Druid's controllers
+---
+{{ include "druid.admissionPolicy" (dict "root" $ "name" "pods" "byProfile" true) }}
+{{ include "druid.podRequests" . }}
   # For the new pod, and for that of the template before.
   - name: privileged
     expression: >-
@@ -38,36 +51,31 @@ spec:
           container.?securityContext.privileged.orValue(false)
           || container.?securityContext.capabilities.add.orValue([]).exists(added, !(added in ['CHOWN', 'DAC_OVERRIDE']))))
   validations:
-  - expression: >-
-      !variables.secrets.exists(name, name in variables.ownSecrets)
-      && !(request.namespace == '{{ .Release.Namespace }}' && variables.account in {{ keys .Values.controllers | sortAlpha | toJson }})
-    reason: Forbidden
-    message: no pod of an Etcd or a task may have the Secrets or the accounts of Druid's controllers
   # A preflight pod belongs to the pod of a member. A copy may name its account.
   - expression: >-
       variables.owner.kind == 'Pod' ? variables.new.metadata.name == variables.account + '-preflight'
       : variables.controller == 'opstask-controller' ? variables.owner.kind == 'EtcdOpsTask'
       : variables.account == variables.owner.name
     reason: Forbidden
-    message: the pod must run as the account of its Etcd or its task
-  # What somebody else has put into a template may stay. The webhook of a mesh may give privileges to any pod.
+    message: in the restricted profile, the pod must run as the account of its Etcd or its task
+  # What somebody else has put into a template may stay.
   - expression: >-
       !variables.privileged[0] || variables.privileged[?1].orValue(false)
-      {{- if not $restricted }} || variables.kind == 'Pod'{{ end }}
     reason: Forbidden
-    message: Druid's pods may have neither privileges nor namespaces of the node
+    message: in the restricted profile, Druid's pods may have neither privileges nor namespaces of the node
   - expression: >-
       variables.kind != 'Job' || !variables.pod.?automountServiceAccountToken.orValue(true)
       && !variables.volumes.exists(volume, has(volume.persistentVolumeClaim)
         || volume.?projected.sources.orValue([]).exists(source, has(source.serviceAccountToken)))
     reason: Forbidden
-    message: Druid's Jobs may mount neither a token nor a claim
-  {{- if $restricted }}
+    message: in the restricted profile, Druid's Jobs may mount neither a token nor a claim
   - expression: >-
       variables.kind != 'Job' || variables.volumes.all(volume, has(volume.secret) || has(volume.emptyDir) || has(volume.hostPath)
         || has(volume.ephemeral) && !volume.ephemeral.volumeClaimTemplate.spec.exists(field, field in ['dataSource', 'dataSourceRef', 'volumeName']))
     reason: Forbidden
-    message: Druid's Jobs may only mount Secrets, scratch space and Local stores
+    message: in the restricted profile, Druid's Jobs may only mount Secrets, scratch space and Local stores
+  {{- /* The default profile has no grants of `use`, and its controllers report folders themselves. */}}
+  {{- if include "druid.restricted" . }}
   {{- $roots := list }}
   {{- range (.Values.policy).localRoots }}{{ $roots = append $roots (trimSuffix "/" .) }}{{ end }}
   - expression: >-
