@@ -6,7 +6,12 @@ use std::{fmt::Debug, future::Future, path::Path, process::ExitCode, time::Durat
 use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
 use events::Events;
-use kube::{Api, Client, Resource, client::ClientBuilder, core::NamespaceResourceScope};
+use http::{Response, header::WARNING};
+use kube::{
+    Api, Client, Resource,
+    client::{ClientBuilder, DynBody},
+    core::NamespaceResourceScope,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use service::{
     error_chain,
@@ -14,7 +19,8 @@ use service::{
     signal, telemetry,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info};
+use tower::util::MapResponseLayer;
+use tracing::{error, info, warn};
 
 use crate::{
     apply::Applier,
@@ -230,10 +236,21 @@ impl Clients {
         config.reset_reader_on_write = true;
         Ok(Self {
             unfenced: Client::try_from(config.clone())?,
-            fenced: ClientBuilder::try_from(config)?.with_layer(fence).build(),
+            fenced: ClientBuilder::try_from(config)?
+                .with_layer(&MapResponseLayer::new(log_warnings::<Box<DynBody>>))
+                .with_layer(fence)
+                .build(),
             watching,
         })
     }
+}
+
+/// Admission policies say in warnings what the restricted profile would refuse, and kube drops those.
+fn log_warnings<B>(response: Response<B>) -> Response<B> {
+    for warning in response.headers().get_all(WARNING) {
+        warn!(warning = %String::from_utf8_lossy(warning.as_bytes()), "the API server warns about a request");
+    }
+    response
 }
 
 /// Waits until this replica leads, runs the controller, and releases the lease after it.
@@ -317,6 +334,21 @@ mod tests {
         tokio::time::pause();
         let ended = tokio::time::timeout(CALL_TIMEOUT * 2, call).await;
         assert!(ended.unwrap().unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn warnings_of_the_api_server_are_logged() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+        let _logging = tracing::subscriber::set_default(subscriber.finish());
+        let answer = "HTTP/1.1 200 OK\r\nwarning: 299 - \"no privileges\"\r\ncontent-length: 2\r\n\r\n{}";
+        let (client, _connections) = client_of(answer).await;
+        Api::<ConfigMap>::default_namespaced(client)
+            .get("a")
+            .await
+            .unwrap();
+        let logged = std::fs::read_to_string(log.path()).unwrap();
+        assert!(logged.contains("no privileges"), "{logged}");
     }
 
     /// The lease may have run out between two attempts.
