@@ -126,6 +126,30 @@ async fn jobs_get_what_their_etcd_or_copy_names() -> Result<()> {
     Ok(())
 }
 
+/// Nobody grants them the Secret of a Local store by name.
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn controllers_without_an_etcd_controller_read_secrets_unless_restricted() -> Result<()> {
+    let plane = ControlPlane::start().await?;
+    let client = plane.api.client().await?;
+    let wait_for_verbs = async |expected: &str| {
+        eventually(async || {
+            for account in ["druid:compaction-controller", "druid:opstask-controller"] {
+                let allowed = verbs(&client, account, "secrets", "team/folder").await?;
+                ensure!(allowed == expected, "{account}: {allowed:?}");
+            }
+            Ok(())
+        })
+        .await
+    };
+    plane
+        .install("druid", "controllers.etcd-controller.enabled=false")
+        .await?;
+    wait_for_verbs("get").await?;
+    plane.upgrade("druid", "profile=restricted").await?;
+    wait_for_verbs("").await
+}
+
 fn store(provider: &str, secret: &str) -> Value {
     json!({"provider": provider, "container": "bkp", "prefix": "p", "secretRef": {"name": secret}})
 }

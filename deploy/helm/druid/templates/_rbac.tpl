@@ -1,6 +1,6 @@
 {{/*
 Templates for the files in rbac/. Each of those files has the permissions of one controller, and nothing that it doesn't
-use. Only the etcd-controller reads the Secrets of users, by name. The policies in admission/ narrow the rights to write.
+use. The policies in admission/ narrow the rights to write.
 */}}
 
 {{/* ClusterRoles have no namespace: the release's name keeps those of two releases apart, and with a scope its namespace. */}}
@@ -34,6 +34,18 @@ use. Only the etcd-controller reads the Secrets of users, by name. The policies 
 - apiGroups: [""]
   resources: [resourcequotas, limitranges]
   verbs: [list]
+{{- end }}
+
+{{/*
+For controllers with Jobs: the Secret of a Local store names its folder. The etcd-controller grants it by name, but only to
+controllers in its own namespace, and a release without it may be elsewhere.
+*/}}
+{{- define "druid.localStoreRules" -}}
+{{- if not (or (index .Values.controllers "etcd-controller").enabled (include "druid.restricted" .)) }}
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get]
+{{- end }}
 {{- end }}
 
 {{/* Grants a controller its rules: by a Role in each namespace that the scope lists, or else by a ClusterRole. */}}

@@ -1,5 +1,6 @@
 {{- define "druid.rules.compaction-controller" -}}
 {{ include "druid.admissionRules" . }}
+{{- include "druid.localStoreRules" . }}
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds, etcdmembers]
   verbs: [get, list, watch]
