@@ -13,7 +13,7 @@ use service::error_chain;
 use snapstore::{Error, ErrorKind, Result, SnapshotStore, StoredSnapshot, manifest::LastEvent};
 use tokio::runtime::Handle;
 
-use crate::snapshot::{check_manifest, object, store_error_kind};
+use crate::snapshot::{check_manifest, object};
 
 /// Events with longer keys aren't written into manifests.
 pub const MAX_EVENT_KEY_BYTES: usize = 4 << 10;
@@ -56,7 +56,7 @@ async fn read<T: Send + 'static>(
         decoding.await.map_err(io::Error::other)?
     };
     decoded.await.map_err(|error| {
-        let kind = store_error_kind(&error).unwrap_or(ErrorKind::Corrupt);
+        let kind = ErrorKind::of_cause(&error).unwrap_or(ErrorKind::Corrupt);
         Error::new(kind, format!("read {}", delta.name), error_chain(&error))
     })
 }

@@ -4,7 +4,6 @@ mod prefetch;
 
 use std::{
     error::Error as StdError,
-    io,
     sync::{Arc, atomic::AtomicU64},
 };
 
@@ -86,26 +85,11 @@ pub(crate) fn object(
     }
 }
 
-/// Whether a snapshot wasn't read because its encryption key is missing.
-pub fn lacks_key(error: &(dyn StdError + 'static)) -> bool {
-    store_error_kind(error) == Some(ErrorKind::EncryptionKeyMissing)
-}
-
-/// The class of the store's error that caused this one, if a store's error did. `Error::source` alone doesn't
-/// find it: an `io::Error` skips the error that it wraps.
-pub(crate) fn store_error_kind(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        let wrapped = error
-            .downcast_ref::<io::Error>()
-            .and_then(|error| error.get_ref());
-        let wrapped = wrapped.and_then(|wrapped| wrapped.downcast_ref::<snapstore::Error>());
-        if let Some(failed) = wrapped.or_else(|| error.downcast_ref()) {
-            return Some(failed.kind());
-        }
-        cause = error.source();
-    }
-    None
+/// The reason, if a snapshot wasn't read because of the reader's keys or size limit.
+pub fn setting_at_fault(error: &(dyn StdError + 'static)) -> Option<&'static str> {
+    ErrorKind::of_cause(error)
+        .filter(|kind| kind.needs_setting())
+        .map(ErrorKind::reason)
 }
 
 #[cfg(test)]

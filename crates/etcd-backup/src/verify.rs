@@ -12,7 +12,7 @@ use service::error_chain;
 use snapstore::{ErrorKind, SnapshotKind, SnapshotStore, StoredSnapshot};
 use tokio::{runtime::Handle, task::JoinError};
 
-use crate::snapshot::{ManifestError, check_manifest, object, store_error_kind};
+use crate::snapshot::{ManifestError, check_manifest, object};
 
 /// The result of verifying a snapshot.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,8 +21,11 @@ pub enum Verdict {
     Intact { revision: i64, warning: Option<String> },
     /// It isn't what was written, or not what its name says.
     Damaged { reason: String },
-    /// It couldn't be read, which says nothing about it.
-    Unknown { reason: String },
+    /// It couldn't be read, which says nothing about it. `cause`: the store's error, if there was one.
+    Unknown {
+        reason: String,
+        cause: Option<ErrorKind>,
+    },
 }
 
 impl Verdict {
@@ -47,7 +50,10 @@ pub async fn verify_snapshot(
         Err(ManifestError::Rejected(reason)) => return Ok(Verdict::Damaged { reason }),
         Err(ManifestError::Store(error)) => {
             let reason = error_chain(&error);
-            return Ok(Verdict::Unknown { reason });
+            return Ok(Verdict::Unknown {
+                reason,
+                cause: Some(error.kind()),
+            });
         }
     };
     let object = object(store, stored, manifest, runtime, &Arc::default());
@@ -62,10 +68,11 @@ fn verify_object(object: &Object, kind: SnapshotKind) -> Verdict {
     };
     let reason = error_chain(&error);
     let is_scratch = matches!(error, verify::Error::Full(full::Error::TemporaryFile(_)));
-    match store_error_kind(&error) {
-        Some(kind) if kind != ErrorKind::Corrupt => Verdict::Unknown { reason },
-        _ if is_scratch => Verdict::Unknown { reason },
-        _ => Verdict::Damaged { reason },
+    let cause = ErrorKind::of_cause(&error);
+    if is_scratch || cause.is_some_and(|kind| kind != ErrorKind::Corrupt) {
+        Verdict::Unknown { reason, cause }
+    } else {
+        Verdict::Damaged { reason }
     }
 }
 

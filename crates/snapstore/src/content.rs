@@ -9,9 +9,15 @@ use std::{
 
 use etcd_storage::compression::Decoder;
 
-use crate::{encryption::Encryption, manifest::EncryptedWith, name::SnapshotName};
+use crate::{
+    encryption::Encryption,
+    error::{Error, ErrorKind},
+    manifest::EncryptedWith,
+    name::SnapshotName,
+};
 
-/// The most bytes that a snapshot may have after its decompression. A larger one counts as damaged.
+/// The most bytes that a snapshot may have after its decompression. A larger one is unreadable, not damaged: damage
+/// would allow a fall-back to older data.
 #[derive(Clone)]
 pub struct SizeLimit(Arc<dyn Fn() -> u64 + Send + Sync>);
 
@@ -75,7 +81,7 @@ impl<R: Read> Read for LimitedReader<R> {
                 "it inflates to more than {} bytes. If it is that large, raise spec.etcd.quota or --max-snapshot-size",
                 self.limit
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            return Err(Error::new(ErrorKind::SnapshotTooLarge, "decompress", message).into());
         }
         Ok(count)
     }

@@ -15,6 +15,8 @@ pub enum ErrorKind {
     CredentialsUnavailable,
     /// The key that opens a snapshot, or any key for a new one, is missing. That says nothing about the snapshot.
     EncryptionKeyMissing,
+    /// A snapshot inflates beyond the reader's [limit](crate::SizeLimit). It may be intact.
+    SnapshotTooLarge,
     /// The object doesn't exist.
     NotFound,
     /// The bucket, container or folder doesn't exist. That says nothing about the snapshots that should be in
@@ -57,12 +59,35 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// The kind of the store's error that caused this one, if a store's error did. `Error::source` alone doesn't
+    /// find it: an `io::Error` skips the error that it wraps.
+    pub fn of_cause(error: &(dyn StdError + 'static)) -> Option<Self> {
+        let mut cause = Some(error);
+        while let Some(error) = cause {
+            let wrapped = error
+                .downcast_ref::<io::Error>()
+                .and_then(|error| error.get_ref());
+            let wrapped = wrapped.and_then(|wrapped| wrapped.downcast_ref::<Error>());
+            if let Some(failed) = wrapped.or_else(|| error.downcast_ref()) {
+                return Some(failed.kind());
+            }
+            cause = error.source();
+        }
+        None
+    }
+
+    /// Whether a snapshot may be intact, but can't be read until the reader gets another key or limit.
+    pub fn needs_setting(self) -> bool {
+        matches!(self, Self::EncryptionKeyMissing | Self::SnapshotTooLarge)
+    }
+
     /// The CamelCase word in conditions, Events and metric labels. Users match on it: it is API.
     pub fn reason(self) -> &'static str {
         match self {
             Self::AccessDenied => "AccessDenied",
             Self::CredentialsUnavailable => "CredentialsUnavailable",
             Self::EncryptionKeyMissing => "EncryptionKeyMissing",
+            Self::SnapshotTooLarge => "SnapshotTooLarge",
             Self::NotFound => "NotFound",
             Self::BucketNotFound => "BucketNotFound",
             Self::AlreadyExists => "AlreadyExists",
@@ -98,6 +123,7 @@ impl ErrorKind {
             Self::AccessDenied => "access denied",
             Self::CredentialsUnavailable => "no usable credentials",
             Self::EncryptionKeyMissing => "encryption key missing",
+            Self::SnapshotTooLarge => "snapshot too large",
             Self::NotFound => "object not found",
             Self::BucketNotFound => "bucket or container not found",
             Self::AlreadyExists => "object exists already",

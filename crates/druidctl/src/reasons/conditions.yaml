@@ -696,6 +696,10 @@ sections:
     with: Unknown
     meaning: The newest chain needs a key that isn't in the Secret. A full snapshot begins a new chain.
     next: Put [the key](../usage/encryption.md) back, to keep the earlier backups usable.
+  - reasons: [SnapshotTooLarge]
+    with: Unknown
+    meaning: A snapshot of the newest chain inflates beyond [the limit](../reference/limits.md). A full snapshot begins a new chain.
+    next: Raise `spec.etcd.quota`, to keep the earlier backups usable.
   - reasons: [ChainUnreadable]
     with: Unknown
     meaning: The newest objects couldn't be read back for more than an hour. The message shows why. New snapshots may still be stored.
@@ -713,6 +717,10 @@ sections:
     with: Unknown
     meaning: The deltas between two full snapshots can't be decrypted, so no older backups are deleted.
     next: Put [the key](../usage/encryption.md) back, or delete the snapshots that need it.
+  - reasons: [SnapshotTooLarge]
+    with: Unknown
+    meaning: A delta inflates beyond [the limit](../reference/limits.md), so no older backups are deleted.
+    next: Raise `spec.etcd.quota`, or delete the snapshot.
   - reasons: [KeysCollapsed]
     with: "False"
     meaning: The newest full snapshot has less than half of the expected keys, so etcd may have lost keys. The message has the numbers. Backups continue, and both stores keep everything since the previous full snapshot.

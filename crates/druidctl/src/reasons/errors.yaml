@@ -330,6 +330,9 @@ sections:
   - reasons: [EncryptionKeyMissing]
     meaning: A snapshot needs the key that the message names, or the pod has no key for new snapshots yet.
     next: Add [the key](../usage/encryption.md) to the Secret.
+  - reasons: [SnapshotTooLarge]
+    meaning: A snapshot inflates beyond [the limit](../reference/limits.md). It may be intact, so a restore waits, and uses no older backups.
+    next: Raise `spec.etcd.quota`. If the cluster was never that large, delete the snapshot.
   - reasons: [ClockSkewed]
     meaning: The store rejects requests because its clock and that of the steward differ too much. The message shows the difference.
     next: Check NTP on the node and the store.

@@ -7,8 +7,6 @@ use serde::Serialize;
 use service::error_chain;
 use snapstore::ErrorKind;
 
-use crate::snapshot::store_error_kind;
-
 /// Revisions `from` to `to`, both included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct RevisionRange {
@@ -113,7 +111,7 @@ pub fn is_damage(error: &assemble::Error) -> bool {
         | E::Io { .. }
         | E::Stopped => false,
         E::Base { .. } | E::Delta { .. } => {
-            store_error_kind(error).is_none_or(|kind| kind == ErrorKind::Corrupt)
+            ErrorKind::of_cause(error).is_none_or(|kind| kind == ErrorKind::Corrupt)
         }
         E::BaseDatabase { .. } | E::Gap { .. } | E::LastRevisionMismatch { .. } => true,
     }

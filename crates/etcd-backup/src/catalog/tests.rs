@@ -380,14 +380,14 @@ async fn objects_are_downloaded_and_errors_keep_their_class() {
         file.set_len(u64::from(size) - 1).unwrap();
         let cut = read(&stored).await.unwrap().unwrap_err();
         assert_eq!(
-            crate::snapshot::store_error_kind(&cut),
+            snapstore::ErrorKind::of_cause(&cut),
             Some(snapstore::ErrorKind::Corrupt),
             "{cut}"
         );
         store.delete(&stored.object).await.unwrap();
         let gone = read(&stored).await.unwrap().unwrap_err();
         assert_eq!(
-            crate::snapshot::store_error_kind(&gone),
+            snapstore::ErrorKind::of_cause(&gone),
             Some(snapstore::ErrorKind::NotFound),
             "{gone}"
         );

@@ -102,7 +102,7 @@ async fn read_back(store: &Arc<SnapshotStore>, stored: &StoredSnapshot) -> Resul
     }
     let reason = match verdict {
         Verdict::Intact { .. } => return Ok(()),
-        Verdict::Unknown { reason } => reason,
+        Verdict::Unknown { reason, .. } => reason,
         Verdict::Damaged { reason } => {
             for object in [&stored.object].into_iter().chain(&stored.manifest) {
                 store.delete(object).await?;

@@ -14,7 +14,7 @@ use crate::{
     catalog::{self, Damage, FindError, PlanError},
     etcd::EtcdError,
     full::{FullError, StoreAhead},
-    snapshot::lacks_key,
+    snapshot::setting_at_fault,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -113,9 +113,13 @@ impl CliError {
 
     /// A CamelCase word that scripts can rely on.
     pub(super) fn reason(&self) -> &'static str {
+        if let Self::Engine(error) = self
+            && let Some(reason) = setting_at_fault(error)
+        {
+            return reason;
+        }
         match self {
             Self::Store(error) => error.reason(),
-            Self::Engine(error) if lacks_key(error) => ErrorKind::EncryptionKeyMissing.reason(),
             Self::Plan(_) => "NotInBackups",
             Self::AuthenticationLost => "AuthenticationLost",
             Self::EtcdNotStarted(_) => "EtcdNotStarted",
@@ -131,7 +135,7 @@ impl CliError {
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Store(error) => error.is_retryable() || error.kind() == ErrorKind::AlreadyExists,
-            Self::Engine(error) if lacks_key(error) => false,
+            Self::Engine(error) if setting_at_fault(error).is_some() => false,
             Self::Plan(_) | Self::AuthenticationLost | Self::EtcdNotStarted(_) => false,
             _ => self.exit() == Exit::Failed,
         }

@@ -41,7 +41,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         .any(|decision| decision.action == retention::Action::Delete);
     let mut report = PruneReport::default();
     if let Some(base) = base.filter(|_| is_due) {
-        if let Verdict::Damaged { reason } | Verdict::Unknown { reason } =
+        if let Verdict::Damaged { reason } | Verdict::Unknown { reason, .. } =
             verify_snapshot(&store, base, &Handle::current()).await?
         {
             let name = base.name.clone();

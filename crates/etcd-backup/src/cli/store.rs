@@ -41,7 +41,7 @@ pub(super) struct StoreArgs {
     /// snapshots. Copies keep the bytes of their originals.
     #[arg(long, value_name = "PATH", env = "SNAPSHOT_ENCRYPTION_KEYS")]
     encryption_keys: Option<PathBuf>,
-    /// A snapshot that is larger after its decompression counts as damaged.
+    /// A snapshot that is larger after its decompression isn't read.
     #[arg(long, value_name = "BYTES", env = "SNAPSHOT_MAX_SIZE", default_value_t = SizeLimit::DEFAULT_BYTES)]
     max_snapshot_size: u64,
 }

@@ -161,7 +161,7 @@ impl SecondarySync {
                         format!("{reason}; delete it there to have it copied again"),
                     );
                 }
-                Ok(Verdict::Unknown { reason }) => return failure(ErrorKind::Other, reason),
+                Ok(Verdict::Unknown { reason, .. }) => return failure(ErrorKind::Other, reason),
                 Err(error) => return failure(ErrorKind::Other, error.to_string()),
             }
         }

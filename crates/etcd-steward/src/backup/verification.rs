@@ -40,8 +40,8 @@ enum ChainVerdict {
     /// Intact up to this revision.
     Intact(i64),
     Damaged(String),
-    /// It can't be restored with the present keys.
-    KeyMissing(String),
+    /// It can't be restored with the present keys or size limit.
+    NeedsSetting(ErrorKind, String),
     /// It has snapshots from before encryption was switched on.
     Unencrypted,
     Unknown(String),
@@ -49,7 +49,10 @@ enum ChainVerdict {
 
 impl ChainVerdict {
     fn needs_new_chain(&self) -> bool {
-        matches!(self, Self::Damaged(_) | Self::KeyMissing(_) | Self::Unencrypted)
+        matches!(
+            self,
+            Self::Damaged(_) | Self::NeedsSetting(..) | Self::Unencrypted
+        )
     }
 }
 
@@ -120,7 +123,7 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
     match catalog.require_keys(&context.store, &plan.chain) {
         Ok(()) => {}
         Err(error) if error.kind() == ErrorKind::EncryptionKeyMissing => {
-            return ChainVerdict::KeyMissing(error_chain(&error));
+            return ChainVerdict::NeedsSetting(error.kind(), error_chain(&error));
         }
         Err(error) => return ChainVerdict::Unknown(error_chain(&error)),
     }
@@ -140,7 +143,15 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
                 Some(warning) => warn!(%name, revision, warning, "verified"),
             },
             Some(Verdict::Damaged { reason }) => return ChainVerdict::Damaged(format!("{name}: {reason}")),
-            Some(Verdict::Unknown { reason }) => return ChainVerdict::Unknown(format!("{name}: {reason}")),
+            Some(Verdict::Unknown {
+                reason,
+                cause: Some(kind),
+            }) if kind.needs_setting() => {
+                return ChainVerdict::NeedsSetting(kind, format!("{name}: {reason}"));
+            }
+            Some(Verdict::Unknown { reason, .. }) => {
+                return ChainVerdict::Unknown(format!("{name}: {reason}"));
+            }
         }
     }
     match plan.left_out.first() {
@@ -181,19 +192,16 @@ async fn verify_once(context: &BackupContext, stored: &StoredSnapshot) -> Option
 fn interrupted(error: &JoinError) -> Verdict {
     Verdict::Unknown {
         reason: format!("the check broke off: {error}"),
+        cause: None,
     }
 }
 
 async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: Duration) {
     let (status, reason, message) = match verdict {
         ChainVerdict::NoChain | ChainVerdict::Unencrypted => return,
-        ChainVerdict::KeyMissing(why) => {
-            warn!(why, "the newest backups can't be decrypted");
-            (
-                ConditionStatus::Unknown,
-                ErrorKind::EncryptionKeyMissing.reason(),
-                why,
-            )
+        ChainVerdict::NeedsSetting(kind, why) => {
+            warn!(why, "the newest backups can't be read with the present settings");
+            (ConditionStatus::Unknown, kind.reason(), why)
         }
         ChainVerdict::Intact(revision) => (
             ConditionStatus::True,

@@ -17,7 +17,7 @@ use api::{
 };
 use etcd_backup::{
     catalog::{Catalog, FindError, PlanError, RestorePlan, RestorePoint},
-    snapshot::lacks_key,
+    snapshot::setting_at_fault,
 };
 use etcd_storage::{assemble, cluster, full::IntegrityOverrides, restore::Restored};
 use service::error_chain;
@@ -106,8 +106,8 @@ impl RestoreError {
             Self::ManifestPending(_) => condition::MANIFEST_PENDING,
             Self::Plan(_) => condition::CHAIN_DAMAGED,
             Self::Unexpected(mismatch) => mismatch.reason(),
-            Self::Engine(error) if lacks_key(error) => snapstore::ErrorKind::EncryptionKeyMissing.reason(),
-            Self::Engine(_) | Self::RecordsUnreadable(_) => condition::RESTORATION_FAILED,
+            Self::Engine(error) => setting_at_fault(error).unwrap_or(condition::RESTORATION_FAILED),
+            Self::RecordsUnreadable(_) => condition::RESTORATION_FAILED,
             Self::AuthenticationLost(_) => condition::AUTHENTICATION_LOST,
             Self::Cluster(_) => condition::INVALID_CONFIGURATION,
             Self::Volume(error) => error.reason(),

@@ -182,7 +182,7 @@ pub(super) async fn check_backups(
                     catalog.mark_damaged(&stored.name.to_string(), &reason);
                     continue 'plan;
                 }
-                Verdict::Unknown { reason } => bail!("read {}: {reason}", stored.name),
+                Verdict::Unknown { reason, .. } => bail!("read {}: {reason}", stored.name),
             }
         }
         let base = catalog.manifest(&chain.base).filter(|_| !may_lose_auth);

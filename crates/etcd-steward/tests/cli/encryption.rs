@@ -104,11 +104,21 @@ async fn a_copy_without_keys_replaces_nothing_by_a_cut_snapshot() {
 }
 
 #[tokio::test]
-async fn a_snapshot_beyond_the_size_limit_is_named() {
+async fn a_snapshot_beyond_the_size_limit_is_named_and_is_no_damage() {
     let (folder, keys) = rotated().await;
-    let keys = flag("encryption-keys", keys.path());
-    let args = [&keys, "--max-snapshot-size=4096"];
-    for output in [restored(folder.path(), &args), on(folder.path(), "verify", &args)] {
-        output.exits(3).prints(&[NEWER[0], "more than 4096 bytes"]);
+    let (folder, key_flag) = (folder.path(), flag("encryption-keys", keys.path()));
+    let (before, limit) = (files(folder), "--max-snapshot-size=4096");
+    for output in [
+        restored(folder, &[&key_flag, limit, "--fallback"]).prints(&["SnapshotTooLarge"]),
+        on(folder, "verify", &[&key_flag, limit]),
+    ] {
+        output.exits(1).prints(&[NEWER[0], "more than 4096 bytes"]);
     }
+    on(
+        folder,
+        "prune",
+        &[&key_flag, limit, "--etcd-uid=u", "--max-backups=1"],
+    )
+    .exits(1);
+    assert_eq!(files(folder), before);
 }

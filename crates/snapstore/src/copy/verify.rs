@@ -90,7 +90,12 @@ fn verify_content(name: &SnapshotName, source: impl Read) -> io::Result<()> {
         }),
         SnapshotKind::Delta => verify::delta(source, name.start_revision, name.last_revision).map(drop),
     };
-    verified.map_err(|error| invalid(&error_chain(&error)))
+    verified.map_err(|error| match ErrorKind::of_cause(&error) {
+        Some(kind) if kind.needs_setting() => {
+            Error::new(kind, format!("check {name}"), error_chain(&error)).into()
+        }
+        _ => invalid(&error_chain(&error)),
+    })
 }
 
 fn invalid(message: &str) -> io::Error {
@@ -237,5 +242,15 @@ mod tests {
                 "{bytes}"
             );
         }
+    }
+
+    #[test]
+    fn a_snapshot_beyond_the_limit_is_not_called_damaged() {
+        let limited = ContentDecoder {
+            limit: SizeLimit::new(|| 0),
+            ..decoder(name(Compression::None))
+        };
+        let error = verify_stored(&limited, [b' '; 64].as_slice()).unwrap_err();
+        assert_eq!(ErrorKind::of_cause(&error), Some(ErrorKind::SnapshotTooLarge));
     }
 }

@@ -85,7 +85,7 @@ impl SnapshotVerdict {
         let (verdict, reason, revision, warning) = match verdict {
             Verdict::Intact { revision, warning } => ("sound", None, Some(revision), warning),
             Verdict::Damaged { reason } => ("damaged", Some(reason), None, None),
-            Verdict::Unknown { reason } => ("unknown", Some(reason), None, None),
+            Verdict::Unknown { reason, .. } => ("unknown", Some(reason), None, None),
         };
         Self {
             snapshot: SnapshotView::new(stored),

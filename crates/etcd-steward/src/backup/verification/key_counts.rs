@@ -56,7 +56,7 @@ pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
 async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapstore::Result<Duration> {
     let listing = prefix::collectable(context, &context.store, &context.origins).await?;
     let compared = match reader.compare(&context.store, listing).await {
-        Err(error) if error.kind() == snapstore::ErrorKind::EncryptionKeyMissing => {
+        Err(error) if error.kind().needs_setting() => {
             let message = format!("old backups aren't deleted, because their keys can't be counted: {error}");
             report(context, ConditionStatus::Unknown, error.reason(), &message).await;
             return Ok(UNSETTLED_INTERVAL);
