@@ -39,6 +39,7 @@ pub const EPHEMERAL_STORAGE_LIMIT_ENV: &str = "EPHEMERAL_STORAGE_LIMIT";
 pub const SCRATCH_SIZE_LIMIT_ENV: &str = "SCRATCH_SIZE_LIMIT";
 
 /// The same with `true` if a restore needs consent for backups that end too early, or were signed for another Etcd.
+/// The size limit of snapshots then follows the quota.
 pub const STRICT_RESTORES_ENV: &str = "STRICT_RESTORES";
 
 /// Says which store this is, to compare what an Etcd wants with what a steward has. `None`: backups are off.

@@ -64,6 +64,7 @@ pub struct Args {
     #[arg(long, env = "SOURCE_SNAPSHOT_ENCRYPTION_KEYS", value_name = "PATH")]
     pub source_encryption_keys: Option<PathBuf>,
     /// Wait for consent, instead of warning, before a restore of backups that end too early or were signed for another Etcd.
+    /// Read no snapshot that is far larger than the quota.
     #[arg(long, env = STRICT_RESTORES_ENV)]
     pub strict_restores: bool,
     /// Socket for the launcher, in the folder that it shares with the steward.

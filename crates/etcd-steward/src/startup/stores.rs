@@ -1,13 +1,20 @@
 //! Opens the object stores that the Etcd names. Faults of their Secrets show when they are used: etcd has to start
 //! all the same.
 
-use std::sync::Arc;
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use anyhow::Context as _;
 use api::{
     steward::{RestoreSourceConfig, etcd_file},
-    v1alpha1::StoreSpec,
+    v1alpha1::{BackupSpec, StoreSpec},
 };
+use service::error_chain;
 use snapstore::{Encryption, SizeLimit, SnapshotStore, StoreConfig, StoreRole, manifest::Signing};
 use tracing::warn;
 
@@ -71,7 +78,11 @@ fn open_store(
         .filter(|_| !setup.args.no_kubernetes)
         .map(str::to_owned);
     config.encryption = encryption(setup, role);
-    config.size_limit = size_limit(setup);
+    config.size_limit = SizeLimit::new(size_limit(
+        setup.args.config.join(etcd_file(&setup.member.name)),
+        setup.config.backup.clone(),
+        setup.args.strict_restores,
+    ));
     config.endpoint.clone_from(&spec.endpoint_override);
     config.allow_http = spec.is_plain_http();
     if config.allow_http && !config.encryption.is_on() {
@@ -96,14 +107,54 @@ fn encryption(setup: &Setup, role: StoreRole) -> Encryption {
     keys.clone().map_or(Encryption::Off, Encryption::Keys)
 }
 
-/// Follows the quota in etcd's configuration, which changes without a restart of the steward.
-fn size_limit(setup: &Setup) -> SizeLimit {
-    let file = setup.args.config.join(etcd_file(&setup.member.name));
-    let backup = setup.config.backup.clone();
-    SizeLimit::new(move || {
-        let quota = etcd_config::read(&file)
-            .ok()
-            .and_then(|config| config.get("quota-backend-bytes")?.as_u64());
-        quota.map_or(SizeLimit::DEFAULT_BYTES, |quota| backup.max_snapshot_size(quota))
-    })
+/// Follows the quota in etcd's configuration, which changes without a restart of the steward. While that file is unreadable,
+/// the last quota holds, or else etcd's default.
+fn size_limit(file: PathBuf, backup: BackupSpec, is_strict: bool) -> impl Fn() -> u64 {
+    let read_quota = move || {
+        etcd_config::read(&file).map(|config| {
+            config
+                .get("quota-backend-bytes")
+                .and_then(serde_json::Value::as_u64)
+                .unwrap_or(0)
+        })
+    };
+    let known = AtomicU64::new(read_quota().unwrap_or(0));
+    move || {
+        match read_quota() {
+            Ok(quota) => known.store(quota, Ordering::Relaxed),
+            Err(error) => warn!(
+                error = error_chain(&error),
+                "the size limit of snapshots can't follow etcd's quota"
+            ),
+        }
+        let quota = known.load(Ordering::Relaxed);
+        if is_strict {
+            backup.strict_max_snapshot_size(quota)
+        } else {
+            backup.max_snapshot_size(quota)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn only_a_strict_limit_follows_a_cut_of_the_quota_and_it_outlasts_the_file() {
+        let (folder, backup) = (tempfile::tempdir().unwrap(), BackupSpec::default());
+        let file = folder.path().join("etcd.yaml");
+        let limits = [true, false].map(|is_strict| size_limit(file.clone(), backup.clone(), is_strict));
+        let assert_quota = |quota: u64| {
+            assert_eq!(limits[0](), backup.strict_max_snapshot_size(quota));
+            assert_eq!(limits[1](), SizeLimit::DEFAULT_BYTES);
+        };
+        assert_quota(2 << 30);
+        fs::write(&file, "quota-backend-bytes: 1000\n").unwrap();
+        assert_quota(1000);
+        fs::remove_file(&file).unwrap();
+        assert_quota(1000);
+    }
 }

@@ -44,11 +44,13 @@ async fn oversized_cut_and_removed_objects_are_named_and_backups_go_on() -> anyh
         ),
         (|delta| fs::remove_file(delta), "are missing between"),
     ];
-    let mut rig = Rig::start(Setup {
+    let mut rig = Rig::new(Setup {
         options: json!({"quota-backend-bytes": 16 << 20}),
         ..Setup::single()
-    })
-    .await?;
+    })?;
+    rig.members[0].set_env(STRICT_RESTORES_ENV, true.to_string());
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
     // After the first verification, only listings can notice the faults.
     rig.wait_for_condition("BackupVerified", "whole up to revision 1")
         .await?;

@@ -226,9 +226,14 @@ impl BackupSpec {
         Ok(if limit == 0 { default } else { limit })
     }
 
-    /// The most bytes that a snapshot of a cluster with this quota may inflate to. It is generous: a database exceeds its
-    /// quota by the last writes, and a delta its limit by a revision, which may delete all keys.
+    /// The most bytes that a snapshot may inflate to. It may be from a time or a cluster with a much larger quota.
     pub fn max_snapshot_size(&self, quota: u64) -> u64 {
+        self.strict_max_snapshot_size(quota).max(128 * GIB)
+    }
+
+    /// The most bytes that a snapshot of a cluster with this quota has. It is generous: a database exceeds its
+    /// quota by the last writes, and a delta its limit by a revision, which may delete all keys.
+    pub fn strict_max_snapshot_size(&self, quota: u64) -> u64 {
         // etcd takes 0 for its default.
         let quota = if quota == 0 { 2 * GIB } else { quota };
         let delta = self.delta_snapshot_memory_limit().unwrap_or_default();
