@@ -11,6 +11,9 @@ use crate::error::{Error, ErrorKind, Result};
 /// No cluster has as many backups.
 const MAX_OBJECTS: usize = 500_000;
 
+/// Bytes of all keys. Whoever writes the bucket can make keys several times as long as those of backups.
+const MAX_KEY_BYTES: usize = 128 << 20;
+
 /// Empty pages in a row. Some stores have them where many objects were deleted.
 const MAX_EMPTY_PAGES: usize = 1000;
 
@@ -26,6 +29,7 @@ pub(crate) struct Pages<'a> {
     /// The last key of the previous pages.
     last: Option<String>,
     objects: usize,
+    key_bytes: usize,
     empty: usize,
 }
 
@@ -39,6 +43,7 @@ impl<'a> Pages<'a> {
             tokens: HashSet::new(),
             last: None,
             objects: 0,
+            key_bytes: 0,
             empty: 0,
         }
     }
@@ -73,9 +78,14 @@ impl<'a> Pages<'a> {
             }
             newest = newest.max(Some(key));
             self.objects += 1;
+            self.key_bytes += key.len();
         }
-        if self.objects > MAX_OBJECTS {
-            return Err(self.bad(format!("the listing has more than {MAX_OBJECTS} objects")));
+        if self.objects > MAX_OBJECTS || self.key_bytes > MAX_KEY_BYTES {
+            return Err(self.bad(format!(
+                "the listing has more than {MAX_OBJECTS} objects or {MAX_KEY_BYTES} bytes of names: delete \
+                 foreign objects and old backups below {:?}",
+                self.prefix
+            )));
         }
         self.empty = if self.objects == before { self.empty + 1 } else { 0 };
         if self.empty > MAX_EMPTY_PAGES {
@@ -196,5 +206,15 @@ mod tests {
         assert_eq!(next(Some(false), &[Some("a"), None]), Ok(None));
         assert_eq!(next(None, &[None]), bad);
         assert_eq!(next(None, &[Some("a")]), token("a"));
+    }
+
+    #[test]
+    fn long_keys_end_a_listing_sooner() {
+        let (mut pages, key) = (Pages::new("list", ""), "k".repeat(1024));
+        pages
+            .check(std::iter::repeat_n(key.as_str(), MAX_KEY_BYTES / key.len()))
+            .unwrap();
+        let error = pages.check(["l"]).unwrap_err();
+        assert!(error.to_string().contains("bytes of names"), "{error}");
     }
 }
