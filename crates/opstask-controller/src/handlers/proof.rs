@@ -11,7 +11,10 @@ use api::{
     capability::Capability,
     conditions::task as condition,
     names,
-    v1alpha1::{Etcd, EtcdOpsTask, KeyspaceHash, ProofVerdict, RestorationType, VerifyBackupsResult},
+    v1alpha1::{
+        Etcd, EtcdOpsTask, KeyspaceHash, MemberSubState, ProofVerdict, RestorationType, StoreProvider,
+        VerifyBackupsResult,
+    },
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
@@ -39,6 +42,8 @@ use crate::{
 
 /// How long a step at the stewards is retried; a slow one is retried once. After that, the backups are at least restored.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(2);
+/// How long the Etcd's status, by which the Job is placed, may still name the previous leader.
+const STATUS_LAG: SignedDuration = SignedDuration::from_mins(1);
 const MAX_CAUSE_BYTES: usize = 2000;
 
 pub(crate) struct VerifyBackups {
@@ -225,6 +230,7 @@ impl VerifyBackups {
                 ))
             }
             Err(error) if error.reason == job_report::DAMAGED => {
+                check_same_folder(context, etcd)?;
                 result(progress).verdict = Some(ProofVerdict::Damaged);
                 Err(TaskError::permanent(
                     ERROR_CODE,
@@ -306,18 +312,38 @@ fn check_undisturbed(
                 .is_some_and(|time| time.0 > started)
         });
     let cause = if result.store != current_store(etcd) {
-        "spec.backup.store was changed"
+        "spec.backup.store was changed during the proof"
     } else if is_restored {
-        "the cluster was restored"
+        "the cluster was restored during the proof"
     } else {
         return Ok(());
     };
-    let message = format!("{cause} during the proof: create the task again");
-    Err(TaskError::permanent(
-        "ERR_OPERATION_CANCELLED",
-        condition::PREEMPTED,
-        message,
-    ))
+    Err(disturbed(cause))
+}
+
+/// Fails if the Job may have read another node's folder than the one that got the hashed revision.
+fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
+    let is_local = matches!(etcd.spec.backup_store(), Ok(Some((StoreProvider::Local, _))));
+    let started = lifecycle::started_at(&context.task, Timestamp::now());
+    let has_new_leader = context
+        .members
+        .iter()
+        .filter_map(|member| member.status.as_ref())
+        .flat_map(|status| &status.transitions)
+        .filter(|transition| transition.sub_state == Some(MemberSubState::Leader))
+        .filter_map(|transition| transition.transition_time.as_ref())
+        .any(|time| started.duration_since(time.0) < STATUS_LAG);
+    if is_local && etcd.spec.replicas > 1 && has_new_leader {
+        return Err(disturbed(
+            "the Local store of the Job's node looks damaged, but the leader has just changed",
+        ));
+    }
+    Ok(())
+}
+
+fn disturbed(cause: &str) -> TaskError {
+    let message = format!("{cause}: create the task again");
+    TaskError::permanent("ERR_OPERATION_CANCELLED", condition::PREEMPTED, message)
 }
 
 /// Handles the failure of a step at the stewards. Each error is retried, because another member may do better.
@@ -407,5 +433,28 @@ mod tests {
             (&result.cluster, result.not_compared.as_deref()),
             (&None, Some("refused"))
         );
+    }
+
+    #[test]
+    fn damage_in_a_local_store_counts_only_under_a_steady_leader() {
+        let time = |minute: u8| format!("2026-01-01T00:0{minute}:00Z");
+        for (provider, replicas, role, minute, counts) in [
+            ("Local", 3, "Leader", 6, false),
+            ("Local", 3, "Leader", 5, false),
+            ("Local", 3, "Leader", 3, true),
+            ("Local", 3, "Follower", 6, true),
+            ("Local", 1, "Leader", 6, true),
+            ("S3", 3, "Leader", 6, true),
+        ] {
+            let backup = json!({"store": {"provider": provider, "prefix": "a"}});
+            let etcd = json!({"metadata": {}, "spec": {"replicas": replicas, "backup": backup}});
+            let task = json!({"metadata": {}, "spec": {"config": {}}, "status": {"startedAt": time(5)}});
+            let transition = json!({"state": "Started", "subState": role, "transitionTime": time(minute)});
+            let member = json!({"metadata": {}, "status": {"transitions": [transition]}});
+            let mut context = TaskContext::without_etcd(from_value(task).unwrap());
+            context.members.push(Arc::new(from_value(member).unwrap()));
+            let checked = check_same_folder(&context, &from_value::<Etcd>(etcd).unwrap());
+            assert_eq!(checked.is_ok(), counts, "{provider} {replicas} {transition}");
+        }
     }
 }
