@@ -32,11 +32,15 @@ fn recorded(release: &str) -> Arc<Server> {
     server
 }
 
-async fn edit(server: &Arc<Server>, change: impl FnOnce(&mut Value)) {
+fn put_spec(server: &Server, change: impl FnOnce(&mut Value)) {
     let mut etcd = json!(server.get::<Etcd>("main").unwrap());
     etcd["metadata"]["generation"] = json!(etcd["metadata"]["generation"].as_i64().unwrap() + 1);
     change(&mut etcd["spec"]);
     server.put::<Etcd>(etcd);
+}
+
+async fn edit(server: &Arc<Server>, change: impl FnOnce(&mut Value)) {
+    put_spec(server, change);
     reconcile(server, "main", Config::default()).await.unwrap();
 }
 
@@ -148,6 +152,28 @@ async fn changes_that_a_pinned_steward_cannot_follow_are_not_begun() {
         assert_eq!(file(&server, "etcd-main-2.yaml"), before);
         let last: EtcdMember = server.get("main-2").unwrap();
         assert!(!last.annotations().contains_key(annotation::LEAVES_CLUSTER));
+    }
+}
+
+#[tokio::test]
+async fn encryption_is_refused_while_an_old_steward_is_pinned() {
+    for release in RELEASES {
+        let server = recorded(release);
+        let encrypts = || {
+            let set = json!(server.get::<StatefulSet>("main").unwrap());
+            set.to_string().contains(operator::store::ENCRYPTION_FLAG)
+        };
+        edit(&server, |spec| spec["backup"]["image"] = json!("steward:old")).await;
+        let before = file(&server, FILE);
+        let encryption = json!({"secretRef": {"name": "backup"}});
+        put_spec(&server, |spec| spec["backup"]["encryption"] = encryption);
+        let (reason, message) = refused(&server, "main").await;
+        assert_eq!(reason, "StewardOutdated", "{release}: {message}");
+        assert!(!encrypts(), "{release}");
+        assert_eq!(file(&server, FILE), before, "{release}");
+
+        edit(&server, |spec| spec["backup"]["image"] = Value::Null).await;
+        assert!(encrypts(), "{release}");
     }
 }
 
