@@ -1,5 +1,5 @@
 #!/bin/bash
-# Lint the helm chart, and check what it renders.
+# Lint the helm chart, and check what it renders and the form of the images that it pins.
 # shellcheck source=cluster/lib.sh
 . "$(dirname "$0")/cluster/lib.sh"
 chart=$HERE/../../deploy/helm/druid
@@ -25,3 +25,10 @@ objects=$(helm template druid "$package"/*.tgz --kube-version 1.36 --set image.r
 [[ $objects != *"kind: CustomResourceDefinition"* ]] || die "helm uninstall would delete a CRD, and all Etcds with it"
 [[ $objects == *"image: mirror.example/druid/custodian:1.0.0"* ]] || die "platform.imageRegistry has no effect"
 [[ $(grep -c 'cpu: 1500m' <<<"$objects") == 2 ]] || die "the default CPU limit is below the request"
+
+IMAGE_OUTPUT=$package/image.tar "$HERE/image.sh" lint:1 '[]' "$chart/Chart.yaml=/"
+blob() { tar -xOf "$package/image.tar" "./blobs/$(jq -r "$1.digest" | tr : /)"; } # blob PATH: of a descriptor in the input
+manifest=$(tar -xOf "$package/image.tar" ./index.json | blob '.manifests[0]')
+[[ $manifest == *tar+gzip* ]] || die "a release's layer isn't compressed, so a push may change the image's digest"
+unpacked=$(blob '.layers[0]' <<<"$manifest" | gzip -d | sha256sum)
+[[ $(blob .config <<<"$manifest") == *"${unpacked%% *}"* ]] || die "an image's diff_ids lack its unpacked layer"
