@@ -71,8 +71,13 @@ impl<'a> Review<'a> {
         // A prefix ends at a separator: `registry.example` doesn't allow `registry.example.org`.
         let is_listed = self.policy.images.iter().any(|prefix| {
             let rest = image.strip_prefix(prefix.as_str());
+            // Container runtimes ignore a tag that a digest follows, so a listed tag allows no digest.
+            let has_tag = prefix.rsplit('/').next().is_some_and(|name| name.contains(':'));
             rest.is_some_and(|rest| {
-                rest.is_empty() || rest.starts_with(['/', ':', '@']) || prefix.ends_with(['/', ':', '@'])
+                rest.is_empty()
+                    || rest.starts_with(['/', ':'])
+                    || (rest.starts_with('@') && !has_tag)
+                    || prefix.ends_with(['/', ':', '@'])
             })
         });
         if !is_listed {
@@ -157,7 +162,14 @@ mod tests {
     use super::*;
 
     fn allows(check: impl FnOnce(&mut Review<'_>)) -> bool {
-        let policy = json!({"profile": "restricted", "localRoots": ["/backups/"], "images": ["registry.example", "team/"]});
+        let images = [
+            "registry.example",
+            "team/",
+            "host:5000/etcd",
+            "own/steward:2",
+            "own/steward:3@sha256:33",
+        ];
+        let policy = json!({"profile": "restricted", "localRoots": ["/backups/"], "images": images});
         let policy = from_value(policy).unwrap();
         let mut review = Review::new(&policy, "lab");
         check(&mut review);
@@ -187,6 +199,11 @@ mod tests {
             ("registry.example/etcd", true),
             ("registry.example.org/etcd", false),
             ("team/etcd", true),
+            ("host:5000/etcd@sha256:11", true),
+            ("host:5000/etcd:1@sha256:11", true),
+            ("own/steward:2", true),
+            ("own/steward:2@sha256:11", false),
+            ("own/steward:3@sha256:33", true),
         ] {
             assert_eq!(allows(|review| review.image("image", image)), expected, "{image}");
         }
