@@ -75,7 +75,9 @@ impl<'a> Review<'a> {
             let has_tag = prefix.rsplit('/').next().is_some_and(|name| name.contains(':'));
             rest.is_some_and(|rest| {
                 rest.is_empty()
-                    || rest.starts_with(['/', ':'])
+                    || rest.starts_with('/')
+                    // In `etcd:5000/image`, the colon doesn't begin a tag: `etcd` is a host.
+                    || (rest.starts_with(':') && !rest.contains('/'))
                     || (rest.starts_with('@') && !has_tag)
                     || prefix.ends_with(['/', ':', '@'])
             })
@@ -198,6 +200,7 @@ mod tests {
         for (image, expected) in [
             ("registry.example/etcd", true),
             ("registry.example.org/etcd", false),
+            ("registry.example:5000/etcd", false),
             ("team/etcd", true),
             ("host:5000/etcd@sha256:11", true),
             ("host:5000/etcd:1@sha256:11", true),
