@@ -35,9 +35,19 @@ fn inflate(delta: &Path) -> io::Result<()> {
 
 #[tokio::test]
 async fn oversized_cut_and_removed_objects_are_named_and_backups_go_on() -> anyhow::Result<()> {
+    alter_deltas(true, "inflates to more than").await
+}
+
+/// By default, the size limit is far above the enlarged delta, so the steward reads all of it.
+#[tokio::test]
+async fn an_enlarged_object_below_the_size_limit_is_named_too() -> anyhow::Result<()> {
+    alter_deltas(false, "malformed delta").await
+}
+
+async fn alter_deltas(is_strict: bool, cause_of_enlarged: &str) -> anyhow::Result<()> {
     type Fault = fn(&Path) -> io::Result<()>;
     let faults: [(Fault, &str); 3] = [
-        (inflate, "inflates to more than"),
+        (inflate, cause_of_enlarged),
         (
             |delta| fs::write(delta, &fs::read(delta)?[..40]),
             "has 40 bytes in the store",
@@ -48,7 +58,7 @@ async fn oversized_cut_and_removed_objects_are_named_and_backups_go_on() -> anyh
         options: json!({"quota-backend-bytes": 16 << 20}),
         ..Setup::single()
     })?;
-    rig.members[0].set_env(STRICT_RESTORES_ENV, true.to_string());
+    rig.members[0].set_env(STRICT_RESTORES_ENV, is_strict.to_string());
     rig.start_all()?;
     rig.wait_until_ready().await?;
     // After the first verification, only listings can notice the faults.
