@@ -41,7 +41,7 @@ async fn oversized_cut_and_removed_objects_are_named_and_backups_go_on() -> anyh
 /// By default, the size limit is far above the enlarged delta, so the steward reads all of it.
 #[tokio::test]
 async fn an_enlarged_object_below_the_size_limit_is_named_too() -> anyhow::Result<()> {
-    alter_deltas(false, "malformed delta").await
+    alter_deltas(false, "SHA-256 does not match").await
 }
 
 async fn alter_deltas(is_strict: bool, cause_of_enlarged: &str) -> anyhow::Result<()> {
