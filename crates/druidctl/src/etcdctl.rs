@@ -7,7 +7,7 @@ use api::{
     steward::{auth, path, tls},
     v1alpha1::Etcd,
 };
-use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, SecretKeySelector};
+use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, HostAlias, Pod, SecretKeySelector};
 use kube::ResourceExt as _;
 
 use crate::{
@@ -96,6 +96,7 @@ pub(crate) async fn execute(
         &[path::CLIENT_TLS],
     );
     toolbox.place_beside(Some(pod));
+    toolbox.spec.host_aliases = Some(pods.iter().filter_map(host_alias).collect());
     toolbox.container.env = logs_in.then(|| login(&target.name));
     let command = command(&client_url(&target.etcd, &target.member(&pod.name_any())?), args);
     toolbox
@@ -122,6 +123,16 @@ pub(crate) fn client_url(etcd: &Etcd, member: &Member) -> String {
         member.ordinal,
     );
     format!("{scheme}://{host}:{}", etcd.spec.etcd.client_port())
+}
+
+/// A member's name with its present address. After a restart, DNS answers with the old one until its cache expires.
+fn host_alias(pod: &Pod) -> Option<HostAlias> {
+    let spec = pod.spec.as_ref()?;
+    let (host, service) = (spec.hostname.as_ref()?, spec.subdomain.as_ref()?);
+    Some(HostAlias {
+        ip: pod.status.as_ref()?.pod_ip.clone()?,
+        hostnames: Some(vec![format!("{host}.{service}.{}.svc", pod.namespace()?)]),
+    })
 }
 
 fn command(endpoint: &str, args: &[String]) -> Vec<String> {
@@ -170,7 +181,25 @@ fn login(etcd: &str) -> Vec<EnvVar> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn a_member_is_reached_at_the_address_of_its_pod() {
+        let mut pod: Pod = serde_json::from_value(json!({
+            "metadata": {"namespace": "shop"},
+            "spec": {"hostname": "main-1", "subdomain": "main-peer", "containers": []},
+            "status": {"podIP": "10.244.1.7"},
+        }))
+        .unwrap();
+        assert_eq!(
+            json!(host_alias(&pod)),
+            json!({"ip": "10.244.1.7", "hostnames": [names::pod_host("main", "shop", 1)]})
+        );
+        pod.status = None;
+        assert_eq!(host_alias(&pod), None);
+    }
 
     #[test]
     fn the_users_endpoints_replace_the_default() {
