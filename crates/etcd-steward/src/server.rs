@@ -46,11 +46,12 @@ pub async fn serve(
     security: Security,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    if matches!(security, Security::Loopback) && !address.ip().is_loopback() {
+    let tls = matches!(security, Security::MutualTls(_));
+    if !tls && !address.ip().is_loopback() {
         anyhow::bail!("without TLS the API is served on a loopback address only, not on {address}");
     }
     let listener = http_server::listen(&[address]).await?;
-    info!(address = %listener.local_addr()?, ?security, "serving the API");
+    info!(address = %listener.local_addr()?, tls, "serving the API");
     let routers = Routers::new(api);
     let handshake = move |stream| handshake(stream, routers.clone(), security.clone());
     http_server::serve_with(listener, handshake, shutdown.cancelled_owned()).await;
