@@ -19,6 +19,9 @@ use crate::{
     toolbox::Toolbox,
 };
 
+/// Commands of etcdctl that outlast the restart of a member, and need DNS to find it again.
+const LONG_RUNNING: [&str; 5] = ["watch", "lock", "elect", "keep-alive", "make-mirror"];
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The Etcd.
@@ -96,7 +99,9 @@ pub(crate) async fn execute(
         &[path::CLIENT_TLS],
     );
     toolbox.place_beside(Some(pod));
-    toolbox.spec.host_aliases = Some(pods.iter().filter_map(host_alias).collect());
+    if !args.iter().any(|arg| LONG_RUNNING.contains(&arg.as_str())) {
+        toolbox.spec.host_aliases = Some(pods.iter().filter_map(host_alias).collect());
+    }
     toolbox.container.env = logs_in.then(|| login(&target.name));
     let command = command(&client_url(&target.etcd, &target.member(&pod.name_any())?), args);
     toolbox
