@@ -50,6 +50,9 @@ pub(crate) struct Entry {
 /// `raftpb.EntryConfChange`
 pub(crate) const ENTRY_CONF_CHANGE: i32 = 1;
 
+/// `raftpb.ConfChangeUpdateNode`
+pub(crate) const CONF_CHANGE_UPDATE_NODE: i32 = 2;
+
 /// `raftpb.ConfChange`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ConfChange {

@@ -1,6 +1,8 @@
 //! etcd's `.snap` files: a raft snapshot whose data is the membership, in the JSON of etcd's v2 store. The
 //! keys are in the database beside it.
 
+mod members;
+
 use std::{
     collections::BTreeMap,
     io::{self, Write},
@@ -10,7 +12,7 @@ use prost::Message;
 use serde::Serialize;
 
 use crate::{
-    cluster::NewCluster,
+    cluster::{Id, NewCluster},
     raftpb::{SnapFile, Snapshot, SnapshotMetadata},
     safe_path::SafePath,
     wal::{LogPosition, WalInfo},
@@ -29,6 +31,14 @@ pub(crate) enum Error {
     Damaged { file: String, what: &'static str },
 }
 
+/// What a `.snap` file holds. The default stands for the start of the log.
+#[derive(Debug, Default)]
+pub(crate) struct RaftSnapshot {
+    pub(crate) position: LogPosition,
+    /// By member. Empty if the file lists none.
+    pub(crate) peer_urls: BTreeMap<Id, Vec<String>>,
+}
+
 /// Largest `.snap` file that is read, in bytes. They hold the members and the rest of etcd's v2 store: some
 /// KiB.
 const MAX_SIZE: u64 = 64 << 20;
@@ -40,7 +50,7 @@ fn file_name(position: LogPosition) -> String {
 /// Finds the `.snap` file in `dir` that etcd starts from: the newest whose position is in the log. etcd puts damaged ones
 /// aside, and replays the log from the one before. That one counts only if the log reaches back to it. `None` when there
 /// is no file.
-pub(crate) fn find_newest(dir: &SafePath, log: &WalInfo) -> Result<Option<LogPosition>, Error> {
+pub(crate) fn find_newest(dir: &SafePath, log: &WalInfo) -> Result<Option<RaftSnapshot>, Error> {
     let mut in_log = log.snapshots.clone();
     in_log.sort_unstable();
     let mut damaged = None;
@@ -50,8 +60,8 @@ pub(crate) fn find_newest(dir: &SafePath, log: &WalInfo) -> Result<Option<LogPos
         }
         let file = file_name(position);
         match dir.join(&file).read(MAX_SIZE) {
-            Ok(bytes) => match check(&bytes, position) {
-                Ok(()) => return Ok(Some(position)),
+            Ok(bytes) => match decode(&bytes, position) {
+                Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(what) => damaged = damaged.or(Some(Error::Damaged { file, what })),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -61,7 +71,7 @@ pub(crate) fn find_newest(dir: &SafePath, log: &WalInfo) -> Result<Option<LogPos
     damaged.map_or(Ok(None), Err)
 }
 
-fn check(bytes: &[u8], position: LogPosition) -> Result<(), &'static str> {
+fn decode(bytes: &[u8], position: LogPosition) -> Result<RaftSnapshot, &'static str> {
     let file = SnapFile::decode(bytes).map_err(|_| "it can't be decoded")?;
     let data = file
         .data
@@ -75,11 +85,11 @@ fn check(bytes: &[u8], position: LogPosition) -> Result<(), &'static str> {
         term: snapshot.metadata.term,
         index: snapshot.metadata.index,
     };
-    if found == position {
-        Ok(())
-    } else {
-        Err("it is another one than its name says")
+    if found != position {
+        return Err("it is another one than its name says");
     }
+    let peer_urls = members::peer_urls(snapshot.data()).unwrap_or_default();
+    Ok(RaftSnapshot { position, peer_urls })
 }
 
 /// Writes the `.snap` file of a new cluster.
@@ -146,8 +156,7 @@ struct Store {
     current_version: u8,
 }
 
-/// A v2 store that holds only the members. etcd up to 3.6 loads it, but from 3.5 on it takes the members from
-/// the database.
+/// A v2 store that holds only the members. etcd 3.5 takes them from there, later versions from the database.
 fn membership(cluster: &NewCluster) -> io::Result<Vec<u8>> {
     #[derive(Serialize)]
     struct RaftAttributes<'a> {
@@ -205,8 +214,13 @@ mod tests {
             find_newest(&SafePath::in_trusted_parent(dir.path()), &log)
         };
         let in_log = [LogPosition::default(), position, newer];
-        assert_eq!(find(&in_log).unwrap(), Some(position));
-        assert_eq!(find(&in_log[..1]).unwrap(), None, "it must be in the log");
+        let found = find(&in_log).unwrap().unwrap();
+        assert_eq!(found.position, position);
+        assert_eq!(
+            found.peer_urls[&cluster.member("a").unwrap().id()],
+            ["http://a:1"]
+        );
+        assert!(find(&in_log[..1]).unwrap().is_none(), "it must be in the log");
         fs::copy(
             dir.path().join(file_name(position)),
             dir.path().join(file_name(newer)),
@@ -246,7 +260,8 @@ mod tests {
                 ..WalInfo::default()
             };
             let found = find_newest(&SafePath::in_trusted_parent(dir.path()), &log);
-            assert_eq!(found.ok().flatten(), expected, "{complete_from} to {last_index}");
+            let position = found.ok().flatten().map(|snapshot| snapshot.position);
+            assert_eq!(position, expected, "{complete_from} to {last_index}");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! different ages. [`full`] also reads every page of the database, as is needed after a crash.
 
 mod database;
+mod peer_urls;
 
 use std::{
     fs::{File, TryLockError},
@@ -62,8 +63,10 @@ pub struct DataDir {
     pub last_log_index: u64,
     /// Commit index in the log.
     pub commit_index: u64,
-    /// The members in the database.
+    /// The members in the database, with the peer URLs that etcd goes by.
     pub members: Vec<StoredMember>,
+    /// IDs of the members whose peer URLs are outdated in the database.
+    pub stored_with_old_urls: Vec<u64>,
     /// From the log.
     pub cluster_id: Option<Id>,
     /// From the log.
@@ -177,7 +180,11 @@ fn validate(
     } else {
         wal::read(&wal).map_err(from_wal)?
     };
+    let snapshot = snap::find_newest(&snap, &log).map_err(from_snap)?;
     check_raft_index(&snap, &log, info.consistent_index)?;
+    if valid.storage_version.is_none() {
+        peer_urls::take_from_raft(&mut valid, &snapshot.unwrap_or_default(), &log);
+    }
     let snapshots = log.snapshots.iter().map(|snapshot| snapshot.index);
     valid.last_log_index = snapshots.fold(log.last_index, u64::max);
     valid.commit_index = log.commit;
@@ -231,12 +238,8 @@ fn read_all(
     Ok((log.map_err(from_wal)?, pages.map_err(from_bolt)?))
 }
 
-/// Checks the `.snap` file that etcd starts from, and that the database is neither behind it nor ahead of the log.
+/// Checks that the database is neither behind the newest raft snapshot nor ahead of the log.
 fn check_raft_index(snap: &SafePath, log: &wal::WalInfo, consistent_index: u64) -> Result<(), Rejection> {
-    snap::find_newest(snap, log).map_err(|error| match error {
-        snap::Error::Io { source, .. } => unknown(source.to_string()),
-        damaged @ snap::Error::Damaged { .. } => invalid(damaged.to_string()),
-    })?;
     let newest = log.snapshots.iter().max().copied().unwrap_or_default();
     // With 0 the index was never stored. A database that the leader sent may wait in its own file, to be used
     // instead.
@@ -309,6 +312,13 @@ fn from_bolt(error: bolt::Error) -> Rejection {
     match error {
         bolt::Error::Io { action, source } => unknown(format!("{action} failed: {source}")),
         other => invalid(other.to_string()),
+    }
+}
+
+fn from_snap(error: snap::Error) -> Rejection {
+    match error {
+        snap::Error::Io { source, .. } => unknown(source.to_string()),
+        damaged @ snap::Error::Damaged { .. } => invalid(damaged.to_string()),
     }
 }
 

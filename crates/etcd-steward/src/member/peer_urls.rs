@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use self::update_policy::{PeerUrlUpdate, check_learner_update, compare_peer_urls};
+use self::update_policy::{PeerUrlUpdate, check_learner_update, compare_peer_urls, stores_updates};
 use super::context::MemberContext;
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, list_members},
@@ -106,7 +106,7 @@ impl PeerUrls {
         }
         match update {
             PeerUrlUpdate::NotNeeded => {
-                self.store_promotions(&mut listed).await?;
+                self.store_outdated_voters(&mut listed).await?;
                 Ok(true)
             }
             PeerUrlUpdate::Needed => {
@@ -129,18 +129,25 @@ impl PeerUrls {
         }
     }
 
-    /// etcd 3.5 up to 3.5.19 doesn't store that learners were promoted (etcd-io/etcd#19557), and with more than one such
-    /// member, 3.6 refuses to start. From later releases on, an update has each member store everything that it knows about
+    /// etcd 3.5 up to 3.5.19 stores neither promotions nor new peer URLs in its database (etcd-io/etcd#19557), from which 3.6
+    /// takes the members. From later releases on, an update has each member store everything that it knows about
     /// another one. So the steward of the last member that gets such a release corrects the data of all.
-    async fn store_promotions(&self, listed: &mut ListedMembers) -> Result<(), EtcdError> {
+    async fn store_outdated_voters(&self, listed: &mut ListedMembers) -> Result<(), EtcdError> {
+        if !stores_updates(&self.context.etcd.version().borrow()) {
+            return Ok(());
+        }
         let stored = &self.context.stored_voters;
-        let mut promoted = listed.members.clone();
-        promoted.retain(|member| !member.is_learner() && stored.lists_as_learner(member.id()));
-        for member in promoted {
+        let mut outdated = listed.members.clone();
+        outdated
+            .retain(|member| !member.is_learner() && stored.is_corrected_by(member.id(), member.peer_urls()));
+        for member in outdated {
             let updating = listed.client.member_update(member.id(), member.peer_urls());
-            call("store a promotion", CALL_TIMEOUT, updating).await?;
-            stored.is_stored_as_voter(member.id());
-            info!(member = member.name(), "stored that this member was promoted");
+            call("store a member again", CALL_TIMEOUT, updating).await?;
+            stored.mark_as_current(member.id());
+            info!(
+                member = member.name(),
+                "stored this member's role and peer URLs again"
+            );
         }
         Ok(())
     }

@@ -19,18 +19,19 @@ pub struct StoredVoters(watch::Sender<VoterList>);
 struct VoterList {
     /// ID of this member.
     own_id: u64,
-    /// IDs of the learners that the data lists.
-    learners: Vec<u64>,
+    /// The members that the database lists as learners, or with former peer URLs.
+    outdated: Vec<StoredMember>,
     voters: Vec<StoredMember>,
 }
 
 impl StoredVoters {
     pub(crate) fn set(&self, data_dir: &DataDir) {
         let voters = data_dir.members.iter().filter(|member| !member.is_learner);
-        let learners = data_dir.members.iter().filter(|member| member.is_learner);
+        let mut outdated = data_dir.members.clone();
+        outdated.retain(|member| member.is_learner || data_dir.stored_with_old_urls.contains(&member.id));
         self.0.send_replace(VoterList {
             own_id: data_dir.member_id.map_or(0, |id| id.0),
-            learners: learners.map(|member| member.id).collect(),
+            outdated,
             voters: voters.cloned().collect(),
         });
     }
@@ -40,15 +41,18 @@ impl StoredVoters {
         self.0.send_replace(VoterList::default());
     }
 
-    /// Whether the data listed the member with this ID as a learner.
-    pub(super) fn lists_as_learner(&self, id: u64) -> bool {
-        self.0.borrow().learners.contains(&id)
+    /// Whether a voter that etcd lists would correct its record in the database. etcd 3.6 lists the outdated URLs, which
+    /// must not spread to the other members.
+    pub(super) fn is_corrected_by(&self, id: u64, listed_urls: &[String]) -> bool {
+        let list = self.0.borrow();
+        let stored = list.outdated.iter().find(|member| member.id == id);
+        stored.is_some_and(|member| member.is_learner || member.peer_urls == listed_urls)
     }
 
-    /// To be called when the data lists the member with this ID as a voter.
-    pub(super) fn is_stored_as_voter(&self, id: u64) {
+    /// To be called when etcd has stored the voter with this ID again.
+    pub(super) fn mark_as_current(&self, id: u64) {
         self.0
-            .send_modify(|list| list.learners.retain(|learner| *learner != id));
+            .send_modify(|list| list.outdated.retain(|member| member.id != id));
     }
 
     /// Describes the voters that are missing for a quorum: those that aren't wanted, or else those at whose
@@ -182,7 +186,7 @@ mod tests {
             }
             stored.0.send_replace(VoterList {
                 own_id: 1,
-                learners: Vec::new(),
+                outdated: Vec::new(),
                 voters,
             });
             let text = stored.describe_missing_quorum(&connector, &wanted).await;

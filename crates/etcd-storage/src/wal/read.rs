@@ -10,8 +10,12 @@ use prost::Message;
 use super::{FIRST_TERM, LogPosition, error::Error, record_type};
 use crate::{
     cluster::Id,
-    raftpb::{Entry, HardState, Metadata, Record, WalSnapshot},
+    raftpb::{
+        CONF_CHANGE_UPDATE_NODE, ConfChange, ENTRY_CONF_CHANGE, Entry, HardState, Metadata, Record,
+        WalSnapshot,
+    },
     safe_path::SafePath,
+    schema::StoredMember,
 };
 
 /// Longest record that is read, in bytes. etcd's are hardly longer than the requests that it accepts
@@ -39,6 +43,8 @@ pub(crate) struct WalInfo {
     pub(crate) complete_from: u64,
     /// The snapshots that are in the log, up to the commit index, oldest first.
     pub(crate) snapshots: Vec<LogPosition>,
+    /// The entries that change the peer URLs of a member, by index, committed or not.
+    pub(crate) member_updates: BTreeMap<u64, StoredMember>,
     /// The last record is only partly written, as after a crash. etcd repairs that.
     pub(crate) torn_tail: bool,
 }
@@ -246,6 +252,13 @@ impl Reader {
                 if entry.index > info.last_index.saturating_add(1) {
                     info.complete_from = info.complete_from.max(entry.index);
                 }
+                if entry.index <= info.last_index {
+                    // A new leader has replaced the end of the log.
+                    info.member_updates.retain(|index, _| *index < entry.index);
+                }
+                if let Some(member) = updated_member(&entry) {
+                    info.member_updates.insert(entry.index, member);
+                }
                 (info.last_index, info.last_term) = (entry.index, entry.term);
             }
             record_type::STATE => {
@@ -264,6 +277,16 @@ impl Reader {
         }
         Ok(())
     }
+}
+
+/// The member with its new URLs, if the entry is that of a `MemberUpdate`.
+fn updated_member(entry: &Entry) -> Option<StoredMember> {
+    if entry.kind != ENTRY_CONF_CHANGE {
+        return None;
+    }
+    let change = ConfChange::decode(entry.data()).ok();
+    let update = change.filter(|change| change.kind == CONF_CHANGE_UPDATE_NODE)?;
+    serde_json::from_slice(update.context()).ok()
 }
 
 /// Whether a damaged record, which begins at offset `at`, was torn by a crash: then one of its sectors is

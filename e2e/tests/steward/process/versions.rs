@@ -5,7 +5,11 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use etcd_client::{DowngradeInfo, StatusResponse};
 use serde_json::{Value, json};
-use testkit::rig::{Rig, Setup};
+use testkit::{
+    kube_api::KubeApi,
+    peer_tls::listens_for_peers,
+    rig::{Rig, Setup},
+};
 use tonic::Code;
 
 /// Replaces the etcd of all members, the leader's last, while clients write.
@@ -113,6 +117,68 @@ async fn upg_04_the_first_member_keeps_its_data() -> anyhow::Result<()> {
     rig.wait_until_all_vote().await?;
     let after = voters(&rig).await?;
     ensure!(after == before, "{before:?} became {after:?}");
+    Ok(())
+}
+
+/// A cluster with etcd 3.5.16 whose peer TLS was switched off. That release leaves the former URLs in its database.
+async fn start_and_switch_peer_tls(api: &KubeApi, options: Value, size: usize) -> anyhow::Result<Rig> {
+    let mut rig = Rig::new(Setup {
+        options,
+        ..Setup::without_backups(size, "3.5.16")
+    })?;
+    for member in &mut rig.members {
+        (member.peer_tls, member.mixed_peer_schemes) = (true, true);
+    }
+    rig.reconfigure()?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.switch_peer_tls(false)?;
+    rig.wait_until("all members have switched", async || {
+        for member in &rig.members {
+            let config = member.running_config()?;
+            ensure!(listens_for_peers(&config, &member.listen_peer_url()), "{config}");
+        }
+        Ok(())
+    })
+    .await?;
+    rig.wait_until_ready().await?;
+    rig.put("/kept/", 30).await?;
+    Ok(rig)
+}
+
+/// No other member can say which URLs the cluster has. The switch is in a `.snap` file, or only in the log.
+#[tokio::test]
+async fn tls_01_a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyhow::Result<()> {
+    for options in [json!({"snapshot-count": 10}), json!({})] {
+        let api = KubeApi::start().await?;
+        let mut rig = start_and_switch_peer_tls(&api, options, 1).await?;
+        rig.kill_all();
+        rig.members[0].mixed_peer_schemes = false;
+        rig.reconfigure()?;
+        rig.start_all()?;
+        rig.wait_until_ready().await?;
+        ensure!(
+            rig.members[0].count_keys("/kept/").await? == 30,
+            "keys are missing"
+        );
+    }
+    Ok(())
+}
+
+/// etcd 3.6 takes the URLs from its database.
+#[tokio::test]
+async fn upg_04_changed_peer_urls_stay_changed() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    let mut rig = start_and_switch_peer_tls(&api, json!({"snapshot-count": 10}), 3).await?;
+    for version in ["3.5", "3.6"] {
+        change_all(&mut rig, version).await?;
+    }
+    for member in &rig.members {
+        let listed = member.client().await?.member_list().await?;
+        let mut urls = listed.members().iter().flat_map(etcd_client::Member::peer_urls);
+        ensure!(urls.all(|url| url.starts_with("http://")), "{listed:?}");
+    }
     Ok(())
 }
 

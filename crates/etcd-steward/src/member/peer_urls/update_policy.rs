@@ -79,6 +79,11 @@ pub(super) fn check_learner_update(versions: &[String]) -> PeerUrlUpdate {
     }
 }
 
+/// Whether this version writes an updated member to its database. True as well for one that can't be parsed.
+pub(super) fn stores_updates(version: &str) -> bool {
+    !Version::parse(version).is_ok_and(|version| version < Version::new(3, 5, 20))
+}
+
 /// True as well for a version that can't be parsed.
 fn forgets_learners(version: &str) -> bool {
     let Ok(version) = Version::parse(version) else {
