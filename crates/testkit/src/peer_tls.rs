@@ -2,7 +2,10 @@
 
 use anyhow::ensure;
 
-use crate::rig::Rig;
+use crate::{
+    kube_api::KubeApi,
+    rig::{Rig, Setup},
+};
 
 /// Other options have the URL too, and may have it earlier.
 pub fn listens_for_peers(config: &str, url: &str) -> bool {
@@ -11,6 +14,23 @@ pub fn listens_for_peers(config: &str, url: &str) -> bool {
 }
 
 impl Rig {
+    /// Starts a cluster whose members reach peers of both schemes, so that peer TLS can be switched.
+    pub async fn start_with_mixed_schemes(
+        setup: Setup,
+        api: &KubeApi,
+        peer_tls: bool,
+    ) -> anyhow::Result<Self> {
+        let mut rig = Self::new(setup)?;
+        for member in &mut rig.members {
+            (member.peer_tls, member.mixed_peer_schemes) = (peer_tls, true);
+        }
+        rig.reconfigure()?;
+        api.connect(&mut rig)?;
+        rig.start_all()?;
+        rig.wait_until_ready().await?;
+        Ok(rig)
+    }
+
     /// Switches peer TLS on or off for all members, and restarts their stewards.
     pub fn switch_peer_tls(&mut self, on: bool) -> anyhow::Result<()> {
         for member in &mut self.members {
@@ -34,6 +54,19 @@ impl Rig {
         self.members[member].peer_tls = false;
         self.reconfigure()?;
         Ok(std::fs::write(&file, outdated)?)
+    }
+
+    /// Waits until all members serve their peers with the configured scheme, and are ready.
+    pub async fn wait_until_switched(&self) -> anyhow::Result<()> {
+        self.wait_until("all members have switched", async || {
+            for member in &self.members {
+                let config = member.running_config()?;
+                ensure!(listens_for_peers(&config, &member.listen_peer_url()), "{config}");
+            }
+            Ok(())
+        })
+        .await?;
+        self.wait_until_ready().await
     }
 
     pub async fn wait_until_refused(&self, member: usize, condition: &str) -> anyhow::Result<()> {

@@ -7,7 +7,6 @@ use etcd_client::{DowngradeInfo, StatusResponse};
 use serde_json::{Value, json};
 use testkit::{
     kube_api::KubeApi,
-    peer_tls::listens_for_peers,
     rig::{Rig, Setup},
 };
 use tonic::Code;
@@ -122,27 +121,13 @@ async fn upg_04_the_first_member_keeps_its_data() -> anyhow::Result<()> {
 
 /// A cluster with etcd 3.5.16 whose peer TLS was switched off. That release leaves the former URLs in its database.
 async fn start_and_switch_peer_tls(api: &KubeApi, options: Value, size: usize) -> anyhow::Result<Rig> {
-    let mut rig = Rig::new(Setup {
+    let setup = Setup {
         options,
         ..Setup::without_backups(size, "3.5.16")
-    })?;
-    for member in &mut rig.members {
-        (member.peer_tls, member.mixed_peer_schemes) = (true, true);
-    }
-    rig.reconfigure()?;
-    api.connect(&mut rig)?;
-    rig.start_all()?;
-    rig.wait_until_ready().await?;
+    };
+    let mut rig = Rig::start_with_mixed_schemes(setup, api, true).await?;
     rig.switch_peer_tls(false)?;
-    rig.wait_until("all members have switched", async || {
-        for member in &rig.members {
-            let config = member.running_config()?;
-            ensure!(listens_for_peers(&config, &member.listen_peer_url()), "{config}");
-        }
-        Ok(())
-    })
-    .await?;
-    rig.wait_until_ready().await?;
+    rig.wait_until_switched().await?;
     rig.put("/kept/", 30).await?;
     Ok(rig)
 }

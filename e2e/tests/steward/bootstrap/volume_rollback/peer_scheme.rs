@@ -3,22 +3,14 @@
 use anyhow::ensure;
 use testkit::{
     kube_api::KubeApi,
-    peer_tls::listens_for_peers,
     rig::{Rig, Setup},
 };
 
 use super::support::{copy_volume, roll_back_volume};
 
 async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
-    let mut rig = Rig::new(Setup::without_backups(3, "3.6"))?;
-    for member in &mut rig.members {
-        (member.peer_tls, member.mixed_peer_schemes) = (!https, true);
-    }
-    rig.reconfigure()?;
     let api = KubeApi::start().await?;
-    api.connect(&mut rig)?;
-    rig.start_all()?;
-    rig.wait_until_ready().await?;
+    let mut rig = Rig::start_with_mixed_schemes(Setup::without_backups(3, "3.6"), &api, !https).await?;
     rig.members[2].stop_launcher()?;
     rig.members[2].kill();
     let earlier = copy_volume(&rig.members[2])?;
@@ -26,15 +18,7 @@ async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
     rig.wait_until_ready().await?;
 
     rig.switch_peer_tls(https)?;
-    rig.wait_until("all members have switched", async || {
-        for member in &rig.members {
-            let config = member.running_config()?;
-            ensure!(listens_for_peers(&config, &member.listen_peer_url()), "{config}");
-        }
-        Ok(())
-    })
-    .await?;
-    rig.wait_until_ready().await?;
+    rig.wait_until_switched().await?;
     rig.put("/kept/", 10).await?;
 
     rig.members[2].kill();
