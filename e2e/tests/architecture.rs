@@ -117,9 +117,9 @@ fn no_path_attribute_leaves_its_crate() {
     }
 }
 
-/// STA-10: whoever reads a reason in a status, an Event, a log or a metric also finds what to do about it.
+/// Whoever reads a reason in a status, an Event, a log or a metric also finds what to do about it.
 #[test]
-fn sta_10_catalog_explains_every_reason() {
+fn catalog_explains_every_reason() {
     let catalog = ["conditions", "errors", "events"]
         .map(|name| fs::read_to_string(format!("{ROOT}/{CATALOG}/{name}.yaml")).unwrap())
         .concat();

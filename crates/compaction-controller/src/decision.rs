@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn cmp_04_a_full_snapshot_follows_too_many_failed_jobs() {
+    fn a_full_snapshot_follows_too_many_failed_jobs() {
         for (attempt, members_run, want) in [
             (2, true, Decision::WaitUntil(at(600))),
             (3, true, Decision::FullSnapshot),

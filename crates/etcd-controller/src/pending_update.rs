@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn upg_06_only_changes_that_nobody_asked_for_are_marked() {
+    fn only_changes_that_nobody_asked_for_are_marked() {
         let (old, new) = (Some("old"), Some("new"));
         for (existing, template, is_new, expected) in vec![
             (None, new, false, false),
@@ -250,7 +250,7 @@ mod tests {
 
     /// Reconciles that follow each other, none of which finishes the change of the spec.
     #[test]
-    fn upg_06_updates_of_druid_wait_although_a_change_is_unfinished() {
+    fn updates_of_druid_wait_although_a_change_is_unfinished() {
         let mut existing: Option<StatefulSet> = None;
         for (spec, wanted_image, druid, image, expected) in [
             (2, "etcd:3.5", "1", "etcd:3.5", false),

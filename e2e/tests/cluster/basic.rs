@@ -277,7 +277,7 @@ async fn objects_of_others_are_left_alone() -> anyhow::Result<()> {
 /// TLS for clients and peers, with certificates that the user brings.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn tls_07_tls_08_three_members_with_tls() -> anyhow::Result<()> {
+async fn three_members_with_tls() -> anyhow::Result<()> {
     run("three-tls", |ns| async move {
         ns.certificates("client", "t1").await?;
         ns.certificates("peer", "t1").await?;

@@ -18,11 +18,11 @@ use tokio::time::sleep;
 
 use self::support::{create_etcd_members, start_with_etcd_members, status, wait_until_shown};
 
-/// QUO-07, QUO-21, STA-15: all volumes are lost. Waiting members show that. When all have reported that they have no
+/// All volumes are lost. Waiting members show that. When all have reported that they have no
 /// data, the backups are restored, and the number of lost revisions is reported.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn quo_07_quo_21_sta_15_a_cluster_without_data_is_restored() -> anyhow::Result<()> {
+async fn a_cluster_without_data_is_restored() -> anyhow::Result<()> {
     namespace::run("quo-07", |ns| async move {
         let mut rig = start_with_etcd_members(&ns).await?;
         rig.kill_all();
@@ -73,11 +73,11 @@ async fn quo_07_quo_21_sta_15_a_cluster_without_data_is_restored() -> anyhow::Re
     .await
 }
 
-/// BOOT-10: the Etcd is created again, without its old EtcdMembers and its first volume claim. The first
+/// The Etcd is created again, without its old EtcdMembers and its first volume claim. The first
 /// member joins the other two, which have more keys than the backups.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn boot_10_a_recreated_etcd_without_its_first_claim() -> anyhow::Result<()> {
+async fn a_recreated_etcd_without_its_first_claim() -> anyhow::Result<()> {
     namespace::run("boot-10", |ns| async move {
         let mut rig = start_with_etcd_members(&ns).await?;
         let cluster = rig.members[0].cluster_id().await?;
@@ -152,10 +152,10 @@ async fn a_volume_from_before_a_restore_rejoins() -> anyhow::Result<()> {
     .await
 }
 
-/// QUO-09: the EtcdMember of a member without a quorum doesn't stay ready.
+/// The EtcdMember of a member without a quorum doesn't stay ready.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn quo_09_a_lost_quorum_is_in_the_status() -> anyhow::Result<()> {
+async fn a_lost_quorum_is_in_the_status() -> anyhow::Result<()> {
     namespace::run("quo-09", |ns| async move {
         let rig = start_with_etcd_members(&ns).await?;
         let has_reason = async |wanted: &[&str]| {
@@ -172,7 +172,7 @@ async fn quo_09_a_lost_quorum_is_in_the_status() -> anyhow::Result<()> {
         rig.wait_until("it has no quorum", || has_reason(&["NoQuorum", "NoLeader"]))
             .await?;
         let took = begun.elapsed();
-        println!("QUO-09: the EtcdMember isn't ready after {took:.1?}");
+        println!("the EtcdMember isn't ready after {took:.1?}");
         ensure!(took < Duration::from_mins(1), "after {took:?}");
         Ok(())
     })
@@ -203,11 +203,11 @@ async fn leave_condition_to_nobody(ns: &TestNamespace, member: &str) -> anyhow::
     Ok(())
 }
 
-/// BOOT-10: the EtcdMember shows whose volume is mounted, how often the member was started with it, and when its own was
+/// The EtcdMember shows whose volume is mounted, how often the member was started with it, and when its own was
 /// back.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn boot_10_a_wrong_volume_is_in_the_status() -> anyhow::Result<()> {
+async fn a_wrong_volume_is_in_the_status() -> anyhow::Result<()> {
     namespace::run("wrong-volume", |ns| async move {
         let mut rig = start_with_etcd_members(&ns).await?;
         rig.kill_all();
@@ -256,10 +256,10 @@ async fn boot_10_a_wrong_volume_is_in_the_status() -> anyhow::Result<()> {
     .await
 }
 
-/// SCL-04: the records confirm its data, so it doesn't wait long for the others. Only they know that it was removed.
+/// The records confirm its data, so it doesn't wait long for the others. Only they know that it was removed.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn scl_04_a_removed_member_rejoins_others_that_answer_late() -> anyhow::Result<()> {
+async fn a_removed_member_rejoins_others_that_answer_late() -> anyhow::Result<()> {
     namespace::run("scl-04-late", |ns| async move {
         let mut rig = start_with_etcd_members(&ns).await?;
         let removed = kill_and_remove_third(&mut rig).await?;

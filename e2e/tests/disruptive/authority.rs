@@ -80,7 +80,7 @@ async fn call(ns: TestNamespace, stop: Arc<AtomicBool>) -> anyhow::Result<usize>
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster, and no other test there"]
-async fn sec_01_the_ca_of_the_installation_is_replaced_under_calls() -> anyhow::Result<()> {
+async fn the_ca_of_the_installation_is_replaced_under_calls() -> anyhow::Result<()> {
     run("authority", |ns| async move {
         ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
         ns.wait_until_ready("t1").await?;

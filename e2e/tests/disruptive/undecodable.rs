@@ -32,7 +32,7 @@ fn accept_anything(crd: &mut Value) {
 /// An EtcdMember and a task that can't be decoded are reported, and don't block other objects.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster, and no other test there"]
-async fn sta_14_undecodable_objects_block_no_other() -> anyhow::Result<()> {
+async fn undecodable_objects_block_no_other() -> anyhow::Result<()> {
     run("undecodable", |ns| async move {
         ns.apply::<Etcd>(&etcd("bad", 1, &json!({}))).await?;
         ns.wait_until_ready("bad").await?;

@@ -52,7 +52,7 @@ async fn replace(ns: &TestNamespace, port: &str, ca: &str, certificate: &str) ->
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn tls_06_certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<()> {
+async fn certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<()> {
     run("peer-rotation", |ns| async move {
         start(&ns, "peer", "peerUrlTls").await?;
         let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(&ns, "t1").await?);
@@ -67,7 +67,7 @@ async fn tls_06_certificates_of_the_peers_are_replaced_under_load() -> anyhow::R
 /// The probe reads its certificates as the stewards do, which are clients too.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn tls_06_certificates_for_clients_are_replaced_under_load() -> anyhow::Result<()> {
+async fn certificates_for_clients_are_replaced_under_load() -> anyhow::Result<()> {
     run("client-rotation", |ns| async move {
         start(&ns, "client", "clientUrlTls").await?;
         let (pods, probe) = (
@@ -82,11 +82,11 @@ async fn tls_06_certificates_for_clients_are_replaced_under_load() -> anyhow::Re
     .await
 }
 
-/// TLS-08: the example names no certificate. Its clients use the Secret that is made for them, and read it again for each
+/// The example names no certificate. Its clients use the Secret that is made for them, and read it again for each
 /// connection.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn tls_08_managed_certificates_are_replaced_under_load() -> anyhow::Result<()> {
+async fn managed_certificates_are_replaced_under_load() -> anyhow::Result<()> {
     const NAME: &str = "etcd-managed-tls";
     run("managed-tls", |ns| async move {
         ns.apply::<Etcd>(&example("etcd-managed-tls.yaml", "Etcd")?)

@@ -38,7 +38,7 @@ fn members_ready(etcd: &Etcd) -> Option<&str> {
 /// All pods are to be evicted at once, again and again until each was: a quorum remains all the time.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn pdb_01_evictions_leave_a_quorum() -> anyhow::Result<()> {
+async fn evictions_leave_a_quorum() -> anyhow::Result<()> {
     run("drain", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         let probe = WriteProbe::start(&ns, "t1").await?;
@@ -70,10 +70,10 @@ async fn pdb_01_evictions_leave_a_quorum() -> anyhow::Result<()> {
 }
 
 /// Nothing keeps a node from being drained for the sake of a single member. Later it runs as another user, who can use the
-/// data that root has written (UPG-10).
+/// data that root has written.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn pdb_03_upg_10_a_single_member_can_be_evicted() -> anyhow::Result<()> {
+async fn a_single_member_can_be_evicted() -> anyhow::Result<()> {
     run("drain-one", |ns| async move {
         let mut manifest = etcd("t1", 1, &json!({}));
         manifest["spec"]["runAsRoot"] = json!(true);
@@ -98,7 +98,7 @@ async fn pdb_03_upg_10_a_single_member_can_be_evicted() -> anyhow::Result<()> {
 /// returns as itself.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn scl_07_scl_08_sta_05_sta_07_a_pod_is_lost() -> anyhow::Result<()> {
+async fn a_pod_is_lost() -> anyhow::Result<()> {
     run("lost-pod", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         let identity = identity(&ns, "t1-1").await?;

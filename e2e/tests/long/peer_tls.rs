@@ -45,7 +45,7 @@ async fn wait_until_switched(ns: &TestNamespace, size: usize, on: bool) -> anyho
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn tls_02_peer_tls_is_switched_under_load() -> anyhow::Result<()> {
+async fn peer_tls_is_switched_under_load() -> anyhow::Result<()> {
     run("peer-tls", |ns| async move {
         ns.certificates("peer", "t1").await?;
         let plain = etcd("t1", 3, &json!({}));

@@ -35,10 +35,10 @@ fn is_ready(pod: &Pod) -> bool {
 }
 
 /// The image of a new template doesn't exist: one member is down, and the others are left alone. A third template
-/// reaches the broken one first (UPG-02, STS-01), and no restart changes the membership (SCL-09).
+/// reaches the broken one first, and no restart changes the membership.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn upg_02_sts_01_scl_09_a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()> {
+async fn sts_01_scl_09_a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()> {
     run("rollout", |ns| async move {
         let plain = etcd("t1", 3, &json!({}));
         ns.start_etcd(&plain).await?;

@@ -56,7 +56,7 @@ async fn cluster_id(ns: &TestNamespace) -> anyhow::Result<String> {
 /// The volumes of members that were removed are still there when the cluster grows again.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn scl_10_an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
+async fn an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
     run("scale", |ns| async move {
         ns.start_etcd(&etcd("t1", 1, &json!({}))).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;

@@ -36,7 +36,7 @@ fn owners(etcd: &Etcd) -> BTreeMap<String, Vec<String>> {
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn sta_01_sta_02_a_steady_etcd_is_not_written() -> anyhow::Result<()> {
+async fn a_steady_etcd_is_not_written() -> anyhow::Result<()> {
     run("steady", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         // Members report how they started.

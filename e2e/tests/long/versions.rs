@@ -26,7 +26,7 @@ async fn want(ns: &TestNamespace, manifest: &mut Value, version: &str) -> anyhow
     Ok(())
 }
 
-/// UPG-05, UPG-07: a full snapshot is stored before the first pod is replaced. The status has the version that all
+/// A full snapshot is stored before the first pod is replaced. The status has the version that all
 /// members run, and the one that they change to.
 async fn change(ns: &TestNamespace, manifest: &mut Value, from: &str, to: &str) -> anyhow::Result<()> {
     let begun = Timestamp::from_second(Timestamp::now().as_second())?;
@@ -69,10 +69,10 @@ async fn change(ns: &TestNamespace, manifest: &mut Value, from: &str, to: &str) 
     Ok(())
 }
 
-/// UPG-21: the members go back by one minor version at a time. Another one is refused before a pod is replaced.
+/// The members go back by one minor version at a time. Another one is refused before a pod is replaced.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn upg_05_upg_07_upg_21_etcd_changes_its_version_under_load() -> anyhow::Result<()> {
+async fn etcd_changes_its_version_under_load() -> anyhow::Result<()> {
     run("versions", |ns| async move {
         let mut manifest = etcd("t1", 3, &ns.backup(Store::S3).await?);
         want(&ns, &mut manifest, "3.5").await?;

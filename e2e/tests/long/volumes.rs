@@ -62,10 +62,10 @@ async fn volumes_grow_without_a_restart() -> anyhow::Result<()> {
     .await
 }
 
-/// SCL-14: the others go on, whatever their ordinals, and the member joins again without its data.
+/// The others go on, whatever their ordinals, and the member joins again without its data.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn scl_14_a_member_gets_a_new_volume_when_its_claim_is_deleted() -> anyhow::Result<()> {
+async fn a_member_gets_a_new_volume_when_its_claim_is_deleted() -> anyhow::Result<()> {
     run("claim", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;
@@ -148,10 +148,10 @@ fn mismatches(member: &EtcdMember) -> &[VolumeMismatch] {
     status.map_or(&[], |status| &status.volume_mismatches)
 }
 
-/// BOOT-10: nothing is written to the volumes, so they can be exchanged again.
+/// Nothing is written to the volumes, so they can be exchanged again.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn boot_10_exchanged_volumes_are_refused() -> anyhow::Result<()> {
+async fn exchanged_volumes_are_refused() -> anyhow::Result<()> {
     run("exchanged", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;

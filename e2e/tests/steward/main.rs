@@ -1,5 +1,4 @@
-//! Scenarios that need only etcd's binaries: real etcd processes, stewards and a store on loopback. IDs such as SNAP-08
-//! in names and comments are explained in e2e/scenarios.md.
+//! Scenarios that need only etcd's binaries: real etcd processes, stewards and a store on loopback.
 
 #![allow(
     clippy::disallowed_methods,

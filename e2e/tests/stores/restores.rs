@@ -12,10 +12,10 @@ use testkit::{
 };
 use tokio::time::sleep;
 
-/// RES-17: with a slow store, the reported progress changes at least every ten seconds.
+/// With a slow store, the reported progress changes at least every ten seconds.
 #[tokio::test]
 #[ignore = "needs an object store"]
-async fn res_17_progress_moves_with_a_slow_store() -> anyhow::Result<()> {
+async fn progress_moves_with_a_slow_store() -> anyhow::Result<()> {
     const RATE: u64 = 96 << 10;
     let server = StoreServer::s3();
     let proxy = Proxy::start_for(0, server.address()?).await?;

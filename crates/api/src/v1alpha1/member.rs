@@ -308,9 +308,9 @@ pub struct MemberSnapshots {
 mod tests {
     use super::*;
 
-    /// STA-11: elections add a transition each, and an object must not exceed the size that the API server allows.
+    /// Elections add a transition each, and an object must not exceed the size that the API server allows.
     #[test]
-    fn sta_11_a_long_history_leaves_a_small_status() {
+    fn a_long_history_leaves_a_small_status() {
         let mut status = EtcdMemberStatus::default();
         for n in 0..5000 {
             status.snapshots.last_delta = Some(SnapshotInfo {

@@ -185,7 +185,7 @@ fn a_heartbeat_is_valid_for_the_duration_of_its_lease() {
 
 /// The versions are compared by number, not by text.
 #[test]
-fn upg_05_the_reported_version_is_the_lowest_that_runs() {
+fn the_reported_version_is_the_lowest_that_runs() {
     let cluster = TestCluster::new(3).set(2, "/etcdMember/status/etcdVersion", json!("3.5.9"));
     assert_eq!(cluster.status().version.as_deref(), Some("3.5.9"));
 }

@@ -155,7 +155,7 @@ fn selectors_match_only_pods_of_members() {
 }
 
 #[test]
-fn pdb_04_the_disruption_budget_keeps_a_quorum() {
+fn the_disruption_budget_keeps_a_quorum() {
     assert!(built(1, &json!({})).disruption_budget.is_none());
     assert!(built(0, &json!({})).disruption_budget.is_none());
     for (replicas, quorum) in [(3, 2), (5, 3), (7, 4)] {
@@ -222,9 +222,9 @@ fn certificates_have_fixed_keys() {
     assert!(copy(&json!({})).is_none());
 }
 
-/// TLS-07: none of the three has to have TLS because another one has.
+/// None of the three has to have TLS because another one has.
 #[test]
-fn tls_07_clients_peers_and_stewards_have_tls_of_their_own() {
+fn clients_peers_and_stewards_have_tls_of_their_own() {
     let reference = json!({"tlsCASecretRef": {"name": "ca"}, "serverTLSSecretRef": {"name": "server"}});
     for combination in 0..8 {
         let [client, peer, steward] = [1, 2, 4].map(|bit| combination & bit != 0);
@@ -343,10 +343,10 @@ fn the_steward_can_write_temporary_files() {
     assert_ne!(mount.read_only, Some(true));
 }
 
-/// ENV-01: each Service of the namespace would add variables. Some are options of etcd, and thousands keep a container
+/// Each Service of the namespace would add variables. Some are options of etcd, and thousands keep a container
 /// from starting.
 #[test]
-fn env_01_pods_have_no_variables_of_services() {
+fn pods_have_no_variables_of_services() {
     let pod = built_pod(3, &json!({}));
     assert_eq!(pod.enable_service_links, Some(false));
 }

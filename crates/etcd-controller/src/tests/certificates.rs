@@ -117,10 +117,10 @@ fn operation(server: &Server) -> String {
     status.last_operation.unwrap().state.as_str().to_owned()
 }
 
-/// TLS-06: etcd loads CAs only when it starts, so the members trust both before they get new certificates. Each
+/// etcd loads CAs only when it starts, so the members trust both before they get new certificates. Each
 /// reconcile is by another controller, which knows only what the API server has.
 #[tokio::test]
-async fn tls_06_ca_and_certificate_are_replaced_in_one_edit() {
+async fn ca_and_certificate_are_replaced_in_one_edit() {
     let (old, new) = (Authority::create().unwrap(), Authority::create().unwrap());
     for (ports, ca, certificate) in [
         (&PORTS[..1], keys::CLIENT_CA, keys::CLIENT_CERT),
@@ -164,9 +164,9 @@ async fn tls_06_ca_and_certificate_are_replaced_in_one_edit() {
     }
 }
 
-/// TLS-04: only a new CA needs all members.
+/// Only a new CA needs all members.
 #[tokio::test]
-async fn tls_04_a_renewed_certificate_does_not_wait_for_a_missing_member() {
+async fn a_renewed_certificate_does_not_wait_for_a_missing_member() {
     let ca = Authority::create().unwrap();
     let server = running(&PORTS, &ca).await;
     server.put::<EtcdMember>(member(1, "u2"));
@@ -230,7 +230,7 @@ async fn certificates_are_renewed_although_the_spec_is_invalid() {
 
 /// The Secrets are written one after the other, and the old certificate still works.
 #[tokio::test]
-async fn tls_11_certificates_of_another_ca_are_not_applied() {
+async fn certificates_of_another_ca_are_not_applied() {
     let (old, new) = (Authority::create().unwrap(), Authority::create().unwrap());
     let server = running(&PORTS[1..], &old).await;
     let before = applied(&server, keys::PEER_CERT);
@@ -275,9 +275,9 @@ fn for_clients(server: &Server) -> BTreeMap<String, ByteString> {
     server.get::<Secret>("main-client-tls").unwrap().data.unwrap()
 }
 
-/// TLS-08: the user brings no certificate, and the CA is replaced in the same steps as one that a user brings.
+/// The user brings no certificate, and the CA is replaced in the same steps as one that a user brings.
 #[tokio::test]
-async fn tls_08_managed_authorities_are_replaced_on_request() {
+async fn managed_authorities_are_replaced_on_request() {
     let server = Server::new();
     managed(&server, None);
     reconcile(&server, "main", Config::default()).await.unwrap();

@@ -365,7 +365,7 @@ async fn a_rollout_that_pauses_lets_that_of_another_cluster_begin() {
 
 /// Only the image of the steward is another one, and nobody has asked for that.
 #[tokio::test]
-async fn upg_06_pods_that_serve_stay_after_an_update_of_druid() {
+async fn pods_that_serve_stay_after_an_update_of_druid() {
     let server = cluster([("new", true), ("new", true), ("new", true)]).await;
     let updated = || Config {
         images: crate::Images {

@@ -100,9 +100,9 @@ async fn members_leave_one_by_one_before_their_pods_are_deleted() {
     assert_eq!(*stewards.removed.lock().unwrap(), ["main-2", "main-1"]);
 }
 
-/// SCL-01: whoever comes next finds all it needs in the API server.
+/// Whoever comes next finds all it needs in the API server.
 #[tokio::test]
-async fn scl_01_scaling_continues_after_a_crash_at_any_write() {
+async fn scaling_continues_after_a_crash_at_any_write() {
     for (wanted, members, removed) in [(5, 5, &[][..]), (1, 1, &["main-2", "main-1"]), (0, 3, &[])] {
         for writes in 0.. {
             let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
@@ -251,9 +251,9 @@ async fn the_disruption_budget_counts_members_that_vote() {
     assert_eq!(budget(&server), Some(json!(3)));
 }
 
-/// PDB-01: with a budget of two, the member that leaves and one of the two that stay would be enough.
+/// With a budget of two, the member that leaves and one of the two that stay would be enough.
 #[tokio::test]
-async fn pdb_01_a_member_that_leaves_does_not_count_for_the_budget() {
+async fn a_member_that_leaves_does_not_count_for_the_budget() {
     let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
     want(&server, 1, |_| ());
     step(&server, &stewards).await;

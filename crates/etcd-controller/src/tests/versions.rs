@@ -73,7 +73,7 @@ fn progress(server: &Server) -> (String, String, Option<String>) {
 
 /// Each reconcile has a controller of its own, as after a restart.
 #[tokio::test]
-async fn upg_07_a_snapshot_is_stored_before_the_members_change() {
+async fn a_snapshot_is_stored_before_the_members_change() {
     let (server, stewards) = (running("3.5.30").await, Arc::<FakeStewards>::default());
     edit(&server, |etcd| {
         etcd["spec"]["etcd"]["image"] = json!("etcd:3.6.16");
@@ -124,7 +124,7 @@ async fn upg_07_a_snapshot_is_stored_before_the_members_change() {
 }
 
 #[tokio::test]
-async fn upg_07_no_snapshot_is_taken_without_a_store_or_if_the_user_skips_it() {
+async fn no_snapshot_is_taken_without_a_store_or_if_the_user_skips_it() {
     let changes: [fn(&mut Value); 2] = [
         |etcd| etcd["spec"]["backup"] = json!({}),
         |etcd| etcd["metadata"]["annotations"] = json!({annotation::SKIP_SNAPSHOT: ""}),
@@ -140,7 +140,7 @@ async fn upg_07_no_snapshot_is_taken_without_a_store_or_if_the_user_skips_it() {
 }
 
 #[tokio::test]
-async fn upg_21_members_go_back_after_their_data_is_converted() {
+async fn members_go_back_after_their_data_is_converted() {
     let (server, stewards) = (running("3.6.16").await, Arc::<FakeStewards>::default());
     *stewards.snapshot_state.lock().unwrap() = OperationState::Succeeded;
     *stewards.unconverted.lock().unwrap() = vec!["main-1".to_owned()];
@@ -167,7 +167,7 @@ async fn upg_21_members_go_back_after_their_data_is_converted() {
 
 /// etcd gives up a downgrade when a member joins, even if that leaves again.
 #[tokio::test]
-async fn upg_21_pods_are_replaced_only_while_the_data_is_converted() {
+async fn pods_are_replaced_only_while_the_data_is_converted() {
     let (server, stewards) = (running("3.6.16").await, Arc::<FakeStewards>::default());
     edit(&server, |etcd| etcd["spec"]["backup"] = json!({}));
     want(&server, "3.5.30");
@@ -183,7 +183,7 @@ async fn upg_21_pods_are_replaced_only_while_the_data_is_converted() {
 }
 
 #[tokio::test]
-async fn upg_21_a_version_that_the_members_cannot_change_to_is_refused() {
+async fn a_version_that_the_members_cannot_change_to_is_refused() {
     let server = running("3.5.16").await;
     for version in ["3.6.16", "3.7.0", "3.4.30"] {
         want(&server, version);
@@ -217,7 +217,7 @@ async fn raft_snapshots_are_stored_before_etcd_3_7() {
 
 /// Druid is updated while the snapshot before the change fails. Its own template comes with the new version of etcd.
 #[tokio::test]
-async fn upg_06_a_requested_version_does_not_wait_with_an_update_of_druid() {
+async fn a_requested_version_does_not_wait_with_an_update_of_druid() {
     let (server, stewards) = (running("3.5.30").await, Arc::<FakeStewards>::default());
     let updated = || Config {
         images: Images {

@@ -80,7 +80,7 @@ async fn claims_are_enlarged_and_the_stateful_set_is_created_again() {
 
 /// The change of the spec is unfinished, and the StatefulSet is created again for it.
 #[tokio::test]
-async fn upg_06_an_update_of_druid_waits_although_volumes_cannot_grow() {
+async fn an_update_of_druid_waits_although_volumes_cannot_grow() {
     let server = with_volume().await;
     let updated = || Config {
         images: Images {
@@ -122,9 +122,9 @@ async fn volumes_of_an_etcd_that_hibernates_grow_when_it_wakes_up() {
     assert_eq!(size_of_new_volumes(&server).as_deref(), Some("20Gi"));
 }
 
-/// UPG-08: the StatefulSet is deleted and created again. Whoever comes after a crash in between finishes that.
+/// The StatefulSet is deleted and created again. Whoever comes after a crash in between finishes that.
 #[tokio::test]
-async fn upg_08_a_stateful_set_comes_back_after_a_crash_at_any_write() {
+async fn a_stateful_set_comes_back_after_a_crash_at_any_write() {
     for writes in 0.. {
         let server = with_volume().await;
         want(&server, "20Gi", 1);

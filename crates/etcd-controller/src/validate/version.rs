@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn upg_21_versions_change_by_one_minor() {
+    fn versions_change_by_one_minor() {
         check(&[
             (&["3.5.26"], "3.5.30", None),
             // Patch releases may go back.
@@ -134,9 +134,9 @@ mod tests {
         ]);
     }
 
-    /// Learners that were promoted would be learners again (UPG-04), and removed members come back (UPG-20).
+    /// Learners that were promoted would be learners again, and removed members come back.
     #[test]
-    fn upg_04_upg_20_early_patch_releases_are_updated_first() {
+    fn early_patch_releases_are_updated_first() {
         check(&[
             (
                 &["3.5.16"],
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn upg_21_etcd_goes_back_by_one_minor_version() {
+    fn etcd_goes_back_by_one_minor_version() {
         check(&[
             (&["3.6.16"], "3.5.30", None),
             (&["3.7.0"], "3.6", None),

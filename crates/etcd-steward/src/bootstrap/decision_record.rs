@@ -118,7 +118,7 @@ mod tests {
     };
 
     #[test]
-    fn dep_04_each_decision_has_its_transitions() {
+    fn each_decision_has_its_transitions() {
         use BootstrapDecision::{ExistingData, JoinAsLearner, NewCluster};
         use DataState::{Damaged, Missing, Outdated, StaleReplaceable, Valid};
         use MemberPosition::{Later, Only};

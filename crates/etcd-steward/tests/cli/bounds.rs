@@ -155,9 +155,9 @@ fn store_args(store: &Path) -> [&str; 3] {
     ]
 }
 
-/// RES-06: a restore needs disk space for its result and a few deltas; afterwards only the result is left.
+/// A restore needs disk space for its result and a few deltas; afterwards only the result is left.
 #[test]
-fn res_06_a_restore_needs_little_more_space_than_its_result() {
+fn a_restore_needs_little_more_space_than_its_result() {
     let dir = tempfile::tempdir().unwrap();
     let store = generated::chain(dir.path(), 30, 200, 5000);
     let (work, temp) = (dir.path().join("work"), dir.path().join("temp"));
@@ -188,9 +188,9 @@ fn res_06_a_restore_needs_little_more_space_than_its_result() {
     assert_eq!(dump(&data_dir).lines().count(), 30 * 200);
 }
 
-/// CMP-06: 500 deltas; the folder for temporary files is empty afterwards.
+/// 500 deltas; the folder for temporary files is empty afterwards.
 #[test]
-fn cmp_06_a_long_chain_is_compacted_in_little_memory() {
+fn a_long_chain_is_compacted_in_little_memory() {
     let dir = tempfile::tempdir().unwrap();
     let store = generated::chain(dir.path(), 500, 10, 5000);
     let temp = dir.path().join("temp");

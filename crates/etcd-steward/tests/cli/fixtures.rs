@@ -23,10 +23,10 @@ fn assert_empty(folder: &Path, case: &str) {
     assert!(left.is_empty(), "{case}: {left:?}");
 }
 
-/// DEL-01 (`overlap`), DEL-03 and DEL-06 (`large-txn`), DEL-11 (`leases`): chains like those in bug reports
+/// `overlap`, `large-txn` and `leases` are chains like those in bug reports
 /// of etcd-backup-restore.
 #[test]
-fn del_01_del_11_intact_backups_are_restored_exactly() {
+fn intact_backups_are_restored_exactly() {
     let cases: Vec<_> = cases::all()
         .into_iter()
         .filter(|case| case.fact("outcome") == "ok")
@@ -74,10 +74,10 @@ const DAMAGED_CASES: [Row; 4] = [
     ("deltas-only", None, Some((1, 10)), None),
 ];
 
-/// DEL-10 (`gap`), RES-10 (`zero-byte-newest-full`): the error names the damaged object and the missing
+/// For `gap` and `zero-byte-newest-full`, the error names the damaged object and the missing
 /// revisions. Revisions are lost only with `--fallback`.
 #[test]
-fn del_10_res_10_damage_is_reported_and_needs_the_fallback_flag() {
+fn damage_is_reported_and_needs_the_fallback_flag() {
     for (name, object, missing, fallback) in DAMAGED_CASES {
         let case = cases::case(name);
         assert_ne!(case.fact("outcome"), "ok");
@@ -124,9 +124,9 @@ fn del_10_res_10_damage_is_reported_and_needs_the_fallback_flag() {
     }
 }
 
-/// DEL-01: two backup owners have stored deltas that begin at the same revision.
+/// Two backup owners have stored deltas that begin at the same revision.
 #[test]
-fn del_01_deltas_that_overlap_are_applied_once() {
+fn deltas_that_overlap_are_applied_once() {
     let case = cases::case("overlap");
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("default.etcd");

@@ -56,10 +56,10 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// RES-20: each restore makes a new cluster, even with the same names and URLs. Several members get a common
+/// Each restore makes a new cluster, even with the same names and URLs. Several members get a common
 /// token.
 #[test]
-fn res_20_each_restore_has_ids_of_its_own() {
+fn each_restore_has_ids_of_its_own() {
     let dir = tempfile::tempdir().unwrap();
     let addresses = ["t1-0", "t1-1"].map(MemberAddress::new);
     let one = std::slice::from_ref(&addresses[0]);
@@ -109,10 +109,10 @@ impl Three {
     }
 }
 
-/// RES-20: a member with a volume from before the restore can't join the restored cluster; with an empty one
+/// A member with a volume from before the restore can't join the restored cluster; with an empty one
 /// it can.
 #[test]
-fn res_20_a_member_with_an_old_volume_cannot_join() {
+fn a_member_with_an_old_volume_cannot_join() {
     for minor in MinorVersion::ALL {
         let three = Three {
             dir: tempfile::tempdir().unwrap(),

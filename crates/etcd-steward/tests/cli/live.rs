@@ -24,7 +24,7 @@ use crate::{
     source::{Source, snapshot},
 };
 
-/// DEL-11: keys keep their leases, and keys of revoked or expired leases stay deleted.
+/// Keys keep their leases, and keys of revoked or expired leases stay deleted.
 #[test]
 fn etcd_chain_of_each_minor_is_restored_exactly() {
     for minor in MinorVersion::ALL {
@@ -143,9 +143,9 @@ fn compact(etcd: &mut Etcd, revision: i64) {
     etcd.post("/v3/kv/compaction", &request);
 }
 
-/// RES-11: no client sees the revision go back.
+/// No client sees the revision go back.
 #[test]
-fn res_11_a_bumped_revision_cancels_old_watches() {
+fn a_bumped_revision_cancels_old_watches() {
     let dir = tempfile::tempdir().unwrap();
     let (source, store) = (dir.path().join("source"), dir.path().join("store"));
     let address = MemberAddress::new("source");
@@ -351,7 +351,7 @@ const DAMAGED: [Row; 9] = [
     ),
 ];
 
-/// DEL-10, RES-10: see [`DAMAGED`].
+/// See [`DAMAGED`].
 #[test]
 fn etcd_chain_with_damage_is_rejected_by_name() {
     let chain = Chain::of_etcd_3_7();

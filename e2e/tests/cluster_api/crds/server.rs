@@ -79,7 +79,7 @@ async fn check_columns(client: &Client, api: &Api<Etcd>, namespace: &str) -> Res
 /// to it.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
-async fn pdb_05_scales() -> Result<()> {
+async fn scales() -> Result<()> {
     support::in_namespace(async |client, namespace| {
         let api: Api<Etcd> = Api::namespaced(client, &namespace);
         let etcd = serde_json::from_value(json!({"metadata": {"name": "main"}, "spec": {"replicas": 1}}))?;

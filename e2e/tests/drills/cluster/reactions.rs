@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 #[ignore = "needs a quiet machine and Druid in the dev cluster"]
-async fn sta_07_controllers_react_within_seconds() -> anyhow::Result<()> {
+async fn controllers_react_within_seconds() -> anyhow::Result<()> {
     run("reactions", |ns| async move {
         let mut manifest = ns
             .start_with_store(3, &ns.store(Store::S3, "backup").await?)

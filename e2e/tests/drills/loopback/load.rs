@@ -15,7 +15,7 @@ use testkit::{
 };
 use tokio::{task::JoinSet, time::sleep};
 
-/// DFR-01 with a larger database: `DRILL_MIB` mebibytes (500).
+/// The defragmentation of a larger database: `DRILL_MIB` mebibytes (500).
 #[tokio::test]
 #[ignore = "needs a quiet machine"]
 async fn defragmentation() -> anyhow::Result<()> {

@@ -98,7 +98,7 @@ async fn retention_goes_on_asleep(ns: &TestNamespace) -> anyhow::Result<()> {
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn cmp_01_each_threshold_starts_one_job() -> anyhow::Result<()> {
+async fn each_threshold_starts_one_job() -> anyhow::Result<()> {
     run("thresholds", |ns| async move {
         ns.start_with_store(1, &ns.store(Store::Local, "backup").await?)
             .await?;
@@ -138,7 +138,7 @@ async fn start_again(ns: &TestNamespace) -> anyhow::Result<()> {
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn cmp_03_cmp_07_each_failure_of_a_job_has_its_reason() -> anyhow::Result<()> {
+async fn each_failure_of_a_job_has_its_reason() -> anyhow::Result<()> {
     run("job-failures", |ns| async move {
         let gate = Gate::open(&ns, Store::S3).await?;
         ns.start_with_store(1, &gate.store).await?;

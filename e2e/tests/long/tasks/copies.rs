@@ -18,7 +18,7 @@ use testkit::machine::execute;
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn ops_08_a_copy_between_two_accounts_resumes_and_repairs() -> anyhow::Result<()> {
+async fn a_copy_between_two_accounts_resumes_and_repairs() -> anyhow::Result<()> {
     resume_and_repair(Store::OtherS3).await
 }
 
@@ -71,7 +71,7 @@ async fn check_columns(ns: &TestNamespace, name: &str, state: TaskState, text: &
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn ops_07_ops_09_a_copy_of_a_local_store_waits_for_the_final_snapshot() -> anyhow::Result<()> {
+async fn a_copy_of_a_local_store_waits_for_the_final_snapshot() -> anyhow::Result<()> {
     run("copy-local", |ns| async move {
         let (source, mut target) = (
             make_backups(&ns, Store::Local).await?,

@@ -11,7 +11,7 @@ use serde_json::json;
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn ops_01_tasks_run_in_order_with_a_local_store() -> anyhow::Result<()> {
+async fn tasks_run_in_order_with_a_local_store() -> anyhow::Result<()> {
     run("order-local", |ns| async move {
         run_in_order(&ns, Store::Local).await
     })
@@ -20,7 +20,7 @@ async fn ops_01_tasks_run_in_order_with_a_local_store() -> anyhow::Result<()> {
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn ops_01_tasks_run_in_order_and_expire_with_s3() -> anyhow::Result<()> {
+async fn tasks_run_in_order_and_expire_with_s3() -> anyhow::Result<()> {
     run_and_expire(Store::S3).await
 }
 
@@ -42,7 +42,7 @@ async fn a_task_that_is_applied_with_its_etcd_waits_for_the_cluster() -> anyhow:
 /// Without an Etcd, with one that hibernates and has no store, and with a single member that serves.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn ops_02_rejections_list_all_unmet_preconditions() -> anyhow::Result<()> {
+async fn rejections_list_all_unmet_preconditions() -> anyhow::Result<()> {
     run("rejections", |ns| async move {
         let (no_store, not_ready) = ("BackupNotEnabled", "EtcdNotReady");
         let tasks: [(_, &[_], &[_]); 4] = [

@@ -96,7 +96,7 @@ async fn corruption_is_refused(ns: &TestNamespace) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Druid in the dev cluster"]
-async fn dfr_01_dfr_06_maintenance_reclaims_space_without_an_outage() -> anyhow::Result<()> {
+async fn maintenance_reclaims_space_without_an_outage() -> anyhow::Result<()> {
     run("maintenance", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         ns.fill("/large/", 400, 10_000).await?;

@@ -85,7 +85,7 @@ async fn nothing_happens_without_consent(ns: &TestNamespace, loss: &QuorumLoss) 
 /// The survivor isn't the first member. A damaged backup fails, and leaves it as it was.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn quo_01_quo_08_an_etcd_is_recovered_from_its_survivor() -> anyhow::Result<()> {
+async fn an_etcd_is_recovered_from_its_survivor() -> anyhow::Result<()> {
     run("survivor", |ns| async move {
         ns.start_with_store(3, &ns.store(Store::Local, "backup").await?)
             .await?;
@@ -129,6 +129,6 @@ async fn quo_01_quo_08_an_etcd_is_recovered_from_its_survivor() -> anyhow::Resul
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn quo_01_an_etcd_is_recovered_from_its_backups() -> anyhow::Result<()> {
+async fn an_etcd_is_recovered_from_its_backups() -> anyhow::Result<()> {
     recover_from_backups(Store::S3).await
 }

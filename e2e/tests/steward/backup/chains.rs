@@ -14,9 +14,9 @@ use testkit::{
 };
 use tokio::time::sleep;
 
-/// SNAP-01: the revision in a full snapshot's name is its last one, although keys are written all the time.
+/// The revision in a full snapshot's name is its last one, although keys are written all the time.
 #[tokio::test]
-async fn snap_01_full_snapshots_hold_what_their_names_say() -> anyhow::Result<()> {
+async fn full_snapshots_hold_what_their_names_say() -> anyhow::Result<()> {
     let rig = Rig::start(Setup::single()).await?;
     // Before the first full snapshot there may be no backup owner.
     rig.wait_until_stored(1).await?;
@@ -59,9 +59,9 @@ async fn snap_01_full_snapshots_hold_what_their_names_say() -> anyhow::Result<()
     Ok(())
 }
 
-/// SNAP-08: the leadership moves every second while keys are written. No range of revisions is stored twice.
+/// The leadership moves every second while keys are written. No range of revisions is stored twice.
 #[tokio::test]
-async fn snap_08_there_is_one_backup_owner_while_leadership_moves() -> anyhow::Result<()> {
+async fn there_is_one_backup_owner_while_leadership_moves() -> anyhow::Result<()> {
     let rig = Rig::start(Setup::default()).await?;
     let writer = Writer::start(&rig, Duration::from_millis(5)).await?;
     for _ in 0..30 {
@@ -92,9 +92,9 @@ async fn a_store_outage_blocks_no_write_and_leaves_no_gap() -> anyhow::Result<()
     check_chain(&rig, last).await
 }
 
-/// SNAP-07: a restarted steward continues the chain, and takes no full snapshot.
+/// A restarted steward continues the chain, and takes no full snapshot.
 #[tokio::test]
-async fn snap_07_restarts_take_no_new_full_snapshot() -> anyhow::Result<()> {
+async fn restarts_take_no_new_full_snapshot() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let revision = rig.put("/kept/", 5).await?;
     rig.wait_until_stored(revision).await?;
@@ -111,10 +111,10 @@ async fn snap_07_restarts_take_no_new_full_snapshot() -> anyhow::Result<()> {
     check_chain(&rig, last).await
 }
 
-/// DEL-05: delta snapshots on demand work without periodic ones, with and without new revisions. Members
+/// Delta snapshots on demand work without periodic ones, with and without new revisions. Members
 /// other than the backup owner refuse them.
 #[tokio::test]
-async fn del_05_snapshots_on_demand_are_taken_by_the_owner() -> anyhow::Result<()> {
+async fn snapshots_on_demand_are_taken_by_the_owner() -> anyhow::Result<()> {
     let backup = json!({"deltaSnapshotPeriod": "0s", "fullSnapshotSchedule": "0 0 1 1 *"});
     let rig = Rig::start(Setup {
         backup,

@@ -30,9 +30,9 @@ async fn take_delta_snapshot(rig: &Rig) -> anyhow::Result<()> {
     .await
 }
 
-/// DEL-03: a small memory limit never splits a revision, and several writes to one key are never merged.
+/// A small memory limit never splits a revision, and several writes to one key are never merged.
 #[tokio::test]
-async fn del_03_revisions_are_neither_split_nor_merged() -> anyhow::Result<()> {
+async fn revisions_are_neither_split_nor_merged() -> anyhow::Result<()> {
     let mut rig = Rig::start(single(
         json!({
             "deltaSnapshotPeriod": "1s", "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotMemoryLimit": "1",
@@ -57,9 +57,9 @@ async fn del_03_revisions_are_neither_split_nor_merged() -> anyhow::Result<()> {
     check_restore(&mut rig).await
 }
 
-/// DEL-06: a transaction larger than gRPC's limits is stored in a delta snapshot, and restored.
+/// A transaction larger than gRPC's limits is stored in a delta snapshot, and restored.
 #[tokio::test]
-async fn del_06_a_large_transaction_is_one_revision() -> anyhow::Result<()> {
+async fn a_large_transaction_is_one_revision() -> anyhow::Result<()> {
     let mut rig = Rig::start(single(
         json!({"deltaSnapshotPeriod": "0s", "fullSnapshotSchedule": "0 0 1 1 *"}),
         json!({"max-request-bytes": 64 << 20}),
@@ -81,9 +81,9 @@ async fn del_06_a_large_transaction_is_one_revision() -> anyhow::Result<()> {
     check_restore(&mut rig).await
 }
 
-/// DEL-07: while the store is down, events wait in etcd, not in the steward's memory.
+/// While the store is down, events wait in etcd, not in the steward's memory.
 #[tokio::test]
-async fn del_07_events_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<()> {
+async fn events_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<()> {
     let rig = Rig::start(single(
         json!({
             "deltaSnapshotPeriod": "1s", "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotMemoryLimit": "16Mi",
@@ -112,9 +112,9 @@ async fn del_07_events_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<
     Ok(())
 }
 
-/// DEL-08: every stored snapshot is reported, from the first one on, and again after a restart.
+/// Every stored snapshot is reported, from the first one on, and again after a restart.
 #[tokio::test]
-async fn del_08_stored_snapshots_are_reported() -> anyhow::Result<()> {
+async fn stored_snapshots_are_reported() -> anyhow::Result<()> {
     const FULL: &str = "etcdbr_snapshot_latest_revision{kind=\"Full\"}";
     let mut rig = Rig::start(single(
         json!({"deltaSnapshotPeriod": "1s", "fullSnapshotSchedule": "0 0 1 1 *"}),

@@ -114,10 +114,10 @@ fn keys_at(rig: &Rig, revision: i64) -> anyhow::Result<usize> {
     Ok(keys.len())
 }
 
-/// MVC-02: most keys are deleted, and the delta snapshots show it. Nothing is reported, and retention deletes
+/// Most keys are deleted, and the delta snapshots show it. Nothing is reported, and retention deletes
 /// the old chain.
 #[tokio::test]
-async fn mvc_02_deleted_keys_are_accounted_for() -> anyhow::Result<()> {
+async fn deleted_keys_are_accounted_for() -> anyhow::Result<()> {
     for etcd in ["3.6", "3.7"] {
         let (rig, api) = start(setup(etcd, 1)).await?;
         let revision = rig.put("/k/", KEYS).await?;
@@ -152,10 +152,10 @@ fn check_advice(rig: &Rig, message: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// MVC-02: etcd loses keys without an event. The next full snapshot doesn't replace older backups, whoever is
+/// etcd loses keys without an event. The next full snapshot doesn't replace older backups, whoever is
 /// the backup owner, until somebody accepts it.
 #[tokio::test]
-async fn mvc_02_backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
+async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
     for (etcd, size) in [("3.6", 3), ("3.7", 1)] {
         let (mut rig, api) = start(setup(etcd, size)).await?;
         rig.put("/k/", KEYS).await?;

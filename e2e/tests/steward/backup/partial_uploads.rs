@@ -43,9 +43,9 @@ async fn provoke_partial_uploads(
     Ok(revision)
 }
 
-/// OBJ-25: a partial object is deleted. After the fault the chain has neither gaps nor overlaps.
+/// A partial object is deleted. After the fault the chain has neither gaps nor overlaps.
 #[tokio::test]
-async fn obj_25_half_an_upload_never_counts() -> anyhow::Result<()> {
+async fn half_an_upload_never_counts() -> anyhow::Result<()> {
     let (rig, stub) = with_stub().await?;
     for (fault, reason) in [
         (S3Fault::PartialUploadError, "Corrupt"),

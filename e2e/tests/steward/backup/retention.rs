@@ -120,10 +120,10 @@ async fn a_taken_port_is_a_failure() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// GC-09: old delta snapshots are kept for their retention time, with the full snapshot that they need. Those
+/// Old delta snapshots are kept for their retention time, with the full snapshot that they need. Those
 /// of the newest chain are always kept.
 #[tokio::test]
-async fn gc_09_deltas_stay_for_their_time() -> anyhow::Result<()> {
+async fn deltas_stay_for_their_time() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
         size: 1,
         backup: json!({
@@ -178,10 +178,10 @@ fn compact(rig: &Rig) -> anyhow::Result<Output> {
     ])
 }
 
-/// CMP-07: a gap that prevents a compaction would prevent a restore as well. The steward reports it, and
+/// A gap that prevents a compaction would prevent a restore as well. The steward reports it, and
 /// closes it.
 #[tokio::test]
-async fn cmp_07_a_broken_chain_is_reported_everywhere() -> anyhow::Result<()> {
+async fn a_broken_chain_is_reported_everywhere() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     rig.wait_until_stored(1).await?;
     for round in 0..3 {

@@ -121,9 +121,9 @@ async fn delta_with_values(rig: &Rig) -> anyhow::Result<(PathBuf, String)> {
     Ok((rig.store().join("v2").join(&name), name))
 }
 
-/// SEC-02: altered snapshots are refused, even with a correct hash or a forged manifest.
+/// Altered snapshots are refused, even with a correct hash or a forged manifest.
 #[tokio::test]
-async fn sec_02_altered_snapshots_are_refused() -> anyhow::Result<()> {
+async fn altered_snapshots_are_refused() -> anyhow::Result<()> {
     let keys = SigningKeys::new()?;
     let mut rig = start_with_keys(&keys).await?;
     let (path, name) = delta_with_values(&rig).await?;
@@ -184,9 +184,9 @@ async fn sec_02_altered_snapshots_are_refused() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// RES-15: without the signing key nothing is restored, and the missing key is named.
+/// Without the signing key nothing is restored, and the missing key is named.
 #[tokio::test]
-async fn res_15_a_missing_key_is_named() -> anyhow::Result<()> {
+async fn a_missing_key_is_named() -> anyhow::Result<()> {
     let keys = SigningKeys::new()?;
     let rig = start_with_keys(&keys).await?;
     let (_, name) = delta_with_values(&rig).await?;
@@ -222,7 +222,7 @@ async fn res_15_a_missing_key_is_named() -> anyhow::Result<()> {
 
 /// A new key is added while the steward runs. Snapshots with the old signature stay valid.
 #[tokio::test]
-async fn sec_02_keys_are_replaced() -> anyhow::Result<()> {
+async fn keys_are_replaced() -> anyhow::Result<()> {
     let keys = SigningKeys::new()?;
     let rig = start_with_keys(&keys).await?;
     let (_, old) = delta_with_values(&rig).await?;
@@ -244,7 +244,7 @@ async fn sec_02_keys_are_replaced() -> anyhow::Result<()> {
 /// When signing is enabled, a signed full snapshot is taken at once, since unsigned ones aren't accepted any
 /// more.
 #[tokio::test]
-async fn sec_02_signing_is_switched_on() -> anyhow::Result<()> {
+async fn signing_is_switched_on() -> anyhow::Result<()> {
     let keys = SigningKeys::new()?;
     let mut rig = Rig::start(setup()).await?;
     rig.wait_until_stored(rig.put("/unsigned/", 5).await?).await?;

@@ -25,9 +25,9 @@ fn created(name: &str) -> anyhow::Result<i64> {
     Ok(time.split('.').next().unwrap_or(time).parse()?)
 }
 
-/// SNAP-02: a truncated stream from etcd leaves no object, and is reported. The next snapshot succeeds.
+/// A truncated stream from etcd leaves no object, and is reported. The next snapshot succeeds.
 #[tokio::test]
-async fn snap_02_a_truncated_stream_leaves_no_object() -> anyhow::Result<()> {
+async fn a_truncated_stream_leaves_no_object() -> anyhow::Result<()> {
     const FAILED: &str = "etcdbr_snapshot_duration_seconds_count{kind=\"Full\",succeeded=\"false\"}";
     let mut rig = Rig::new(Setup::single())?;
     let port = free_port()?;
@@ -60,9 +60,9 @@ async fn snap_02_a_truncated_stream_leaves_no_object() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SNAP-05: a full snapshot that was due while the member was down is taken once, soon after its start.
+/// A full snapshot that was due while the member was down is taken once, soon after its start.
 #[tokio::test]
-async fn snap_05_a_missed_snapshot_is_taken_after_the_start() -> anyhow::Result<()> {
+async fn a_missed_snapshot_is_taken_after_the_start() -> anyhow::Result<()> {
     // Due half an hour ago, and in half an hour.
     let now = Timestamp::now();
     let minute = (now.to_zoned(TimeZone::UTC).minute() + 30) % 60;
@@ -100,9 +100,9 @@ async fn snap_05_a_missed_snapshot_is_taken_after_the_start() -> anyhow::Result<
     Ok(())
 }
 
-/// SNAP-06: without writes nothing is stored, and backups are reported as current all the same.
+/// Without writes nothing is stored, and backups are reported as current all the same.
 #[tokio::test]
-async fn snap_06_backups_stay_current_without_writes() -> anyhow::Result<()> {
+async fn backups_stay_current_without_writes() -> anyhow::Result<()> {
     const COVERED: &str = "etcdbr_backup_covered_timestamp_seconds";
     let rig = Rig::start(Setup::single()).await?;
     let revision = rig.put("/kept/", 5).await?;
@@ -128,9 +128,9 @@ async fn snap_06_backups_stay_current_without_writes() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SNAP-11: the memory for a full snapshot doesn't depend on the size of the database.
+/// The memory for a full snapshot doesn't depend on the size of the database.
 #[tokio::test]
-async fn snap_11_a_large_database_takes_little_memory() -> anyhow::Result<()> {
+async fn a_large_database_takes_little_memory() -> anyhow::Result<()> {
     let mut setup = Setup::single();
     // Events that are collected meanwhile have a limit of their own.
     setup.backup["deltaSnapshotMemoryLimit"] = json!("16Mi");
@@ -151,10 +151,10 @@ async fn snap_11_a_large_database_takes_little_memory() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SNAP-12: pending delta snapshots are stored unchanged after an outage of the store. Failure and recovery
+/// Pending delta snapshots are stored unchanged after an outage of the store. Failure and recovery
 /// are logged once. Meanwhile requests for snapshots fail with the reason.
 #[tokio::test]
-async fn snap_12_pending_snapshots_are_stored_after_an_outage() -> anyhow::Result<()> {
+async fn pending_snapshots_are_stored_after_an_outage() -> anyhow::Result<()> {
     let rig = Rig::start(Setup::single()).await?;
     let before = rig.put("/before/", 5).await?;
     rig.wait_until_reported(before).await?;
@@ -197,9 +197,9 @@ async fn snap_12_pending_snapshots_are_stored_after_an_outage() -> anyhow::Resul
     Ok(())
 }
 
-/// SNAP-14: a wrong access key has its own reason, in the status and in responses to requests for snapshots.
+/// A wrong access key has its own reason, in the status and in responses to requests for snapshots.
 #[tokio::test]
-async fn snap_14_a_wrong_access_key_is_reported() -> anyhow::Result<()> {
+async fn a_wrong_access_key_is_reported() -> anyhow::Result<()> {
     let credentials = tempfile::tempdir()?;
     for (name, value) in [
         ("accessKeyID", "unknown"),
@@ -243,9 +243,9 @@ async fn snap_14_a_wrong_access_key_is_reported() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SNAP-15: `snapshot --once` exits with 0 and stores one object, or with 1 and one line about the failure.
+/// `snapshot --once` exits with 0 and stores one object, or with 1 and one line about the failure.
 #[tokio::test]
-async fn snap_15_a_single_snapshot_has_a_meaningful_exit_code() -> anyhow::Result<()> {
+async fn a_single_snapshot_has_a_meaningful_exit_code() -> anyhow::Result<()> {
     let mut setup = Setup::single();
     setup.backup = Value::Null;
     let rig = Rig::start(setup).await?;

@@ -113,7 +113,7 @@ async fn a_newer_database_of_another_member_stops_the_restore() -> anyhow::Resul
 }
 
 #[tokio::test]
-async fn dep_04_a_member_with_a_damaged_log_is_restored_from_the_leader() -> anyhow::Result<()> {
+async fn a_member_with_a_damaged_log_is_restored_from_the_leader() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     rig.members[0].count_keys("/kept/").await?;
@@ -135,9 +135,9 @@ async fn dep_04_a_member_with_a_damaged_log_is_restored_from_the_leader() -> any
     .await
 }
 
-/// QUO-07: the member that restores has no record of the cluster, and learns of it only from a damaged volume.
+/// The member that restores has no record of the cluster, and learns of it only from a damaged volume.
 #[tokio::test]
-async fn quo_07_empty_and_damaged_volumes_are_restored() -> anyhow::Result<()> {
+async fn empty_and_damaged_volumes_are_restored() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     let revision = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(revision).await?;

@@ -33,9 +33,9 @@ async fn unformed() -> anyhow::Result<Rig> {
     Ok(rig)
 }
 
-/// BOOT-07: with other peer URLs, the members form another cluster than the one in the data.
+/// With other peer URLs, the members form another cluster than the one in the data.
 #[tokio::test]
-async fn boot_07_members_start_over_with_corrected_peer_urls() -> anyhow::Result<()> {
+async fn members_start_over_with_corrected_peer_urls() -> anyhow::Result<()> {
     let mut rig = unformed().await?;
     for member in &mut rig.members {
         member.peer_tls = true;

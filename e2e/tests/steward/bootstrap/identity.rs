@@ -105,9 +105,9 @@ async fn with_unstored_keys() -> anyhow::Result<Rig> {
     Ok(rig)
 }
 
-/// BOOT-01: the other members answer too slowly. That doesn't mean that they have no data.
+/// The other members answer too slowly. That doesn't mean that they have no data.
 #[tokio::test]
-async fn boot_01_members_that_answer_slowly_have_not_lost_their_data() -> anyhow::Result<()> {
+async fn members_that_answer_slowly_have_not_lost_their_data() -> anyhow::Result<()> {
     let mut rig = with_unstored_keys().await?;
     let cluster = rig.members[0].cluster_id().await?;
     rig.unblock_store()?;
@@ -147,9 +147,9 @@ async fn boot_01_members_that_answer_slowly_have_not_lost_their_data() -> anyhow
     Ok(())
 }
 
-/// BOOT-01: the other members start later.
+/// The other members start later.
 #[tokio::test]
-async fn boot_01_members_that_start_late_have_not_lost_their_data() -> anyhow::Result<()> {
+async fn members_that_start_late_have_not_lost_their_data() -> anyhow::Result<()> {
     let mut rig = with_unstored_keys().await?;
     let cluster = rig.members[0].cluster_id().await?;
     rig.kill_all();
@@ -176,10 +176,10 @@ async fn boot_01_members_that_start_late_have_not_lost_their_data() -> anyhow::R
     Ok(())
 }
 
-/// BOOT-10: the Etcd is deleted and created again, and its volume claims are kept: the members return with
+/// The Etcd is deleted and created again, and its volume claims are kept: the members return with
 /// their data.
 #[tokio::test]
-async fn boot_10_a_recreated_etcd_keeps_its_data() -> anyhow::Result<()> {
+async fn a_recreated_etcd_keeps_its_data() -> anyhow::Result<()> {
     let mut rig = with_unstored_keys().await?;
     let cluster = rig.members[0].cluster_id().await?;
     rig.kill_all();
@@ -194,9 +194,9 @@ async fn boot_10_a_recreated_etcd_keeps_its_data() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-10: one of the volume claims is lost. Its member joins the other two, instead of restoring a backup.
+/// One of the volume claims is lost. Its member joins the other two, instead of restoring a backup.
 #[tokio::test]
-async fn boot_10_a_recreated_etcd_without_its_first_claim() -> anyhow::Result<()> {
+async fn a_recreated_etcd_without_its_first_claim() -> anyhow::Result<()> {
     let mut rig = with_unstored_keys().await?;
     let cluster = rig.members[0].cluster_id().await?;
     rig.kill_all();
@@ -350,10 +350,10 @@ async fn another_clusters_data_is_refused_by_a_single_member() -> anyhow::Result
     Ok(())
 }
 
-/// QUO-07: all members report that they have no data. The cluster is restored automatically, and the loss is
+/// All members report that they have no data. The cluster is restored automatically, and the loss is
 /// reported.
 #[tokio::test]
-async fn quo_07_a_cluster_without_data_is_restored_automatically() -> anyhow::Result<()> {
+async fn a_cluster_without_data_is_restored_automatically() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     let revision = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(revision).await?;
@@ -391,9 +391,9 @@ async fn quo_07_a_cluster_without_data_is_restored_automatically() -> anyhow::Re
     rig.wait_until_all_vote().await
 }
 
-/// QUO-07: without backups nothing starts, until somebody confirms that the cluster may begin empty.
+/// Without backups nothing starts, until somebody confirms that the cluster may begin empty.
 #[tokio::test]
-async fn quo_07_without_data_and_backups_nothing_starts() -> anyhow::Result<()> {
+async fn without_data_and_backups_nothing_starts() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()

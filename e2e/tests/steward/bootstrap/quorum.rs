@@ -14,9 +14,9 @@ use testkit::{
 };
 use tokio::time::sleep;
 
-/// QUO-03: a member without a quorum stays alive, and serves again when the others return.
+/// A member without a quorum stays alive, and serves again when the others return.
 #[tokio::test]
-async fn quo_03_members_wait_without_a_quorum() -> anyhow::Result<()> {
+async fn members_wait_without_a_quorum() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     rig.put("/kept/", 10).await?;
     let leader = rig.leader().await?;
@@ -45,9 +45,9 @@ async fn quo_03_members_wait_without_a_quorum() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// QUO-07: all volumes are lost. The first member restores the backups, and the others join it.
+/// All volumes are lost. The first member restores the backups, and the others join it.
 #[tokio::test]
-async fn quo_07_lost_volumes_are_restored_from_backups() -> anyhow::Result<()> {
+async fn lost_volumes_are_restored_from_backups() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     let revision = rig.put("/kept/", 50).await?;
     rig.wait_until_stored(revision).await?;
@@ -89,10 +89,10 @@ async fn wait_until_survivor_is_reported(rig: &Rig, revision: i64) -> anyhow::Re
     .await
 }
 
-/// QUO-08: without a quorum the survivor's revision and that of the newest backup are reported. A person
+/// Without a quorum the survivor's revision and that of the newest backup are reported. A person
 /// decides which one is used.
 #[tokio::test]
-async fn quo_08_both_recovery_sources_are_reported_and_none_is_used() -> anyhow::Result<()> {
+async fn both_recovery_sources_are_reported_and_none_is_used() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     let covered = rig.put("/kept/", 20).await?;
     rig.wait_until_stored(covered).await?;
@@ -160,9 +160,9 @@ async fn lose_volumes(rig: &mut Rig, lost: &[usize]) -> anyhow::Result<Vec<u64>>
     Ok(ids)
 }
 
-/// QUO-20: two of five volumes are lost. Both members join again, since the other three are a quorum.
+/// Two of five volumes are lost. Both members join again, since the other three are a quorum.
 #[tokio::test]
-async fn quo_20_two_of_five_members_rejoin() -> anyhow::Result<()> {
+async fn two_of_five_members_rejoin() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(5, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     let before = lose_volumes(&mut rig, &[3, 4]).await?;
@@ -172,10 +172,10 @@ async fn quo_20_two_of_five_members_rejoin() -> anyhow::Result<()> {
     rig.wait_until_all_vote().await
 }
 
-/// QUO-20: one of five members is down, and another one's data is damaged. The damaged one joins the
+/// One of five members is down, and another one's data is damaged. The damaged one joins the
 /// remaining three again.
 #[tokio::test]
-async fn quo_20_a_damaged_member_rejoins_while_another_is_down() -> anyhow::Result<()> {
+async fn a_damaged_member_rejoins_while_another_is_down() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(5, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     let (down, damaged) = (rig.members[3].id().await?, rig.members[4].id().await?);
@@ -208,10 +208,10 @@ async fn quo_20_a_damaged_member_rejoins_while_another_is_down() -> anyhow::Resu
     Ok(())
 }
 
-/// QUO-20: one of three members is down, and another one's volume is lost. Without a quorum nobody can be
+/// One of three members is down, and another one's volume is lost. Without a quorum nobody can be
 /// removed. The member without data reports that it waits, and joins when there is a quorum.
 #[tokio::test]
-async fn quo_20_no_member_is_removed_without_a_quorum() -> anyhow::Result<()> {
+async fn no_member_is_removed_without_a_quorum() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     rig.members[1].kill();
@@ -282,10 +282,10 @@ async fn quo_an_impossible_quorum_is_reported() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// QUO-09: etcd still names a leader that it has lost. The steward reports within seconds that the member
+/// etcd still names a leader that it has lost. The steward reports within seconds that the member
 /// doesn't serve, and that it serves again when the others are back.
 #[tokio::test]
-async fn quo_09_a_lost_quorum_is_reported_within_seconds() -> anyhow::Result<()> {
+async fn a_lost_quorum_is_reported_within_seconds() -> anyhow::Result<()> {
     for etcd in ["3.5", "3.6"] {
         let rig = Rig::start(Setup {
             etcd,
@@ -319,7 +319,7 @@ async fn quo_09_a_lost_quorum_is_reported_within_seconds() -> anyhow::Result<()>
         let reason = reason?;
         ensure!(took < Duration::from_secs(20), "after {took:?}");
         rig.wait_until("it serves again", || ready(&["Serving"])).await?;
-        eprintln!("QUO-09: etcd {etcd}: {reason} after {took:.1?}");
+        eprintln!("etcd {etcd}: {reason} after {took:.1?}");
     }
     Ok(())
 }

@@ -68,21 +68,20 @@ async fn rejoins(backup: Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-01
 #[tokio::test]
-async fn boot_01_a_member_rejoins_after_losing_its_volume() -> anyhow::Result<()> {
+async fn a_member_rejoins_after_losing_its_volume() -> anyhow::Result<()> {
     rejoins(Setup::default().backup).await
 }
 
-/// BOOT-02: joining again doesn't depend on backups.
+/// Joining again doesn't depend on backups.
 #[tokio::test]
-async fn boot_02_a_member_rejoins_without_a_store() -> anyhow::Result<()> {
+async fn a_member_rejoins_without_a_store() -> anyhow::Result<()> {
     rejoins(Value::Null).await
 }
 
-/// BOOT-05: the member that formed the cluster is replaced like any other.
+/// The member that formed the cluster is replaced like any other.
 #[tokio::test]
-async fn boot_05_a_damaged_founding_member_rejoins() -> anyhow::Result<()> {
+async fn a_damaged_founding_member_rejoins() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     rig.put("/kept/", 10).await?;
     rig.members[0].kill();
@@ -97,9 +96,9 @@ async fn boot_05_a_damaged_founding_member_rejoins() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-05: while a start waits, it validates its data and records its decision only once.
+/// While a start waits, it validates its data and records its decision only once.
 #[tokio::test]
-async fn boot_05_damaged_data_is_validated_once_while_waiting() -> anyhow::Result<()> {
+async fn damaged_data_is_validated_once_while_waiting() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -135,9 +134,9 @@ async fn boot_05_damaged_data_is_validated_once_while_waiting() -> anyhow::Resul
     rig.wait_until_rejoined(2, id, 10).await
 }
 
-/// BOOT-10: a member refuses another member's volume, and writes nothing to it.
+/// A member refuses another member's volume, and writes nothing to it.
 #[tokio::test]
-async fn boot_10_another_members_volume_is_refused() -> anyhow::Result<()> {
+async fn another_members_volume_is_refused() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::default()).await?;
     rig.put("/kept/", 10).await?;
     rig.kill_all();
@@ -174,9 +173,9 @@ async fn boot_10_another_members_volume_is_refused() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-12: while the store can't be read, the member neither restores nor starts empty.
+/// While the store can't be read, the member neither restores nor starts empty.
 #[tokio::test]
-async fn boot_12_an_unreadable_store_is_not_an_empty_one() -> anyhow::Result<()> {
+async fn an_unreadable_store_is_not_an_empty_one() -> anyhow::Result<()> {
     let setup = Setup::single();
     let mut rig = Rig::start(setup).await?;
     let revision = rig.put("/kept/", 10).await?;
@@ -208,9 +207,9 @@ async fn boot_12_an_unreadable_store_is_not_an_empty_one() -> anyhow::Result<()>
     Ok(())
 }
 
-/// BOOT-12: intact data needs no store. etcd starts with the existing data directory.
+/// Intact data needs no store. etcd starts with the existing data directory.
 #[tokio::test]
-async fn boot_12_intact_data_starts_without_the_store() -> anyhow::Result<()> {
+async fn intact_data_starts_without_the_store() -> anyhow::Result<()> {
     let setup = Setup::single();
     let mut rig = Rig::start(setup).await?;
     let revision = rig.put("/kept/", 10).await?;
@@ -235,10 +234,10 @@ async fn boot_12_intact_data_starts_without_the_store() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-03: a member that lost its data starts nothing without a valid list of members, nor without a quorum.
+/// A member that lost its data starts nothing without a valid list of members, nor without a quorum.
 /// With both it joins the others.
 #[tokio::test]
-async fn boot_03_a_lost_member_never_starts_alone() -> anyhow::Result<()> {
+async fn a_lost_member_never_starts_alone() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -299,9 +298,9 @@ async fn boot_03_a_lost_member_never_starts_alone() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-09: a member that waits for the store reports its endpoint, and no secrets.
+/// A member that waits for the store reports its endpoint, and no secrets.
 #[tokio::test]
-async fn boot_09_waiting_for_the_store_names_its_endpoint() -> anyhow::Result<()> {
+async fn waiting_for_the_store_names_its_endpoint() -> anyhow::Result<()> {
     let store = json!({
         "provider": "S3", "container": "bucket", "prefix": "t1", "endpointOverride": "http://127.0.0.1:1",
     });
@@ -356,9 +355,9 @@ async fn boot_09_waiting_for_the_store_names_its_endpoint() -> anyhow::Result<()
     Ok(())
 }
 
-/// BOOT-09: a member that lost its data, but not its volume, reports that it waits for the others.
+/// A member that lost its data, but not its volume, reports that it waits for the others.
 #[tokio::test]
-async fn boot_09_waiting_for_other_members_is_reported() -> anyhow::Result<()> {
+async fn waiting_for_other_members_is_reported() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -389,10 +388,10 @@ async fn boot_09_waiting_for_other_members_is_reported() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-14: another cluster answers at the client URLs of the other members. The member reports that, and
+/// Another cluster answers at the client URLs of the other members. The member reports that, and
 /// doesn't join it.
 #[tokio::test]
-async fn boot_14_other_clusters_are_left_alone() -> anyhow::Result<()> {
+async fn other_clusters_are_left_alone() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -441,9 +440,9 @@ async fn boot_14_other_clusters_are_left_alone() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// BOOT-13: a data directory that a running etcd has open is reported as locked, and isn't changed.
+/// A data directory that a running etcd has open is reported as locked, and isn't changed.
 #[tokio::test]
-async fn boot_13_a_directory_in_use_is_left_alone() -> anyhow::Result<()> {
+async fn a_directory_in_use_is_left_alone() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         size: 1,
         backup: json!(null),

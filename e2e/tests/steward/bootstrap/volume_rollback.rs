@@ -46,7 +46,7 @@ async fn restart_with(rig: &mut Rig, member: usize, copy: &TempDir) -> anyhow::R
     }
 }
 
-/// ROL-01: a follower's volume is put back to its state of 1,000 writes ago, copied while etcd was stopped.
+/// A follower's volume is put back to its state of 1,000 writes ago, copied while etcd was stopped.
 /// etcd panics, the member joins again, and the old data is set aside.
 async fn rejoins_after_rollback(etcd: &'static str) -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, etcd)).await?;
@@ -77,23 +77,23 @@ async fn rejoins_after_rollback(etcd: &'static str) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn rol_01_a_member_rejoins_after_its_volume_was_put_back_3_5() -> anyhow::Result<()> {
+async fn a_member_rejoins_after_its_volume_was_put_back_3_5() -> anyhow::Result<()> {
     rejoins_after_rollback("3.5").await
 }
 
 #[tokio::test]
-async fn rol_01_a_member_rejoins_after_its_volume_was_put_back_3_6() -> anyhow::Result<()> {
+async fn a_member_rejoins_after_its_volume_was_put_back_3_6() -> anyhow::Result<()> {
     rejoins_after_rollback("3.6").await
 }
 
 #[tokio::test]
-async fn rol_01_a_member_rejoins_after_its_volume_was_put_back_3_7() -> anyhow::Result<()> {
+async fn a_member_rejoins_after_its_volume_was_put_back_3_7() -> anyhow::Result<()> {
     rejoins_after_rollback("3.7").await
 }
 
-/// ROL-01: the same with a copy of a running etcd's volume, which may be inconsistent.
+/// The same with a copy of a running etcd's volume, which may be inconsistent.
 #[tokio::test]
-async fn rol_01_a_member_rejoins_after_its_running_volume_was_put_back() -> anyhow::Result<()> {
+async fn a_member_rejoins_after_its_running_volume_was_put_back() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     let member = follower(&rig).await?;
@@ -106,10 +106,10 @@ async fn rol_01_a_member_rejoins_after_its_running_volume_was_put_back() -> anyh
     wait_until_rejoined(&rig, member, before).await
 }
 
-/// ROL-01: the volume is from before the member joined again. The votes that it has cast with its newer ID
+/// The volume is from before the member joined again. The votes that it has cast with its newer ID
 /// are lost, so that it must use neither ID again.
 #[tokio::test]
-async fn rol_01_a_member_rejoins_with_a_volume_of_a_former_member_id() -> anyhow::Result<()> {
+async fn a_member_rejoins_with_a_volume_of_a_former_member_id() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     let first = rig.members[2].id().await?;
@@ -129,10 +129,10 @@ async fn rol_01_a_member_rejoins_with_a_volume_of_a_former_member_id() -> anyhow
     rig.wait_until_all_vote().await
 }
 
-/// ROL-01: an etcd that exits repeatedly because its port is in use keeps its data, although it is behind the
+/// An etcd that exits repeatedly because its port is in use keeps its data, although it is behind the
 /// others.
 #[tokio::test]
-async fn rol_01_a_port_in_use_is_not_damage() -> anyhow::Result<()> {
+async fn a_port_in_use_is_not_damage() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     let member = follower(&rig).await?;
@@ -163,9 +163,9 @@ async fn rol_01_a_port_in_use_is_not_damage() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// ROL-01: the volume of a single member is put back. The backups have newer revisions, which is reported.
+/// The volume of a single member is put back. The backups have newer revisions, which is reported.
 #[tokio::test]
-async fn rol_01_a_single_members_volume_put_back_is_reported() -> anyhow::Result<()> {
+async fn a_single_members_volume_put_back_is_reported() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     rig.put("/kept/", 10).await?;
     rig.members[0].stop_launcher()?;
@@ -207,10 +207,10 @@ async fn roll_back_after_report(
     Ok(index)
 }
 
-/// ROL-01: the leader has changed, and Raft doesn't notice that the member lacks entries which it has
+/// The leader has changed, and Raft doesn't notice that the member lacks entries which it has
 /// acknowledged. The steward finds out from the Lease, before it starts etcd.
 #[tokio::test]
-async fn rol_01_a_former_leader_rejoins_after_its_volume_was_put_back() -> anyhow::Result<()> {
+async fn a_former_leader_rejoins_after_its_volume_was_put_back() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     let leader = rig.leader().await?;
@@ -233,10 +233,10 @@ async fn rol_01_a_former_leader_rejoins_after_its_volume_was_put_back() -> anyho
     Ok(())
 }
 
-/// ROL-01: only the Lease shows that the data is stale. It does so until the member has joined again, since the steward
+/// Only the Lease shows that the data is stale. It does so until the member has joined again, since the steward
 /// may die before the cluster has removed the old member.
 #[tokio::test]
-async fn rol_01_the_lease_keeps_its_index_until_the_member_has_rejoined() -> anyhow::Result<()> {
+async fn the_lease_keeps_its_index_until_the_member_has_rejoined() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     let member = follower(&rig).await?;
@@ -260,10 +260,10 @@ async fn rol_01_the_lease_keeps_its_index_until_the_member_has_rejoined() -> any
     Ok(())
 }
 
-/// ROL-01: the volumes of a majority are put back. These members wait and report why, and the third one has
+/// The volumes of a majority are put back. These members wait and report why, and the third one has
 /// no quorum. After a person has deleted one of the Leases the cluster recovers, and nothing is lost.
 #[tokio::test]
-async fn rol_01_a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
+async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     for member in &mut rig.members[1..] {
@@ -313,9 +313,9 @@ async fn rol_01_a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
     rig.wait_until_all_vote().await
 }
 
-/// ROL-01: the volume of a single member is put back. The member waits, and reports why and what to do.
+/// The volume of a single member is put back. The member waits, and reports why and what to do.
 #[tokio::test]
-async fn rol_01_a_single_members_volume_put_back_needs_a_person() -> anyhow::Result<()> {
+async fn a_single_members_volume_put_back_needs_a_person() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(1).await?;
     rig.put("/kept/", 10).await?;
     rig.members[0].stop_launcher()?;

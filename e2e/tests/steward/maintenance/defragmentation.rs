@@ -11,15 +11,14 @@ use testkit::{
     rig::{Rig, Setup, put_key},
 };
 
-/// DFR-01
 #[tokio::test]
-async fn dfr_01_writes_go_on_while_all_are_defragmented() -> anyhow::Result<()> {
+async fn writes_go_on_while_all_are_defragmented() -> anyhow::Result<()> {
     writes_go_on(96).await.map(drop)
 }
 
-/// DFR-03: a member that takes longer than the timeout is waited for, and defragmented once.
+/// A member that takes longer than the timeout is waited for, and defragmented once.
 #[tokio::test]
-async fn dfr_03_a_slow_member_is_defragmented_once() -> anyhow::Result<()> {
+async fn a_slow_member_is_defragmented_once() -> anyhow::Result<()> {
     const CALLS: &str = "etcd_disk_backend_defrag_duration_seconds_count";
     let rig = Rig::start(Setup {
         backup: Value::Null,
@@ -58,9 +57,9 @@ async fn dfr_03_a_slow_member_is_defragmented_once() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// DFR-06: members with little reclaimable space are skipped, with the reason. The others are defragmented.
+/// Members with little reclaimable space are skipped, with the reason. The others are defragmented.
 #[tokio::test]
-async fn dfr_06_members_below_the_thresholds_are_skipped() -> anyhow::Result<()> {
+async fn members_below_the_thresholds_are_skipped() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
         size: 1,
         backup: Value::Null,
@@ -209,10 +208,10 @@ async fn full_cluster(size: usize, mebibytes: usize) -> anyhow::Result<Rig> {
     Ok(rig)
 }
 
-/// DFR-09: a member whose database was altered on disk is detected by comparison, and replaced. No other
+/// A member whose database was altered on disk is detected by comparison, and replaced. No other
 /// member is reported, and the alarm is cleared.
 #[tokio::test]
-async fn dfr_09_a_member_with_different_data_is_replaced() -> anyhow::Result<()> {
+async fn a_member_with_different_data_is_replaced() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: Value::Null,
         steward: json!({"comparisonPeriod": "5s"}),

@@ -39,9 +39,9 @@ async fn restart(rig: &mut Rig) -> anyhow::Result<()> {
     rig.wait_until_ready().await
 }
 
-/// MVC-01: no version of etcd loses keys, whether the transaction is the newest revision or an older one.
+/// No version of etcd loses keys, whether the transaction is the newest revision or an older one.
 #[tokio::test]
-async fn mvc_01_history_compaction_loses_no_key() -> anyhow::Result<()> {
+async fn history_compaction_loses_no_key() -> anyhow::Result<()> {
     for etcd in ["3.5", "3.6", "3.7"] {
         let mut rig = Rig::start(Setup {
             etcd,
@@ -87,7 +87,7 @@ async fn mvc_01_history_compaction_loses_no_key() -> anyhow::Result<()> {
 /// Shows the bug in etcd. When this test fails, etcd has fixed it, and the steward needs no workaround any
 /// more.
 #[tokio::test]
-async fn mvc_01_etcd_alone_loses_keys() -> anyhow::Result<()> {
+async fn etcd_alone_loses_keys() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: Value::Null,
         ..Setup::single()

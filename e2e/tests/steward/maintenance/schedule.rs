@@ -59,9 +59,9 @@ async fn all_small(rig: &Rig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// DFR-05: a database that has reached its quota accepts writes again without intervention, each time.
+/// A database that has reached its quota accepts writes again without intervention, each time.
 #[tokio::test]
-async fn dfr_05_a_full_database_becomes_writable_again() -> anyhow::Result<()> {
+async fn a_full_database_becomes_writable_again() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
         size: 1,
         options: json!({"quota-backend-bytes": 32 << 20}),

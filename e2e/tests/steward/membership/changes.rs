@@ -12,9 +12,9 @@ use testkit::{
 };
 use tokio::time::{Instant, timeout};
 
-/// SCL-03: members join as learners, and writes continue while they do.
+/// Members join as learners, and writes continue while they do.
 #[tokio::test]
-async fn scl_03_writes_go_on_while_members_join() -> anyhow::Result<()> {
+async fn writes_go_on_while_members_join() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single().with_steady_leader()).await?;
     rig.put("/kept/", 20).await?;
     let term = rig.term().await?;
@@ -57,9 +57,9 @@ async fn scl_03_writes_go_on_while_members_join() -> anyhow::Result<()> {
     probe.stop().await
 }
 
-/// SCL-04: a learner that never starts is removed after a timeout, which is logged. Others can join then.
+/// A learner that never starts is removed after a timeout, which is logged. Others can join then.
 #[tokio::test]
-async fn scl_04_a_learner_that_never_starts_is_removed() -> anyhow::Result<()> {
+async fn a_learner_that_never_starts_is_removed() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         size: 1,
         backup: json!(null),
@@ -108,10 +108,10 @@ async fn scl_04_a_learner_that_never_starts_is_removed() -> anyhow::Result<()> {
     rig.wait_until_all_vote().await
 }
 
-/// SCL-04: a configured member that was removed while it was down joins again. Its old data can't be used any
+/// A configured member that was removed while it was down joins again. Its old data can't be used any
 /// more.
 #[tokio::test]
-async fn scl_04_a_removed_member_rejoins() -> anyhow::Result<()> {
+async fn a_removed_member_rejoins() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -139,9 +139,9 @@ async fn add_member(rig: &Rig, peer_url: &str, is_learner: bool) -> anyhow::Resu
     .await
 }
 
-/// SCL-04: a voter starts for the first time when the cluster has other members than the configuration names.
+/// A voter starts for the first time when the cluster has other members than the configuration names.
 #[tokio::test]
-async fn scl_04_a_voter_that_starts_late_is_in_the_same_cluster() -> anyhow::Result<()> {
+async fn a_voter_that_starts_late_is_in_the_same_cluster() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.put("/kept/", 10).await?;
     rig.resize(4)?;
@@ -155,9 +155,9 @@ async fn scl_04_a_voter_that_starts_late_is_in_the_same_cluster() -> anyhow::Res
     Ok(())
 }
 
-/// SCL-04: etcd lists voters that have never started without names. Other members join all the same.
+/// etcd lists voters that have never started without names. Other members join all the same.
 #[tokio::test]
-async fn scl_04_a_member_joins_while_two_voters_have_never_started() -> anyhow::Result<()> {
+async fn a_member_joins_while_two_voters_have_never_started() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.resize(4)?;
     // First, since etcd adds no member that could cost the quorum.
@@ -171,9 +171,9 @@ async fn scl_04_a_member_joins_while_two_voters_have_never_started() -> anyhow::
     Ok(())
 }
 
-/// SCL-05: a single member updates its own peer URL. Otherwise nobody could join it.
+/// A single member updates its own peer URL. Otherwise nobody could join it.
 #[tokio::test]
-async fn scl_05_a_single_member_updates_its_peer_url() -> anyhow::Result<()> {
+async fn a_single_member_updates_its_peer_url() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::single()
@@ -193,9 +193,9 @@ async fn scl_05_a_single_member_updates_its_peer_url() -> anyhow::Result<()> {
     .await
 }
 
-/// SCL-05: a member's new peer URL is updated in the cluster.
+/// A member's new peer URL is updated in the cluster.
 #[tokio::test]
-async fn scl_05_a_changed_peer_url_reaches_the_peers() -> anyhow::Result<()> {
+async fn a_changed_peer_url_reaches_the_peers() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::default()
@@ -237,9 +237,9 @@ async fn scl_05_a_changed_peer_url_reaches_the_peers() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SCL-06: a promotion is complete when the member itself and all member lists say so.
+/// A promotion is complete when the member itself and all member lists say so.
 #[tokio::test]
-async fn scl_06_a_promotion_is_confirmed_by_all_members() -> anyhow::Result<()> {
+async fn a_promotion_is_confirmed_by_all_members() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         size: 1,
         backup: json!(null),

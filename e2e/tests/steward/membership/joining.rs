@@ -22,10 +22,10 @@ fn without_store(size: usize) -> Setup {
     }
 }
 
-/// SCL-06: etcd promotes every learner that has received the log. The steward doesn't ask for that while its
+/// etcd promotes every learner that has received the log. The steward doesn't ask for that while its
 /// member doesn't serve: as a voter it could cost the cluster its quorum.
 #[tokio::test]
-async fn scl_06_a_learner_that_does_not_serve_is_not_promoted() -> anyhow::Result<()> {
+async fn a_learner_that_does_not_serve_is_not_promoted() -> anyhow::Result<()> {
     let mut rig = Rig::start(without_store(1)).await?;
     rig.put("/kept/", 10).await?;
     rig.resize(2)?;

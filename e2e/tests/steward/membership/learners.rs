@@ -42,10 +42,10 @@ async fn learner(rig: &Rig) -> anyhow::Result<etcd_client::Member> {
     Ok(learner.context("no learner")?.clone())
 }
 
-/// SCL-05: this version lists a learner as a voter after an update of its peer URLs, so that the steward
+/// This version lists a learner as a voter after an update of its peer URLs, so that the steward
 /// doesn't update them.
 #[tokio::test]
-async fn scl_05_learners_are_not_updated_on_affected_versions() -> anyhow::Result<()> {
+async fn learners_are_not_updated_on_affected_versions() -> anyhow::Result<()> {
     let old = Setup {
         etcd: "3.5.16",
         ..Setup::single()
@@ -94,10 +94,10 @@ async fn scl_05_learners_are_not_updated_on_affected_versions() -> anyhow::Resul
     Ok(())
 }
 
-/// SCL-15, SCL-16: while a learner receives its data, it is reported as a learner that catches up, with its
+/// While a learner receives its data, it is reported as a learner that catches up, with its
 /// progress.
 #[tokio::test]
-async fn scl_15_scl_16_a_learner_reports_its_progress() -> anyhow::Result<()> {
+async fn a_learner_reports_its_progress() -> anyhow::Result<()> {
     let (rig, proxy) = slow_learner(Setup::single(), 32, 1 << 20).await?;
     let shares = Mutex::new(Vec::new());
     rig.wait_until("its progress grows", async || {

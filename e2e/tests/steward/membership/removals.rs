@@ -16,7 +16,7 @@ async fn names(rig: &Rig, asked: usize) -> anyhow::Result<Vec<String>> {
 
 /// The last member leads. Without the handover, writes would wait for an election.
 #[tokio::test]
-async fn scl_10_a_leader_hands_over_before_it_leaves() -> anyhow::Result<()> {
+async fn a_leader_hands_over_before_it_leaves() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6").with_steady_leader()).await?;
     rig.move_leader_to(2).await?;
     // Without its steward it can't join again: here no Kubernetes says that it leaves for good.

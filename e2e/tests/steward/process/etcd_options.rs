@@ -37,9 +37,9 @@ fn knows(etcd: &std::path::Path, option: &EtcdOption) -> anyhow::Result<bool> {
     Ok(!errors.contains("flag provided but not defined"))
 }
 
-/// UPG-22: etcd ignores unknown options in its configuration file, so that the list has to be right.
+/// etcd ignores unknown options in its configuration file, so that the list has to be right.
 #[test]
-fn upg_22_options_are_those_of_each_version() -> anyhow::Result<()> {
+fn options_are_those_of_each_version() -> anyhow::Result<()> {
     let mut differences = Vec::new();
     for minor in [5, 6, 7] {
         let etcd = tool(&format!("etcd-3.{minor}/etcd"))?;

@@ -195,7 +195,7 @@ async fn intact_data_starts_without_the_api_server() -> anyhow::Result<()> {
     .await
 }
 
-/// BOOT-07: members whose etcds run, but have never served, get a corrected configuration without the
+/// Members whose etcds run, but have never served, get a corrected configuration without the
 /// agreement of the others, which can't give it.
 #[tokio::test]
 async fn launch_a_new_configuration_reaches_members_that_never_served() -> anyhow::Result<()> {

@@ -96,13 +96,13 @@ async fn start_and_grow(options: Value, size: usize) -> anyhow::Result<Rig> {
 
 /// etcd 3.6 would refuse to start with more than one learner. Before, the stewards have 3.5 store that they were promoted.
 #[tokio::test]
-async fn upg_04_promoted_members_stay_voters() -> anyhow::Result<()> {
+async fn promoted_members_stay_voters() -> anyhow::Result<()> {
     keeps_its_members(start_and_grow(json!({}), 3).await?).await
 }
 
 /// Its database lists the others as learners, and they go on without it.
 #[tokio::test]
-async fn upg_04_the_first_member_keeps_its_data() -> anyhow::Result<()> {
+async fn the_first_member_keeps_its_data() -> anyhow::Result<()> {
     let mut rig = start_and_grow(json!({}), 3).await?;
     let before = voters(&rig).await?;
     rig.members[0].stop_launcher()?;
@@ -134,7 +134,7 @@ async fn start_and_switch_peer_tls(api: &KubeApi, options: Value, size: usize) -
 
 /// No other member can say which URLs the cluster has. The switch is in a `.snap` file, or only in the log.
 #[tokio::test]
-async fn tls_01_a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyhow::Result<()> {
+async fn a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyhow::Result<()> {
     for options in [json!({"snapshot-count": 10}), json!({})] {
         let api = KubeApi::start().await?;
         let mut rig = start_and_switch_peer_tls(&api, options, 1).await?;
@@ -153,7 +153,7 @@ async fn tls_01_a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyho
 
 /// etcd 3.6 takes the URLs from its database.
 #[tokio::test]
-async fn upg_04_changed_peer_urls_stay_changed() -> anyhow::Result<()> {
+async fn changed_peer_urls_stay_changed() -> anyhow::Result<()> {
     let api = KubeApi::start().await?;
     let mut rig = start_and_switch_peer_tls(&api, json!({"snapshot-count": 10}), 3).await?;
     for version in ["3.5", "3.6"] {
@@ -168,7 +168,7 @@ async fn upg_04_changed_peer_urls_stay_changed() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn upg_20_removed_members_stay_away() -> anyhow::Result<()> {
+async fn removed_members_stay_away() -> anyhow::Result<()> {
     let mut rig = start_and_grow(json!({"snapshot-count": 10}), 4).await?;
     rig.members[3].kill();
     rig.wait_until("a member is removed", async || {
@@ -254,17 +254,17 @@ async fn go_back_and_forth(later: &'static str, earlier: &'static str) -> anyhow
 }
 
 #[tokio::test]
-async fn upg_21_members_go_back_from_3_6_and_return() -> anyhow::Result<()> {
+async fn members_go_back_from_3_6_and_return() -> anyhow::Result<()> {
     go_back_and_forth("3.6", "3.5").await
 }
 
 #[tokio::test]
-async fn upg_21_members_go_back_from_3_7_and_return() -> anyhow::Result<()> {
+async fn members_go_back_from_3_7_and_return() -> anyhow::Result<()> {
     go_back_and_forth("3.7", "3.6").await
 }
 
 #[tokio::test]
-async fn upg_21_a_downgrade_needs_all_members_and_the_minor_version_before() -> anyhow::Result<()> {
+async fn a_downgrade_needs_all_members_and_the_minor_version_before() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.7")).await?;
     wait_for_data_of(&rig, "3.7").await?;
     for (version, code, text) in [

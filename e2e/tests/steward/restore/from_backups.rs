@@ -30,9 +30,9 @@ async fn put_leased(client: &mut Client, key: &str, ttl: i64) -> anyhow::Result<
     }
 }
 
-/// RES-02: leases expire while delta snapshots are taken. A restore has each revision once.
+/// Leases expire while delta snapshots are taken. A restore has each revision once.
 #[tokio::test]
-async fn res_02_expiring_leases_are_restored_exactly() -> anyhow::Result<()> {
+async fn expiring_leases_are_restored_exactly() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     rig.wait_until_stored(1).await?;
     let mut client = rig.client().await?;
@@ -62,9 +62,9 @@ async fn res_02_expiring_leases_are_restored_exactly() -> anyhow::Result<()> {
     check_restore(&mut rig).await
 }
 
-/// RES-03: a lease that is only in a delta snapshot is restored, and expires.
+/// A lease that is only in a delta snapshot is restored, and expires.
 #[tokio::test]
-async fn res_03_restored_leases_expire() -> anyhow::Result<()> {
+async fn restored_leases_expire() -> anyhow::Result<()> {
     const TTL: i64 = 15;
     let mut rig = Rig::start(Setup::single()).await?;
     rig.wait_until_stored(1).await?;
@@ -85,9 +85,9 @@ async fn res_03_restored_leases_expire() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// RES-04: a cluster with authentication is restored with its keys, and authentication is still enabled.
+/// A cluster with authentication is restored with its keys, and authentication is still enabled.
 #[tokio::test]
-async fn res_04_a_cluster_with_authentication_is_restored() -> anyhow::Result<()> {
+async fn a_cluster_with_authentication_is_restored() -> anyhow::Result<()> {
     let mut rig = Rig::start_with_authentication(Setup::single()).await?;
     rig.take_full_snapshot().await?;
     let url = rig.members[0].client_url();
@@ -113,10 +113,10 @@ async fn res_04_a_cluster_with_authentication_is_restored() -> anyhow::Result<()
     Ok(())
 }
 
-/// RES-05: delta snapshots have more history than the quota allows. The restored cluster accepts writes all
+/// Delta snapshots have more history than the quota allows. The restored cluster accepts writes all
 /// the same.
 #[tokio::test]
-async fn res_05_history_beyond_the_quota_is_restored() -> anyhow::Result<()> {
+async fn history_beyond_the_quota_is_restored() -> anyhow::Result<()> {
     const QUOTA: i64 = 64 << 20;
     let mut setup = Setup::single();
     setup.options = json!({"quota-backend-bytes": QUOTA});
@@ -150,9 +150,9 @@ async fn res_05_history_beyond_the_quota_is_restored() -> anyhow::Result<()> {
     .await
 }
 
-/// RES-08: `lost+found` in the root of a volume doesn't prevent a restore, and isn't deleted.
+/// `lost+found` in the root of a volume doesn't prevent a restore, and isn't deleted.
 #[tokio::test]
-async fn res_08_a_volume_with_lost_and_found_is_restored() -> anyhow::Result<()> {
+async fn a_volume_with_lost_and_found_is_restored() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let revision = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(revision).await?;
@@ -170,10 +170,10 @@ async fn res_08_a_volume_with_lost_and_found_is_restored() -> anyhow::Result<()>
     Ok(())
 }
 
-/// RES-10: the newest backup is damaged. The member waits and names it. When somebody removes it, the backup
+/// The newest backup is damaged. The member waits and names it. When somebody removes it, the backup
 /// before it is restored.
 #[tokio::test]
-async fn res_10_a_damaged_newest_backup_is_reported_and_needs_consent() -> anyhow::Result<()> {
+async fn a_damaged_newest_backup_is_reported_and_needs_consent() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let revision = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(revision).await?;
@@ -256,9 +256,9 @@ async fn a_damaged_full_snapshot_is_skipped_when_others_cover_it() -> anyhow::Re
     Ok(())
 }
 
-/// BOOT-12: manifests without snapshots show that there was a cluster. No empty one is started in its place.
+/// Manifests without snapshots show that there was a cluster. No empty one is started in its place.
 #[tokio::test]
-async fn boot_12_a_store_with_only_manifests_is_not_empty() -> anyhow::Result<()> {
+async fn a_store_with_only_manifests_is_not_empty() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     rig.wait_until_stored(rig.put("/kept/", 5).await?).await?;
     rig.take_full_snapshot().await?;
@@ -284,10 +284,10 @@ async fn boot_12_a_store_with_only_manifests_is_not_empty() -> anyhow::Result<()
     Ok(())
 }
 
-/// QUO-09: a restored cluster has only the configured members, and none of those in the backup, such as a
+/// A restored cluster has only the configured members, and none of those in the backup, such as a
 /// learner that never started.
 #[tokio::test]
-async fn quo_09_a_recovered_cluster_has_one_voter_and_no_learner() -> anyhow::Result<()> {
+async fn a_recovered_cluster_has_one_voter_and_no_learner() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let mut client = rig.client().await?;
     let learner = etcd_client::MemberAddOptions::new().with_is_learner();
@@ -309,9 +309,9 @@ async fn quo_09_a_recovered_cluster_has_one_voter_and_no_learner() -> anyhow::Re
     Ok(())
 }
 
-/// RES-16: the status has the restored snapshots and what is lost, and agrees with the manifest.
+/// The status has the restored snapshots and what is lost, and agrees with the manifest.
 #[tokio::test]
-async fn res_16_the_restored_snapshots_are_reported() -> anyhow::Result<()> {
+async fn the_restored_snapshots_are_reported() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     for round in 0..3 {
         let revision = rig.put(&format!("/round-{round}/"), 5).await?;
@@ -360,9 +360,9 @@ async fn res_16_the_restored_snapshots_are_reported() -> anyhow::Result<()> {
     .await
 }
 
-/// RES-17: a long restore reports its progress.
+/// A long restore reports its progress.
 #[tokio::test]
-async fn res_17_progress_is_shown() -> anyhow::Result<()> {
+async fn progress_is_shown() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     rig.wait_until_stored(1).await?;
     for round in 0..8 {

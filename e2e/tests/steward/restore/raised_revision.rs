@@ -70,7 +70,7 @@ fn verify_all(rig: &Rig) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// RES-21: the watch of a client that has seen lost revisions ends with an error. The client can list the
+/// The watch of a client that has seen lost revisions ends with an error. The client can list the
 /// keys, and watch again from the raised revision.
 async fn watches_end_after_a_restore(etcd: &'static str) -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
@@ -205,23 +205,23 @@ fn check_all_backups_are_usable(rig: &Rig, stored: i64, last: i64) -> anyhow::Re
 }
 
 #[tokio::test]
-async fn res_21_watches_end_after_a_restore_with_etcd_3_5() -> anyhow::Result<()> {
+async fn watches_end_after_a_restore_with_etcd_3_5() -> anyhow::Result<()> {
     watches_end_after_a_restore("3.5").await
 }
 
 #[tokio::test]
-async fn res_21_watches_end_after_a_restore_with_etcd_3_6() -> anyhow::Result<()> {
+async fn watches_end_after_a_restore_with_etcd_3_6() -> anyhow::Result<()> {
     watches_end_after_a_restore("3.6").await
 }
 
 #[tokio::test]
-async fn res_21_watches_end_after_a_restore_with_etcd_3_7() -> anyhow::Result<()> {
+async fn watches_end_after_a_restore_with_etcd_3_7() -> anyhow::Result<()> {
     watches_end_after_a_restore("3.7").await
 }
 
-/// RES-21: a second restore, before the restored cluster has stored anything, raises the revision further.
+/// A second restore, before the restored cluster has stored anything, raises the revision further.
 #[tokio::test]
-async fn res_21_a_second_restore_raises_the_revision_further() -> anyhow::Result<()> {
+async fn a_second_restore_raises_the_revision_further() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let stored = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(stored).await?;
@@ -247,7 +247,7 @@ async fn res_21_a_second_restore_raises_the_revision_further() -> anyhow::Result
     Ok(())
 }
 
-/// RES-21: the members that join a restored cluster have the same hash as the first one, also after
+/// The members that join a restored cluster have the same hash as the first one, also after
 /// compaction and defragmentation.
 async fn members_agree(etcd: &'static str) -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
@@ -303,23 +303,23 @@ async fn wait_until_hashes_agree(rig: &Rig, revision: i64) -> anyhow::Result<()>
 }
 
 #[tokio::test]
-async fn res_21_members_agree_after_a_raised_revision_with_etcd_3_5() -> anyhow::Result<()> {
+async fn members_agree_after_a_raised_revision_with_etcd_3_5() -> anyhow::Result<()> {
     members_agree("3.5").await
 }
 
 #[tokio::test]
-async fn res_21_members_agree_after_a_raised_revision_with_etcd_3_6() -> anyhow::Result<()> {
+async fn members_agree_after_a_raised_revision_with_etcd_3_6() -> anyhow::Result<()> {
     members_agree("3.6").await
 }
 
 #[tokio::test]
-async fn res_21_members_agree_after_a_raised_revision_with_etcd_3_7() -> anyhow::Result<()> {
+async fn members_agree_after_a_raised_revision_with_etcd_3_7() -> anyhow::Result<()> {
     members_agree("3.7").await
 }
 
-/// RES-21: on request the cluster continues at the revision of the backups, with a new chain.
+/// On request the cluster continues at the revision of the backups, with a new chain.
 #[tokio::test]
-async fn res_21_the_revision_is_kept_on_request() -> anyhow::Result<()> {
+async fn the_revision_is_kept_on_request() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single()).await?;
     let stored = rig.put("/kept/", 10).await?;
     rig.wait_until_stored(stored).await?;

@@ -127,9 +127,9 @@ async fn start_with_peer_tls(api: &KubeApi, certificates: &SecretData) -> anyhow
     Ok(rig)
 }
 
-/// TLS-06: etcd doesn't notice a new CA. The members restart their etcd for it, one after the other and the leader last.
+/// etcd doesn't notice a new CA. The members restart their etcd for it, one after the other and the leader last.
 #[tokio::test]
-async fn tls_06_ca_and_certificate_of_the_peers_change_under_load() -> anyhow::Result<()> {
+async fn ca_and_certificate_of_the_peers_change_under_load() -> anyhow::Result<()> {
     let (api, mut controller) = (KubeApi::start().await?, Controller::new()?);
     let first = controller.reconcile(&api)?.tls.etcd;
     let rig = start_with_peer_tls(&api, &first).await?;

@@ -14,10 +14,10 @@ use testkit::{
 };
 use tokio::time::sleep;
 
-/// TLS-04: neither etcd nor the pod restarts with another scheme, at which the peers wouldn't find the
+/// Neither etcd nor the pod restarts with another scheme, at which the peers wouldn't find the
 /// member, and the change can be reverted.
 #[tokio::test]
-async fn tls_04_a_member_never_starts_on_another_scheme() -> anyhow::Result<()> {
+async fn a_member_never_starts_on_another_scheme() -> anyhow::Result<()> {
     for (size, etcd) in [(3, "3.6"), (3, "3.5"), (1, "3.7")] {
         for recorded in [false, true] {
             refuses_another_scheme(size, etcd, recorded).await?;
@@ -78,14 +78,14 @@ async fn refuses_another_scheme(size: usize, etcd: &'static str, recorded: bool)
         "keys are missing"
     );
     eprintln!(
-        "TLS-04: etcd {etcd}, {size} members, https {recorded}: refused, and ready after the change was reverted"
+        "etcd {etcd}, {size} members, https {recorded}: refused, and ready after the change was reverted"
     );
     Ok(())
 }
 
-/// TLS-04: the change is reverted, and the steward reads the new file of etcd before it has noticed its own.
+/// The change is reverted, and the steward reads the new file of etcd before it has noticed its own.
 #[tokio::test]
-async fn tls_04_a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<()> {
+async fn a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
     rig.members[2].kill();
     rig.members[2].wipe_volume()?;
@@ -103,7 +103,7 @@ async fn tls_04_a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<
 
 /// The same while all members reach peers of both kinds. It may join then, but has to serve the URL that it has added.
 #[tokio::test]
-async fn tls_04_a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Result<()> {
+async fn a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
     rig.resize(2)?;
     for member in &mut rig.members {
@@ -119,10 +119,10 @@ async fn tls_04_a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Resu
     rig.wait_until_all_vote().await
 }
 
-/// TLS-01: a member whose peers reach both schemes has the cluster record the new one, then restarts etcd with it. If
+/// A member whose peers reach both schemes has the cluster record the new one, then restarts etcd with it. If
 /// etcd is started for another reason before, it keeps the recorded one.
 #[tokio::test]
-async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
+async fn the_record_changes_with_the_scheme() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup {
         backup: json!(null),
         ..Setup::single()
@@ -161,7 +161,7 @@ async fn tls_01_the_record_changes_with_the_scheme() -> anyhow::Result<()> {
 /// The switch was taken back, and the kubelet still delivers the configuration with it. The other members may be about to
 /// give up their certificates.
 #[tokio::test]
-async fn tls_04_an_outdated_configuration_switches_no_scheme() -> anyhow::Result<()> {
+async fn an_outdated_configuration_switches_no_scheme() -> anyhow::Result<()> {
     let (api, mut rig) = (
         KubeApi::start().await?,
         Rig::new(Setup::without_backups(1, "3.6"))?,
@@ -194,7 +194,7 @@ async fn tls_04_an_outdated_configuration_switches_no_scheme() -> anyhow::Result
 
 /// A member added itself just before its configuration was switched. etcd takes no second learner.
 #[tokio::test]
-async fn tls_04_a_learner_that_was_added_with_the_other_scheme_joins() -> anyhow::Result<()> {
+async fn a_learner_that_was_added_with_the_other_scheme_joins() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
     rig.resize(2)?;
     let earlier_url = rig.members[1].peer_url().replace("http://", "https://");

@@ -230,10 +230,10 @@ async fn wait_until_backup_owner(rig: &Rig, caller: &Caller) -> anyhow::Result<(
     .await
 }
 
-/// SEC-01: every documented call works with the Etcd's client certificate. Without it all are refused and
+/// Every documented call works with the Etcd's client certificate. Without it all are refused and
 /// have no effect, except for health and metrics.
 #[tokio::test]
-async fn sec_01_calls_need_a_client_certificate() -> anyhow::Result<()> {
+async fn calls_need_a_client_certificate() -> anyhow::Result<()> {
     let (rig, authority) = start_with_certificates().await?;
     let member = &rig.members[0];
     let own = Caller::new(&authority, Some(authority.client(CLIENT)?));
@@ -284,9 +284,9 @@ async fn sec_01_calls_need_a_client_certificate() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// SEC-01: controllers have only the calls that they make, and members only read.
+/// Controllers have only the calls that they make, and members only read.
 #[tokio::test]
-async fn sec_01_controllers_have_the_rights_that_they_need() -> anyhow::Result<()> {
+async fn controllers_have_the_rights_that_they_need() -> anyhow::Result<()> {
     let (rig, authority) = start_with_certificates().await?;
     let member = &rig.members[0];
     wait_until_backup_owner(&rig, &Caller::new(&authority, Some(authority.client(CLIENT)?))).await?;
@@ -367,10 +367,10 @@ async fn a_certificate_of_the_users_ca_needs_an_allowed_name() -> anyhow::Result
     Ok(())
 }
 
-/// SEC-01: certificates and CAs are replaced while the steward serves. Files that don't fit together are
+/// Certificates and CAs are replaced while the steward serves. Files that don't fit together are
 /// ignored.
 #[tokio::test]
-async fn sec_01_certificates_are_rotated_while_serving() -> anyhow::Result<()> {
+async fn certificates_are_rotated_while_serving() -> anyhow::Result<()> {
     let (mut rig, old) = start_with_certificates().await?;
     let new = Authority::new()?;
     let old_caller = Caller::new(&old, Some(old.client(CLIENT)?));

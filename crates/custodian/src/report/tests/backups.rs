@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::*;
 
 #[test]
-fn sta_04_backups_are_ready_with_a_full_snapshot() {
+fn backups_are_ready_with_a_full_snapshot() {
     let status = with_backup(TestCluster::new(1)).status();
     assert_condition(&status, backup_ready::TYPE, ("True", "BackupSucceeded"));
     let condition = find_condition(&status.conditions, backup_ready::TYPE).unwrap();

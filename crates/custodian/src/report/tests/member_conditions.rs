@@ -46,7 +46,7 @@ fn an_alarm_of_any_member_is_shown() {
 }
 
 #[test]
-fn sta_04_full_and_delta_snapshots_are_judged_apart() {
+fn full_and_delta_snapshots_are_judged_apart() {
     let cluster = with_backup(TestCluster::new(1));
     for (covered, expected) in [
         (30, ("True", "BackupSucceeded")),
@@ -85,7 +85,7 @@ fn a_member_that_has_left_does_not_change_the_quorum() {
 }
 
 #[test]
-fn upg_06_an_update_that_nobody_asked_for_is_pending() {
+fn an_update_that_nobody_asked_for_is_pending() {
     let mut cluster = TestCluster::new(3).set(
         1,
         "/pod/metadata/labels/controller-revision-hash",

@@ -6,9 +6,9 @@ fn failed(code: &str, observed: i64) -> Value {
     json!({"observedGeneration": observed, "lastErrors": [{"code": code, "description": "what to do"}]})
 }
 
-/// STA-06: the members serve all the same, so nothing else would show it.
+/// The members serve all the same, so nothing else would show it.
 #[test]
-fn sta_06_each_error_of_the_etcd_controller_is_the_reason_of_a_condition() {
+fn each_error_of_the_etcd_controller_is_the_reason_of_a_condition() {
     let mut cluster = TestCluster::new(3);
     for (code, observed, expected) in [
         ("SecretNotFound", 3, "False"),
@@ -28,7 +28,7 @@ fn sta_06_each_error_of_the_etcd_controller_is_the_reason_of_a_condition() {
 }
 
 #[test]
-fn sta_06_an_etcd_that_cannot_be_created_says_why() {
+fn an_etcd_that_cannot_be_created_says_why() {
     let mut cluster = TestCluster::new(0);
     cluster.replicas = 3;
     cluster.etcd_status = json!({"lastErrors": failed("SecretNotFound", 0)["lastErrors"]});
@@ -41,9 +41,9 @@ fn sta_06_an_etcd_that_cannot_be_created_says_why() {
     assert_eq!(status.reason.as_deref(), Some("SecretNotFound"));
 }
 
-/// STA-09: a condition that stayed would hide the next change.
+/// A condition that stayed would hide the next change.
 #[test]
-fn sta_09_conditions_about_a_change_end_with_it() {
+fn conditions_about_a_change_end_with_it() {
     let done = TestCluster::new(3);
     let mut changing = done
         .clone()
@@ -73,9 +73,9 @@ fn sta_09_conditions_about_a_change_end_with_it() {
     assert_eq!(conditions(after), conditions(done.status()));
 }
 
-/// STA-13: for example, an admission webhook sets the image of all pods.
+/// For example, an admission webhook sets the image of all pods.
 #[test]
-fn sta_13_members_that_do_not_run_the_wanted_version_are_not_updated() {
+fn members_that_do_not_run_the_wanted_version_are_not_updated() {
     let mut cluster = TestCluster::new(3);
     cluster.etcd_status = json!({"observedGeneration": 4, "targetVersion": "3.6.16"});
     let with_image = |image: Value| {

@@ -126,7 +126,7 @@ fn faults(authority: &Authority, server: &CertifiedKey, client: &CertifiedKey) -
 }
 
 #[test]
-fn tls_10_each_fault_of_a_certificate_has_its_reason() {
+fn each_fault_of_a_certificate_has_its_reason() {
     let authority = Authority::create().unwrap();
     let (server, client) = (issue(&authority, &NAMES), issue(&authority, &[]));
     let good = with_certificates(&authority.certified_key().certificate, &server, &client);
@@ -173,9 +173,9 @@ fn a_private_key_that_etcd_cannot_read_is_a_fault() {
     }
 }
 
-/// TLS-08: peers are clients of each other, so a certificate for servers alone would leave each member by itself.
+/// Peers are clients of each other, so a certificate for servers alone would leave each member by itself.
 #[test]
-fn tls_08_a_certificate_needs_the_usages_of_its_port() {
+fn a_certificate_needs_the_usages_of_its_port() {
     let authority = Authority::create().unwrap();
     let ca = &authority.certified_key().certificate;
     let (both, client) = (

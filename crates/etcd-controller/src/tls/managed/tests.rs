@@ -33,9 +33,9 @@ fn bundle(data: &SecretData, key: &str) -> Bundle {
     Bundle::new(&data[key].0)
 }
 
-/// TLS-08: all members' certificates are signed by the same CA. That of clients isn't accepted by peers.
+/// All members' certificates are signed by the same CA. That of clients isn't accepted by peers.
 #[test]
-fn tls_08_each_port_has_one_authority() {
+fn each_port_has_one_authority() {
     let data = renew(None, None, 0);
     for (ca, certificate) in CERTIFICATES {
         let certificate = bundle(&data, certificate);
@@ -45,9 +45,9 @@ fn tls_08_each_port_has_one_authority() {
     assert_eq!(client.accepted_by(&bundle(&data, tls::PEER_CA)), None);
 }
 
-/// TLS-10: etcd compares the full name of a peer that connects, as DNS has it.
+/// etcd compares the full name of a peer that connects, as DNS has it.
 #[test]
-fn tls_10_certificates_have_all_names_of_the_members() {
+fn certificates_have_all_names_of_the_members() {
     let mut config = all();
     config["additionalAdvertisePeerURLs"] = json!([
         {"memberName": "main-0", "urls": ["https://10.0.0.1:2380", "https://[fd00:0::1]:2380", "https://lb.example.org:2380"]},
@@ -78,7 +78,7 @@ fn tls_10_certificates_have_all_names_of_the_members() {
 
 /// Also if only the certificates are renewed.
 #[test]
-fn tls_10_hosts_of_additional_urls_stay() {
+fn hosts_of_additional_urls_stay() {
     let mut config = all();
     config["additionalAdvertisePeerURLs"] =
         json!([{"memberName": "main-0", "urls": ["https://lb.example.org:2380"]}]);
@@ -90,9 +90,9 @@ fn tls_10_hosts_of_additional_urls_stay() {
     );
 }
 
-/// TLS-10: the members leave a URL one after the other.
+/// The members leave a URL one after the other.
 #[test]
-fn tls_10_a_host_that_was_replaced_stays_until_the_certificate_is_renewed() {
+fn a_host_that_was_replaced_stays_until_the_certificate_is_renewed() {
     let renew = |host: &str, stored: Option<&SecretData>, days| {
         let urls = [format!("https://{host}:2380")];
         let mut config = all();

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn dep_04_the_last_exit_chooses_the_check() {
+    async fn the_last_exit_chooses_the_check() {
         for (exit, step, why) in [
             (
                 ExitState::Clean,

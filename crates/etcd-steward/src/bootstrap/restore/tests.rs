@@ -155,7 +155,7 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
 }
 
 #[tokio::test]
-async fn dep_04_a_failed_restore_is_a_transition() {
+async fn a_failed_restore_is_a_transition() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
     let failed = run(&context, Some(&backups("gap")), Occasion::NoData(None), async {

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn dep_04_every_transition_has_its_reason() {
+    fn every_transition_has_its_reason() {
         use MemberRole::{Follower, Leader, Learner};
         use MemberState::{Initializing, New, Started, Starting};
         use MemberSubState as Sub;

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scl_05_refuses_to_update_a_learner_on_versions_with_the_bug() {
+    fn refuses_to_update_a_learner_on_versions_with_the_bug() {
         for (version, forgets) in [
             ("3.4.23", true),
             ("3.5.0", true),

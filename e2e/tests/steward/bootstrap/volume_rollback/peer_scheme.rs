@@ -38,11 +38,11 @@ async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn tls_04_a_volume_from_before_peer_tls_follows_the_cluster() -> anyhow::Result<()> {
+async fn a_volume_from_before_peer_tls_follows_the_cluster() -> anyhow::Result<()> {
     follows_the_cluster(true).await
 }
 
 #[tokio::test]
-async fn tls_04_a_volume_from_the_time_of_peer_tls_follows_the_cluster() -> anyhow::Result<()> {
+async fn a_volume_from_the_time_of_peer_tls_follows_the_cluster() -> anyhow::Result<()> {
     follows_the_cluster(false).await
 }

@@ -56,18 +56,18 @@ async fn rejoins_after(stop: fn(&mut Rig)) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn rol_01_the_only_voter_rejoins_while_the_others_run() -> anyhow::Result<()> {
+async fn the_only_voter_rejoins_while_the_others_run() -> anyhow::Result<()> {
     rejoins_after(|rig| rig.members[0].kill()).await
 }
 
 #[tokio::test]
-async fn rol_01_the_only_voter_rejoins_while_the_others_start() -> anyhow::Result<()> {
+async fn the_only_voter_rejoins_while_the_others_start() -> anyhow::Result<()> {
     rejoins_after(Rig::kill_all).await
 }
 
 /// Its own Lease says nothing, as after a rejoin with another ID.
 #[tokio::test]
-async fn rol_01_the_only_voter_waits_while_the_others_are_down() -> anyhow::Result<()> {
+async fn the_only_voter_waits_while_the_others_are_down() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(1).await?;
     let earlier = scale_out(&mut rig, Some(&api)).await?;
     wait_until_recorded(&rig, &api, 1, raft_index(&rig.members[0]).await?).await?;
@@ -78,7 +78,7 @@ async fn rol_01_the_only_voter_waits_while_the_others_are_down() -> anyhow::Resu
 
 /// The Etcd was created again, so the Leases have no index. Another member has recorded the cluster, and is down again.
 #[tokio::test]
-async fn rol_01_the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Result<()> {
+async fn the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Result<()> {
     let (mut rig, api) = with_leases(1).await?;
     let earlier = scale_out(&mut rig, Some(&api)).await?;
     rig.members[1].stop_launcher()?;

@@ -55,7 +55,7 @@ fn plan(members: &[Member], config: &Value) -> Result<Recovery, TaskError> {
 }
 
 #[test]
-fn quo_04_only_a_loss_that_the_members_show_is_recovered_from() {
+fn only_a_loss_that_the_members_show_is_recovered_from() {
     for (states, expected) in [
         ("120/3 - -", None),
         ("120/3 - ?", None),
