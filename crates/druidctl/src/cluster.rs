@@ -105,13 +105,13 @@ impl Connection {
             (Some(file), _) => Kubeconfig::read_from(file),
             (None, Some(_)) => Kubeconfig::read(),
             (None, None) => {
-                return kube_config::infer()
+                return kube_access::config::infer()
                     .await
                     .map_err(|error| CtlError::Connection(Box::new(error)));
             }
         };
         let failed = |error| CtlError::Connection(Box::new(error));
-        kube_config::from_kubeconfig(kubeconfig.map_err(failed)?, self.context.clone())
+        kube_access::config::from_kubeconfig(kubeconfig.map_err(failed)?, self.context.clone())
             .await
             .map_err(failed)
     }

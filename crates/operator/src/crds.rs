@@ -11,7 +11,7 @@ pub(crate) const COMMAND: &str = "apply-crds";
 
 /// Applies the CRDs of this version, whoever has installed them before.
 pub(crate) async fn apply() -> anyhow::Result<()> {
-    let config = kube_config::infer()
+    let config = kube_access::config::infer()
         .await
         .context("find the Kubernetes API server")?;
     let client = Client::try_from(config).context("make a Kubernetes client")?;

@@ -5,7 +5,7 @@ use std::{fmt::Debug, future::Future, path::Path, process::ExitCode, time::Durat
 
 use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
-use events::Events;
+use kube_access::events::Events;
 use http::{Response, header::WARNING};
 use kube::{
     Api, Client, Resource,
@@ -221,7 +221,7 @@ struct Clients {
 
 impl Clients {
     async fn infer(fence: &Fence) -> anyhow::Result<Self> {
-        let config = kube_config::infer()
+        let config = kube_access::config::infer()
             .await
             .context("find the Kubernetes API server")?;
         Self::new(config, fence).context("make a Kubernetes client")
