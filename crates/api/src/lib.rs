@@ -26,6 +26,9 @@ pub mod v1alpha1;
 #[doc(hidden)]
 pub mod instantiations;
 
+mod namespaced;
 mod open_enum;
 mod schema;
 mod tolerant;
+
+pub use self::namespaced::Namespaced;

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
+    Namespaced,
     conditions::compaction as condition,
     labels::component,
     names,
@@ -220,7 +221,7 @@ impl CompactionController {
             }
             (Some((_, time)), None) if time > Timestamp::now() => return Ok(Some(time)),
             (Some((spec, _)), None) => {
-                let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), spec).await?;
+                let host_path = host_path(client, &etcd.namespace_any(), spec).await?;
                 let store = JobStore {
                     spec,
                     host_path: host_path.as_deref(),
@@ -295,7 +296,7 @@ impl CompactionController {
         backlog: Backlog,
     ) -> Result<Action, CompactionError> {
         let client = &self.context.client;
-        let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), store).await?;
+        let host_path = host_path(client, &etcd.namespace_any(), store).await?;
         let job = job::build(&JobParameters {
             etcd,
             members: &dereference::members(&self.members, etcd),
@@ -380,7 +381,7 @@ impl CompactionController {
     }
 
     async fn slot(&self, etcd: &Etcd, component: &str) -> Result<Option<JobSlot>, RequestError> {
-        let namespace = etcd.namespace().unwrap_or_default();
+        let namespace = etcd.namespace_any();
         let slot = self.slots.take(&self.context, &namespace, component).await?;
         if slot.is_none() {
             tracing::info!(component, "a Job waits for others in its namespace");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::{
-    names,
+    Namespaced, names,
     v1alpha1::{Etcd, EtcdMember},
 };
 use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
@@ -20,14 +20,14 @@ use crate::{backlog::Backlog, job::LastRun};
 
 /// The cached members of an Etcd.
 pub fn members(cache: &Cache<EtcdMember>, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     cache::decoded(cache::members_of(cache, &namespace, &etcd.name_any()))
 }
 
 /// What is stored, by the members and the Leases of the snapshots.
 pub fn backlog(cache: &Cache<Lease>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Backlog> {
     let lease = |name: String| {
-        let lease = cache.get(&etcd.namespace().unwrap_or_default(), &name)?;
+        let lease = cache.get(&etcd.namespace_any(), &name)?;
         lease.0.as_ref().ok().cloned()
     };
     let full = lease(names::full_snapshot_lease(&etcd.name_any()));
@@ -39,7 +39,7 @@ pub fn backlog(cache: &Cache<Lease>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -
 
 /// A cached Job of an Etcd. `name` makes its name of that of the Etcd.
 pub fn job(cache: &Cache<Job>, etcd: &Etcd, name: fn(&str) -> String) -> Option<Job> {
-    let job = cache.get(&etcd.namespace().unwrap_or_default(), &name(&etcd.name_any()))?;
+    let job = cache.get(&etcd.namespace_any(), &name(&etcd.name_any()))?;
     job.0.as_ref().ok().cloned()
 }
 
@@ -49,7 +49,7 @@ pub async fn unreported_job(
     client: &Client,
     cached: &Job,
 ) -> Result<Option<(Job, Option<Pod>)>, RequestError> {
-    let api = Api::<Job>::namespaced(client.clone(), &cached.namespace().unwrap_or_default());
+    let api = Api::<Job>::namespaced(client.clone(), &cached.namespace_any());
     let live = api.get_opt(&cached.name_any()).await;
     let live = live.map_err(request_error("read the compaction Job"))?;
     let Some(job) = live.filter(|job| job.uid() == cached.uid() && LastRun::of(job).is_none()) else {

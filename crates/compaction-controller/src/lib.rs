@@ -15,6 +15,7 @@ pub mod retention;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use api::{
+    Namespaced,
     labels::{self, component},
     names,
     v1alpha1::{Etcd, EtcdMember},
@@ -111,5 +112,5 @@ fn snapshots_hash(member: &Guarded<EtcdMember>) -> Option<u64> {
 #[expect(clippy::needless_pass_by_value, reason = "the signature that a controller maps watched objects by")]
 fn etcd_of(member: Guarded<EtcdMember>) -> Option<ObjectRef<Guarded<Etcd>>> {
     let etcd = member.labels().get(labels::OWNED_BY)?;
-    Some(ObjectRef::new(etcd).within(&member.namespace().unwrap_or_default()))
+    Some(ObjectRef::new(etcd).within(&member.namespace_any()))
 }

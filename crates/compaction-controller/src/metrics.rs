@@ -1,6 +1,6 @@
 //! Metrics of compactions, under `etcddruid_compaction_`.
 
-use api::v1alpha1::Etcd;
+use api::{Namespaced, v1alpha1::Etcd};
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use operator::job::{JobResult, is_running};
@@ -18,7 +18,7 @@ type Label = (&'static str, String);
 
 fn etcd_labels(etcd: &Etcd) -> [Label; 2] {
     [
-        ("etcd_namespace", etcd.namespace().unwrap_or_default()),
+        ("etcd_namespace", etcd.namespace_any()),
         ("etcd", etcd.name_any()),
     ]
 }
@@ -98,10 +98,7 @@ impl CompactionMetrics {
 
     pub fn job_finished(&self, etcd: &Etcd, result: &JobResult) {
         let labels = job_labels(etcd, result);
-        for outdated in self
-            .recent_jobs
-            .record(&etcd.namespace().unwrap_or_default(), labels.clone())
-        {
+        for outdated in self.recent_jobs.record(&etcd.namespace_any(), labels.clone()) {
             self.jobs.remove(&outdated);
             self.job_durations.remove(&outdated);
         }
@@ -114,7 +111,7 @@ impl CompactionMetrics {
         let labels = [("succeeded", succeeded.to_string()), namespace, name];
         for outdated in self
             .recent_snapshots
-            .record(&etcd.namespace().unwrap_or_default(), labels.clone())
+            .record(&etcd.namespace_any(), labels.clone())
         {
             self.full_snapshots.remove(&outdated);
         }

@@ -1,6 +1,7 @@
 //! Writes the condition `LastSnapshotCompactionSucceeded`, records results on Jobs and publishes Events.
 
 use api::{
+    Namespaced,
     conditions::compaction as condition,
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
@@ -85,7 +86,7 @@ pub async fn record_store_node(client: &Client, etcd: &Etcd, node: &str) -> Resu
     {
         return Ok(());
     }
-    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
     let patch = Patch::Merge(json!({"metadata": {"uid": etcd.uid()}, "status": {"localStoreNode": node}}));
     let patched = api
         .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)
@@ -97,7 +98,7 @@ pub async fn record_store_node(client: &Client, etcd: &Etcd, node: &str) -> Resu
 
 /// Records on the Job that its result is reported.
 pub async fn record_result(client: &Client, job: &Job, result: &JobResult) -> Result<(), RequestError> {
-    let api = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+    let api = Api::<Job>::namespaced(client.clone(), &job.namespace_any());
     let patch = Patch::Merge(json!({"metadata": {"annotations": result_annotations(result)}}));
     let patched = api.patch(&job.name_any(), &PatchParams::default(), &patch).await;
     patched.map_err(request_error("annotate the compaction Job"))?;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    names,
+    Namespaced, names,
     takeover::{SIDECAR, has_sidecar, is_pod_of_etcd_druid},
     v1alpha1::{Etcd, EtcdMember, LastError, LastOperationState},
 };
@@ -99,7 +99,7 @@ impl Caches {
     /// The objects that exist for an Etcd. What members have recorded for a deleted Etcd of the same name doesn't
     /// count.
     pub fn dereference(&self, etcd: &Arc<Etcd>) -> ObservedCluster {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let prefix = etcd.spec.member_name_prefix.as_deref();
         let stateful_set = cached(&self.stateful_sets, &namespace, &names::stateful_set(&name));
         let mut etcd_members = records_of(&self.members, &self.leases, &namespace, &name);

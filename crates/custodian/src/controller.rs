@@ -7,6 +7,7 @@ use std::{
 };
 
 use api::{
+    Namespaced,
     conditions::{all_members_ready, ready},
     labels::{self, annotation, component},
     v1alpha1::{Condition, Etcd, EtcdMember, EtcdStatus, MemberStatus},
@@ -112,7 +113,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
 /// The Etcd that a label of the object names.
 fn etcd_of<K: Resource>(object: &K, label: &str) -> Option<ObjectRef<Guarded<Etcd>>> {
     let etcd = object.labels().get(label)?;
-    Some(ObjectRef::new(etcd).within(&object.namespace().unwrap_or_default()))
+    Some(ObjectRef::new(etcd).within(&object.namespace_any()))
 }
 
 fn member_reference(etcd: &Etcd, member: String) -> ObjectReference {
@@ -134,7 +135,7 @@ fn observed_by(
     events.inspect(move |event| match event {
         Ok(guarded) => {
             let exists = leases
-                .get(&guarded.namespace().unwrap_or_default(), &guarded.name_any())
+                .get(&guarded.namespace_any(), &guarded.name_any())
                 .is_some();
             match &guarded.0 {
                 Ok(lease) if exists => {

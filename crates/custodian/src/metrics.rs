@@ -4,6 +4,7 @@
 mod conditions;
 
 use api::{
+    Namespaced,
     conditions::ready,
     v1alpha1::{BackupProof, ConditionStatus, Etcd, EtcdStatus, find_condition},
 };
@@ -86,7 +87,7 @@ impl Collector for StatusCollector {
             for etcd in etcds.iter().filter_map(|guard| guard.0.as_ref().ok()) {
                 let Some(value) = value(etcd) else { continue };
                 let labels = Labels {
-                    namespace: etcd.namespace().unwrap_or_default(),
+                    namespace: etcd.namespace_any(),
                     etcd: etcd.name_any(),
                 };
                 ConstGauge::new(value).encode(gauge.encode_family(&labels)?)?;

@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use api::{
-    names,
+    Namespaced, names,
     steward::{auth, path, tls},
     v1alpha1::Etcd,
 };
@@ -122,11 +122,7 @@ pub(crate) fn client_url(etcd: &Etcd, member: &Member) -> String {
     } else {
         "http"
     };
-    let host = names::pod_host(
-        &etcd.name_any(),
-        &etcd.namespace().unwrap_or_default(),
-        member.ordinal,
-    );
+    let host = names::pod_host(&etcd.name_any(), &etcd.namespace_any(), member.ordinal);
     format!("{scheme}://{host}:{}", etcd.spec.etcd.client_port())
 }
 

@@ -1,6 +1,6 @@
 //! `druidctl explain`: the entries of the catalog for a reason.
 
-use api::v1alpha1::Etcd;
+use api::{Namespaced, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 
 use crate::{
@@ -63,7 +63,7 @@ pub(crate) fn next_step(
         .next
         .as_ref()?
         .to_string();
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     Some(
         text.replace("NAME", &path_of(etcd))
             .replace("<etcd>", &etcd.name_any())

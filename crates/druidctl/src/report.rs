@@ -7,6 +7,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use api::{
+    Namespaced,
     conditions::{
         all_members_ready, all_members_updated, cluster_id_mismatch, member_fault, ready, tls_ready,
     },
@@ -116,7 +117,7 @@ pub(crate) struct Member {
 impl Report {
     /// `members` may contain those of other Etcds too.
     pub(crate) fn new(etcd: &Etcd, members: &[EtcdMember]) -> Self {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let members: Vec<_> = members
             .iter()
             .filter(|member| labels::is_member_of(*member, &namespace, &name))

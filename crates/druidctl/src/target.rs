@@ -1,6 +1,7 @@
 //! The Etcd that a command works on, and its members.
 
 use api::{
+    Namespaced,
     labels::{self, annotation},
     names,
     v1alpha1::{Etcd, EtcdMemberSummary, MemberRole, MemberStatus, StoreProvider, StoreSpec},
@@ -30,7 +31,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn new(scope: &Scope, etcd: Etcd) -> Self {
         Self {
-            scope: scope.in_namespace(&etcd.namespace().unwrap_or_default()),
+            scope: scope.in_namespace(&etcd.namespace_any()),
             name: etcd.name_any(),
             etcd: Box::new(etcd),
         }
@@ -128,7 +129,7 @@ impl Member {
 
 /// `NAMESPACE/NAME`, which all commands accept.
 pub(crate) fn path_of(etcd: &Etcd) -> String {
-    format!("{}/{}", etcd.namespace().unwrap_or_default(), etcd.name_any())
+    format!("{}/{}", etcd.namespace_any(), etcd.name_any())
 }
 
 pub(crate) fn is_suspended(etcd: &Etcd) -> bool {

@@ -7,6 +7,7 @@ mod service_account;
 mod update;
 
 use api::{
+    Namespaced,
     labels::{self, COMPONENT, component},
     member_record, takeover,
     v1alpha1::Etcd,
@@ -117,7 +118,7 @@ async fn apply_objects(
     changes.add(apply_service_account(context, caches, etcd, service_account).await?);
     // Leases that the cache lacks come before the Role that names them: only their creation shows that the names are free.
     role::check_names(caches, role)?;
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let (known_leases, new_leases): (Vec<_>, Vec<_>) = leases
         .iter()
         .enumerate()
@@ -158,7 +159,7 @@ async fn apply_objects(
 fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildError> {
     for member in caches.members_of(etcd) {
         if let Err(invalid) = &member.0 {
-            let namespace = member.namespace().unwrap_or_default();
+            let namespace = member.namespace_any();
             let lease = caches.leases.get(&namespace, &member.name_any());
             let is_lease = lease.is_some_and(|lease| lease.0.as_ref().is_ok_and(member_record::has_status));
             let kind = if is_lease { "Lease" } else { "EtcdMember" };
@@ -204,7 +205,7 @@ async fn apply_record<K: Child>(
     let change = match existing_or_created(context, store, &wanted).await? {
         Some(existing) => {
             // The member may report in its other object.
-            let record = caches.member(&wanted.namespace().unwrap_or_default(), &wanted.name_any());
+            let record = caches.member(&wanted.namespace_any(), &wanted.name_any());
             let known = match &record {
                 Some(record) => record.annotations(),
                 None => existing.annotations(),
@@ -229,7 +230,7 @@ async fn end_rolling_updates(
     etcd: &Etcd,
     wanted: &StatefulSet,
 ) -> Result<(), RequestError> {
-    let (namespace, name) = (wanted.namespace().unwrap_or_default(), wanted.name_any());
+    let (namespace, name) = (wanted.namespace_any(), wanted.name_any());
     let is_rolling = caches
         .stateful_sets
         .get(&namespace, &name)
@@ -251,7 +252,7 @@ async fn end_rolling_updates(
 /// pods, and only a member that has run has a holder in its Lease.
 fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> bool {
     let set = &objects.stateful_set;
-    let namespace = set.namespace().unwrap_or_default();
+    let namespace = set.namespace_any();
     let had_pod = caches
         .stateful_sets
         .get(&namespace, &set.name_any())

@@ -6,6 +6,7 @@ pub(crate) mod members;
 pub(crate) mod mounts;
 
 use api::{
+    Namespaced,
     labels::{self, component},
     names,
     v1alpha1::Etcd,
@@ -132,7 +133,7 @@ pub(crate) async fn existing_or_created<K: Child>(
 
 /// The cached object of the name of a wanted one.
 pub(crate) fn cached_child<K: Child>(store: &Cache<K>, wanted: &K) -> Result<Option<K>, ChildError> {
-    let cached = store.get(&wanted.namespace().unwrap_or_default(), &wanted.name_any());
+    let cached = store.get(&wanted.namespace_any(), &wanted.name_any());
     match cached.as_deref() {
         Some(DeserializeGuard(Ok(existing))) => Ok(Some(existing.clone())),
         Some(DeserializeGuard(Err(invalid))) => Err(ChildError::Undecodable {
@@ -160,7 +161,7 @@ async fn without_predecessor<K: Child>(
 }
 
 pub(crate) async fn read<K: Child>(context: &Context, wanted: &K) -> Result<Option<K>, ChildError> {
-    let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace_any());
     let child = kind_and_name(wanted);
     match api.get_opt(&wanted.name_any()).await {
         Err(kube::Error::SerdeError(error)) => Err(ChildError::Undecodable {

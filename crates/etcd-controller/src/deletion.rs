@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
+    Namespaced,
     labels::{self, finalizer},
     member_record::Record,
     v1alpha1::{Etcd, EtcdMember},
@@ -48,7 +49,7 @@ pub(crate) async fn finalize(
     config: &Config,
     etcd: &Etcd,
 ) -> Result<Action, ReconcileError> {
-    let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+    let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
 
     let set = ctx.caches.stateful_sets.get(&namespace, &name);
     if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
@@ -133,7 +134,7 @@ async fn keeps_children(
         return Ok(false);
     };
     // The cache may still have the owner.
-    let api = Api::<StatefulSet>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
+    let api = Api::<StatefulSet>::namespaced(client.clone(), &set.namespace_any());
     let live = api.get_metadata_opt(&set.name_any()).await;
     let live = live.map_err(request_error("read the StatefulSet"))?;
     Ok(live.is_some_and(|set| children::controller_of(&set).is_none()))
@@ -153,7 +154,7 @@ async fn delete_orphaned_pods(client: &Client, etcd: &Etcd) -> Result<bool, Requ
 
 /// Deletes all EtcdMembers with one request, also those without an owner or that can't be decoded.
 async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let api = Api::<Record>::namespaced(client.clone(), &namespace);
     // The same objects as in the cache.
     let selector = format!(
@@ -171,11 +172,11 @@ async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), Request
 
 /// Deletes in the foreground: the StatefulSet exists until its pods are gone.
 async fn delete_stateful_set(client: &Client, set: &Guarded<StatefulSet>) -> Result<(), RequestError> {
-    let namespace = set.namespace().unwrap_or_default();
+    let namespace = set.namespace_any();
     let api = Api::<StatefulSet>::namespaced(client.clone(), &namespace);
     match api.delete(&set.name_any(), &DeleteParams::foreground()).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         Err(error) => Err(request_error("delete the StatefulSet")(error)),
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod pod;
 use std::time::Duration;
 
 use api::{
+    Namespaced,
     conditions::{member::READY, member_fault},
     names,
     v1alpha1::{Condition, Etcd, EtcdMemberStatus, find_condition},
@@ -62,7 +63,7 @@ pub(crate) async fn diagnose(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Diagno
     else {
         return Ok(Diagnosis::default());
     };
-    let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+    let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
     let wanted = if etcd.metadata.deletion_timestamp.is_some() {
         0
     } else {

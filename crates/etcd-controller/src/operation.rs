@@ -1,6 +1,7 @@
 //! What users request of an Etcd, by annotation or with a new spec.
 
 use api::{
+    Namespaced,
     labels::{
         self,
         annotation::{
@@ -45,7 +46,7 @@ pub(crate) async fn clear_operation_annotation(client: &Client, etcd: &Etcd) -> 
 /// Removes the annotation if it still has this value.
 pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Result<(), RequestError> {
     const ACTION: &str = "remove the operation annotation";
-    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
     let name = etcd.name_any();
     let mut requested = annotation_with(etcd, operation);
     while let Some(annotation) = requested {
@@ -63,8 +64,8 @@ pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Resu
         }}));
         match api.patch(&name, &PatchParams::default(), &patch).await {
             Ok(patched) => requested = annotation_with(&patched, operation),
-            Err(kube::Error::Api(status)) if status.code == 409 => {}
-            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+            Err(kube::Error::Api(status)) if status.is_conflict() => {}
+            Err(kube::Error::Api(status)) if status.is_not_found() => return Ok(()),
             Err(error) => return Err(request_error(ACTION)(error)),
         }
     }

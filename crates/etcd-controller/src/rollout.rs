@@ -22,6 +22,7 @@ use std::{
 };
 
 use api::{
+    Namespaced,
     labels::annotation,
     names,
     v1alpha1::{Etcd, EtcdMember},
@@ -333,7 +334,7 @@ fn permission(
     }
     let is_under_way = members.iter().any(|member| !member.is_outdated);
     let uid = etcd.uid().unwrap_or_default();
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     if limit.start(&namespace, &uid, stage::cause(set), is_under_way) {
         return Ok(Permission::Now);
     }
@@ -356,7 +357,7 @@ fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
 /// Reads the StatefulSet and its pods; `None` if the cached StatefulSet shows no outdated pod. Both come from the
 /// API server, since a cache may not have the last deletion yet.
 async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
-    let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+    let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
     let name = names::stateful_set(&name);
     let has_work = ctx
         .caches

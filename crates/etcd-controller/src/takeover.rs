@@ -12,7 +12,7 @@ mod snapshot;
 mod steps;
 
 use api::{
-    names,
+    Namespaced, names,
     takeover::{Operator, object_name, taken_over},
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
@@ -56,10 +56,7 @@ pub(crate) async fn assess(
     etcd: &Etcd,
 ) -> Result<Stage, ReconcileError> {
     let name = names::stateful_set(&etcd.name_any());
-    let cached = ctx
-        .caches
-        .stateful_sets
-        .get(&etcd.namespace().unwrap_or_default(), &name);
+    let cached = ctx.caches.stateful_sets.get(&etcd.namespace_any(), &name);
     let is_concerned = etcd.wanted_operator().is_some()
         || etcd.is_of_etcd_druid()
         || etcd.condition(taken_over::TYPE).is_some()
@@ -130,7 +127,7 @@ async fn read<K: Applicable>(
     etcd: &Etcd,
     name: &str,
 ) -> Result<Option<K>, RequestError> {
-    let api = Api::<K>::namespaced(ctx.client().clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(ctx.client().clone(), &etcd.namespace_any());
     api.get_opt(name)
         .await
         .map_err(request_error(format!("read {} {name}", K::kind(&()))))

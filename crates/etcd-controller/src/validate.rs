@@ -8,7 +8,7 @@ mod steward;
 mod store;
 pub(crate) mod version;
 
-use api::{schedule::CronSchedule, v1alpha1::Etcd};
+use api::{Namespaced, schedule::CronSchedule, v1alpha1::Etcd};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Map, Value};
 
@@ -56,7 +56,7 @@ fn complete(
     }
     Ok(ValidatedCluster {
         name: etcd.name_any(),
-        namespace: etcd.namespace().unwrap_or_default(),
+        namespace: etcd.namespace_any(),
         uid: etcd.uid().ok_or(ValidateError::NoUid)?,
         owner: etcd.controller_owner_ref(&()).unwrap_or_default(),
         wanted_replicas: replicas,

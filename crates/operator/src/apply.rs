@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 
-use api::quantity;
+use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{Patch, PatchParams},
@@ -47,7 +47,7 @@ impl ApplyError {
         let Self::Request { source, .. } = self else {
             return false;
         };
-        matches!(&**source, kube::Error::Api(status) if status.code == 404)
+        matches!(&**source, kube::Error::Api(status) if status.is_not_found())
     }
 
     fn request<K: Applicable>(object: &K, source: kube::Error) -> Self {
@@ -137,7 +137,7 @@ impl Applier {
     }
 
     async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> kube::Result<()> {
-        let api = Api::<K>::namespaced(self.client.clone(), &object.namespace().unwrap_or_default());
+        let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
         let params = PatchParams::apply(self.manager).force();
         api.patch(&object.name_any(), &params, &Patch::Apply(patch))
             .await?;
@@ -163,7 +163,7 @@ impl Applier {
             "metadata": {"name": name},
             "status": wanted,
         });
-        let api = Api::<K>::namespaced(self.client.clone(), &object.namespace().unwrap_or_default());
+        let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
         let params = PatchParams::apply(self.manager).force();
         api.patch_status(&name, &params, &Patch::Apply(&patch))
             .await

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Debug};
 
+use api::Namespaced;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{
     Api, Client, Resource, ResourceExt as _,
@@ -32,7 +33,7 @@ pub fn is_controlled_by(object: &impl Resource, owner: &impl Resource) -> bool {
 
 /// Creates an object. Returns false if there is one of its name.
 pub async fn create<K: Applicable>(client: &Client, object: &K) -> Result<bool, RequestError> {
-    let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     match api.create(&PostParams::default(), object).await {
         Ok(_) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
@@ -59,7 +60,7 @@ pub async fn delete<K>(client: &Client, object: &K) -> Result<Deletion, RequestE
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
 {
-    let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     let (kind, name) = (K::kind(&()), object.name_any());
     let params = DeleteParams {
         preconditions: Some(Preconditions {
@@ -75,7 +76,7 @@ where
             .left()
             .filter(|left| !left.finalizers().is_empty())
             .map_or(Deletion::Done, |_| Deletion::Pending)),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(Deletion::Done),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(Deletion::Done),
         Err(error) => Err(request_error(format!("delete {kind} {name}"))(error)),
     }
 }
@@ -92,7 +93,7 @@ pub async fn delete_orphans<K>(
 where
     K: Cacheable + Resource<Scope = NamespaceResourceScope>,
 {
-    let mut orphans = cache.owned_by(&owner.namespace().unwrap_or_default(), &owner.name_any());
+    let mut orphans = cache.owned_by(&owner.namespace_any(), &owner.name_any());
     orphans.retain(|object| {
         is_controlled_by(&**object, owner)
             && labels

@@ -4,6 +4,7 @@
 
 use std::fmt::Debug;
 
+use api::Namespaced;
 use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{Patch, PatchParams},
@@ -40,7 +41,7 @@ async fn change<K>(client: &Client, object: &K, edit: impl Fn(&mut Vec<String>))
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
 {
-    let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     let (name, mut current, mut attempt) = (object.name_any(), object.clone(), 1);
     loop {
         let mut finalizers = current.finalizers().to_vec();
@@ -54,8 +55,8 @@ where
         }});
         let params = PatchParams::default();
         match api.patch(&name, &params, &Patch::Merge(&patch)).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
-            Err(kube::Error::Api(status)) if status.code == 409 && attempt < MAX_ATTEMPTS => attempt += 1,
+            Err(kube::Error::Api(status)) if status.is_not_found() => return Ok(None),
+            Err(kube::Error::Api(status)) if status.is_conflict() && attempt < MAX_ATTEMPTS => attempt += 1,
             result => return result.map(Some),
         }
         match api.get_opt(&name).await? {

@@ -4,6 +4,7 @@ mod admission;
 mod bounds;
 mod limits;
 
+use api::Namespaced;
 use k8s_openapi::{
     api::{batch::v1::Job, core::v1::EnvVar},
     apimachinery::pkg::api::resource::Quantity,
@@ -135,7 +136,7 @@ impl Platform {
         mut job: Job,
         is_restricted: bool,
     ) -> Result<Job, RequestError> {
-        let namespace = job.namespace().unwrap_or_default();
+        let namespace = job.namespace_any();
         if let Some(pod) = job.spec.as_mut().and_then(|spec| spec.template.spec.as_mut()) {
             let mut admission = self
                 .admission(client, &namespace, pod.priority_class_name.as_deref())

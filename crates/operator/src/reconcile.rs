@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{conditions::shared::UNDECODABLE, labels, v1alpha1::Condition};
+use api::{Namespaced, conditions::shared::UNDECODABLE, labels, v1alpha1::Condition};
 use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use kube::{
@@ -154,8 +154,7 @@ pub async fn run<R: Reconciler>(
         .debounce(R::SETTLE_TIME);
     let objects = controller.store();
     let moved = context.scope.changes().flat_map(move |namespaces| {
-        let moved =
-            objects.state_filter(|object| namespaces.contains(&object.namespace().unwrap_or_default()));
+        let moved = objects.state_filter(|object| namespaces.contains(&object.namespace_any()));
         stream::iter(moved).map(|object| ObjectRef::from_obj(&*object))
     });
     controller
@@ -186,7 +185,7 @@ pub async fn run<R: Reconciler>(
 
 impl<R: Reconciler> Driver<R> {
     async fn reconcile(&self, guard: Arc<Guarded<R::Object>>) -> Result<Action, DriverError<R::Error>> {
-        let (namespace, name) = (guard.namespace().unwrap_or_default(), guard.name_any());
+        let (namespace, name) = (guard.namespace_any(), guard.name_any());
         let Some(_worker) = self.workers.take(&namespace, &name) else {
             return Ok(Action::await_change());
         };
@@ -242,7 +241,7 @@ impl<R: Reconciler> Driver<R> {
     #[expect(clippy::needless_pass_by_value, reason = "the signature is kube's")]
     fn retry(guard: Arc<Guarded<R::Object>>, error: &DriverError<R::Error>, driver: Arc<Self>) -> Action {
         let (controller, reason, message) = (driver.name, error.reason(), error_chain(error));
-        let (namespace, name) = (guard.namespace().unwrap_or_default(), guard.name_any());
+        let (namespace, name) = (guard.namespace_any(), guard.name_any());
         if let DriverError::Panic(_) = error {
             error!(controller, namespace, name, reason, "{message}");
         } else {

@@ -5,13 +5,13 @@ use std::{fmt::Debug, future::Future, path::Path, process::ExitCode, time::Durat
 
 use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
-use kube_access::events::Events;
 use http::{Response, header::WARNING};
 use kube::{
     Api, Client, Resource,
     client::{ClientBuilder, DynBody},
     core::NamespaceResourceScope,
 };
+use kube_access::events::Events;
 use serde::{Serialize, de::DeserializeOwned};
 use service::{
     error_chain,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::labels;
+use api::{Namespaced, labels};
 use futures::{Stream, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{
@@ -80,7 +80,7 @@ impl Scope {
 
     /// Whether the installation manages an Etcd from one of its caches.
     pub fn contains(&self, etcd: &impl Resource) -> bool {
-        labels::class_of(etcd) == self.class() && self.selects(&etcd.namespace().unwrap_or_default())
+        labels::class_of(etcd) == self.class() && self.selects(&etcd.namespace_any())
     }
 
     pub(crate) fn selects(&self, namespace: &str) -> bool {

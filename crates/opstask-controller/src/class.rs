@@ -1,6 +1,7 @@
 //! Which installation carries out a task: that of its Etcd. Without an Etcd, the task's own label decides.
 
 use api::{
+    Namespaced,
     labels::{CLASS, class_of},
     v1alpha1::{Etcd, EtcdOpsTask},
 };
@@ -15,7 +16,7 @@ use serde_json::json;
 /// The class of a task. A cache could lack an Etcd that was created together with it.
 pub(crate) async fn of_task(client: &Client, task: &Guarded<EtcdOpsTask>) -> Result<String, RequestError> {
     if let Some(name) = etcd_name(task) {
-        let etcds = Api::<Etcd>::namespaced(client.clone(), &task.namespace().unwrap_or_default());
+        let etcds = Api::<Etcd>::namespaced(client.clone(), &task.namespace_any());
         let etcd = etcds.get_metadata_opt(name).await;
         if let Some(etcd) = etcd.map_err(request_error("read the class of the Etcd"))? {
             return Ok(class_of(&etcd).to_owned());
@@ -30,7 +31,7 @@ pub(crate) async fn claim(context: &Context, task: EtcdOpsTask) -> Result<EtcdOp
     if class_of(&task) == class {
         return Ok(task);
     }
-    let tasks = Api::<EtcdOpsTask>::namespaced(context.client.clone(), &task.namespace().unwrap_or_default());
+    let tasks = Api::<EtcdOpsTask>::namespaced(context.client.clone(), &task.namespace_any());
     let patch = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
     let labeled = tasks
         .patch(&task.name_any(), &PatchParams::default(), &patch)

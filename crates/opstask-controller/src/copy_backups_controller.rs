@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use api::{
+    Namespaced,
     conditions::task as condition,
     labels::{CLASS, finalizer},
     v1alpha1::{
@@ -59,7 +60,7 @@ impl Reconciler for CopyBackupsController {
             .as_ref()
             .is_some_and(|status| has_ended(&status.conditions))
         {
-            let key = ObjectRef::new(&copy.name_any()).within(&copy.namespace().unwrap_or_default());
+            let key = ObjectRef::new(&copy.name_any()).within(&copy.namespace_any());
             match self.tasks.get(&key) {
                 None => drop(create(client, &ops_task(&copy)).await?),
                 Some(task) => {

@@ -6,6 +6,7 @@ mod decision;
 use std::sync::Arc;
 
 use api::{
+    Namespaced,
     labels::{self, annotation},
     member_record, names, quantity,
     takeover::taken_over,
@@ -61,7 +62,7 @@ impl Reconciler for DefragmentationController {
         }
         let (name, namespace) = (
             names::defragmentation_task(&etcd.name_any()),
-            etcd.namespace().unwrap_or_default(),
+            etcd.namespace_any(),
         );
         let task = self.tasks.get(&ObjectRef::new(&name).within(&namespace));
         let task = task.as_ref().and_then(|task| task.0.as_ref().ok());
@@ -124,7 +125,7 @@ impl DefragmentationController {
 
     /// What the members report, also in their Leases. Those aren't watched, because each heartbeat changes them.
     async fn statuses(&self, etcd: &Etcd) -> Result<Vec<EtcdMemberStatus>, RequestError> {
-        let namespace = etcd.namespace().unwrap_or_default();
+        let namespace = etcd.namespace_any();
         let leases = Api::<Lease>::namespaced(self.client.clone(), &namespace);
         let mut statuses = Vec::new();
         for name in member_names(etcd) {
@@ -214,6 +215,6 @@ fn trim(etcd: &mut Etcd) {
 /// Triggers a reconcile of the Etcd that has this member or this automatic task.
 pub(crate) fn trigger_owner(etcds: &EtcdTrigger, object: &impl Resource) {
     if let Some(etcd) = object.labels().get(labels::OWNED_BY) {
-        etcds.reconcile(ObjectRef::new(etcd).within(&object.namespace().unwrap_or_default()));
+        etcds.reconcile(ObjectRef::new(etcd).within(&object.namespace_any()));
     }
 }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
+use api::{
+    Namespaced,
+    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask},
+};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{
     RequestError,
@@ -21,7 +24,7 @@ pub(crate) async fn live_task(
     client: &Client,
     cached: &EtcdOpsTask,
 ) -> Result<Option<EtcdOpsTask>, RequestError> {
-    let api = Api::<EtcdOpsTask>::namespaced(client.clone(), &cached.namespace().unwrap_or_default());
+    let api = Api::<EtcdOpsTask>::namespaced(client.clone(), &cached.namespace_any());
     let task = api.get_opt(&cached.name_any()).await;
     task.map_err(request_error("read the task"))
 }
@@ -32,7 +35,7 @@ pub(crate) async fn live_queue(
     task: &EtcdOpsTask,
 ) -> Result<Vec<EtcdOpsTask>, RequestError> {
     let etcd = task.spec.etcd_name.as_deref().unwrap_or_default();
-    let api = Api::<Guarded<EtcdOpsTask>>::namespaced(client.clone(), &task.namespace().unwrap_or_default());
+    let api = Api::<Guarded<EtcdOpsTask>>::namespaced(client.clone(), &task.namespace_any());
     let of_etcd = match task.spec.config.etcd_copy_backups {
         Some(_) => ListParams::default(),
         None => ListParams::default().fields(&format!("spec.etcdName={etcd}")),
@@ -73,7 +76,7 @@ pub(crate) async fn task_context(
     let Some(name) = task.spec.etcd_name.as_ref().filter(|name| !name.is_empty()) else {
         return Ok(TaskContext::without_etcd(task));
     };
-    let namespace = task.namespace().unwrap_or_default();
+    let namespace = task.namespace_any();
     let etcd = Api::<Etcd>::namespaced(client.clone(), &namespace)
         .get_opt(name)
         .await;

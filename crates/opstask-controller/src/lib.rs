@@ -24,6 +24,7 @@ use std::{
 };
 
 use api::{
+    Namespaced,
     conditions::member as condition,
     labels::{self, component},
     names,
@@ -126,9 +127,7 @@ fn watches(
             move |task| {
                 trigger_others(&tasks, &trigger, task);
                 defragmentation::trigger_owner(&etcds, task);
-                copies.reconcile(
-                    ObjectRef::new(&task.name_any()).within(&task.namespace().unwrap_or_default()),
-                );
+                copies.reconcile(ObjectRef::new(&task.name_any()).within(&task.namespace_any()));
             }
         })
         // Only this controller writes the status, so a change of it needs no reconcile.
@@ -203,7 +202,7 @@ fn trigger_others(tasks: &TaskCache, trigger: &Trigger, task: &Guarded<EtcdOpsTa
         && let Some(etcd) = &task.spec.etcd_name
     {
         for other in tasks
-            .of_etcd(&task.namespace().unwrap_or_default(), etcd)
+            .of_etcd(&task.namespace_any(), etcd)
             .iter()
             .filter(|other| lifecycle::is_running(other) && !queue::is_recovery(other))
         {

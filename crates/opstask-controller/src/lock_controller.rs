@@ -3,7 +3,10 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use api::v1alpha1::{Etcd, EtcdOpsTask, EtcdSpec, EtcdStatus};
+use api::{
+    Namespaced,
+    v1alpha1::{Etcd, EtcdOpsTask, EtcdSpec, EtcdStatus},
+};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use kube::{
@@ -58,8 +61,7 @@ impl Reconciler for LockController {
             return Ok(Action::await_change());
         };
         let Context { client, events, .. } = &self.0;
-        let tasks =
-            Api::<Guarded<EtcdOpsTask>>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+        let tasks = Api::<Guarded<EtcdOpsTask>>::namespaced(client.clone(), &etcd.namespace_any());
         let task = tasks.get_opt(&recovery.task).await;
         let task = task.map_err(request_error("read the task that has locked the Etcd"))?;
         let is_released =

@@ -3,7 +3,7 @@
 pub(crate) mod unfinished;
 
 use api::{
-    quantity,
+    Namespaced, quantity,
     v1alpha1::{EtcdOpsTask, TaskResult, TaskState},
 };
 use jiff::Timestamp;
@@ -83,7 +83,7 @@ impl TaskMetrics {
             r#type: type_.map_or_else(|| "unknown".to_owned(), |task| task.type_().to_string()),
             state,
             etcd: task.spec.etcd_name.clone().unwrap_or_default(),
-            etcd_namespace: task.namespace().unwrap_or_default(),
+            etcd_namespace: task.namespace_any(),
             error_code: error.map(|error| error.code.clone()).unwrap_or_default(),
         };
         let has_etcd = task

@@ -8,7 +8,7 @@ use std::{
 };
 
 use api::{
-    labels, names,
+    Namespaced, labels, names,
     schedule::Schedule,
     takeover::taken_over,
     v1alpha1::{Etcd, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdStatus, VerifyBackupsConfig},
@@ -75,8 +75,7 @@ impl Reconciler for ProofScheduler {
             set_backup_proof(&self.client, &etcd, None).await?;
             return Ok(Action::await_change());
         }
-        let key = ObjectRef::new(&names::proof_task(&etcd.name_any()))
-            .within(&etcd.namespace().unwrap_or_default());
+        let key = ObjectRef::new(&names::proof_task(&etcd.name_any())).within(&etcd.namespace_any());
         let last = self.tasks.get(&key);
         let last = last.as_ref().and_then(|task| task.0.as_ref().ok());
         let now = Timestamp::now();

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use api::v1alpha1::EtcdOpsTask;
+use api::{Namespaced, v1alpha1::EtcdOpsTask};
 use kube::{
     ResourceExt as _,
     runtime::{reflector::Store, watcher::Event},
@@ -41,8 +41,7 @@ impl TaskCache {
 
     /// The tasks that share a queue with this one.
     pub(crate) fn queue_of(&self, task: &EtcdOpsTask) -> Vec<Arc<EtcdOpsTask>> {
-        let tasks =
-            queue::name(task).map(|queue| self.indexed(&task.namespace().unwrap_or_default(), &queue));
+        let tasks = queue::name(task).map(|queue| self.indexed(&task.namespace_any(), &queue));
         let mut tasks = tasks.unwrap_or_default();
         tasks.retain(|other| queue::is_same_queue(task, other));
         tasks
@@ -92,7 +91,7 @@ impl Storage<EtcdOpsTask> for TaskCache {
 fn index_entries(task: &Guarded<EtcdOpsTask>) -> Vec<IndexEntry> {
     let Ok(task) = &task.0 else { return Vec::new() };
     let keys = queue::name(task).into_iter().chain(task.spec.etcd_name.clone());
-    keys.map(|key| [task.namespace().unwrap_or_default(), key, task.name_any()])
+    keys.map(|key| [task.namespace_any(), key, task.name_any()])
         .collect()
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    names,
+    Namespaced, names,
     steward::server_name,
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, MemberRole, MemberStatus},
 };
@@ -136,7 +136,7 @@ fn ordinal(etcd: &Etcd, member: &str) -> Option<u32> {
 
 /// The steward of the member with this ordinal.
 pub fn location(etcd: &Etcd, ordinal: u32) -> Location {
-    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let host = names::pod_host(&name, &namespace, ordinal);
     Location {
         pod: names::pod(&name, ordinal),

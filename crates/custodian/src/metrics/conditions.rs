@@ -1,6 +1,6 @@
 //! The conditions of Etcds as a metric, so that alerts and the status never disagree.
 
-use api::v1alpha1::Etcd;
+use api::{Namespaced, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -14,7 +14,7 @@ pub(super) fn encode<'a>(
     let help = "1 for each condition of an Etcd, with its current status and reason";
     let mut gauge = encoder.encode_descriptor("etcddruid_etcd_condition", help, None, MetricType::Gauge)?;
     for etcd in etcds {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         for condition in etcd.status.iter().flat_map(|status| &status.conditions) {
             let labels = [
                 ("namespace", namespace.as_str()),

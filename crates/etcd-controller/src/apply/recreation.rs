@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::v1alpha1::Etcd;
+use api::{Namespaced, v1alpha1::Etcd};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, ResourceExt as _,
@@ -52,7 +52,7 @@ async fn delete_if_resized(
     match sets(context, existing).delete(&name, &params).await {
         // A finalizer holds it until its pods are released.
         Ok(answer) if answer.as_ref().left().is_some() => {
-            let namespace = existing.namespace().unwrap_or_default();
+            let namespace = existing.namespace_any();
             let api = Api::<StatefulSet>::namespaced(context.watch_client.clone(), &namespace);
             let gone = await_condition(api, &name, is_deleted(&uid));
             match timeout(DELETION_TIMEOUT, gone).await {
@@ -61,13 +61,13 @@ async fn delete_if_resized(
             }
         }
         Ok(_) => Ok(Deletion::Done),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(Deletion::Done),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(Deletion::Done),
         Err(error) => Err(request_error("delete the StatefulSet without its pods")(error)),
     }
 }
 
 fn sets(context: &Context, set: &StatefulSet) -> Api<StatefulSet> {
-    Api::namespaced(context.client.clone(), &set.namespace().unwrap_or_default())
+    Api::namespaced(context.client.clone(), &set.namespace_any())
 }
 
 /// Deletes the StatefulSet without its pods, if only a new one can have the wanted size of volumes.

@@ -1,7 +1,7 @@
 //! Applies the members' ServiceAccount, or uses one that was prepared for a cloud identity. A prepared one gets neither
 //! an owner nor Druid's labels, so nothing deletes it.
 
-use api::{conditions::policy_met, labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
+use api::{Namespaced, conditions::policy_met, labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ServiceAccount};
 use kube::{
     Api, ResourceExt as _,
@@ -90,7 +90,7 @@ async fn complete(
     }
     let metadata = json!({"resourceVersion": account.resource_version(), "annotations": annotations});
     let patch = Patch::Merge(json!({"metadata": metadata, "imagePullSecrets": secrets}));
-    Api::<ServiceAccount>::namespaced(context.client.clone(), &account.namespace().unwrap_or_default())
+    Api::<ServiceAccount>::namespaced(context.client.clone(), &account.namespace_any())
         .patch(&account.name_any(), &PatchParams::default(), &patch)
         .await
         .map_err(request_error("complete the prepared ServiceAccount"))?;

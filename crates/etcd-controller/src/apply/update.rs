@@ -1,6 +1,7 @@
 //! Keeps an update of Druid from restarting anything before the maintenance window.
 
 use api::{
+    Namespaced,
     steward::{FILE, StewardConfig},
     v1alpha1::Etcd,
 };
@@ -27,7 +28,7 @@ pub(crate) async fn mark_pending_update(
         .as_ref()
         .is_some_and(|set| pending_update::is_applied(wanted, set));
     if !is_applied && pending_update::is_pending(wanted, existing.as_ref(), request) {
-        let namespace = etcd.namespace().unwrap_or_default();
+        let namespace = etcd.namespace_any();
         let api = Api::<StatefulSet>::namespaced(ctx.client().clone(), &namespace);
         let live = api.get_opt(&wanted.name_any()).await;
         existing = live.map_err(request_error("read the StatefulSet"))?;

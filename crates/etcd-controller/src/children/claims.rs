@@ -1,7 +1,7 @@
 //! Deletes PersistentVolumeClaims, and with them the data, where the Etcd allows it. The StatefulSet could do that too, but
 //! it is scaled to 0 when an Etcd hibernates, and deleted when volumes are enlarged.
 
-use api::{labels, names, v1alpha1::Etcd};
+use api::{Namespaced, labels, names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{Context, RequestError, children::delete, request_error};
@@ -65,6 +65,6 @@ pub(crate) async fn delete_all_claims(client: &Client, etcd: &Etcd) -> Result<()
 }
 
 fn claims_api(client: &Client, etcd: &Etcd) -> Api<PersistentVolumeClaim> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     Api::namespaced(client.clone(), &namespace)
 }

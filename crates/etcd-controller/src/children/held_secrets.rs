@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use api::{labels::finalizer, v1alpha1::Etcd};
+use api::{Namespaced, labels::finalizer, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
     Api, ResourceExt as _,
@@ -81,7 +81,7 @@ async fn replace_record(
     etcd: &Etcd,
     names: &BTreeSet<String>,
 ) -> Result<(), RequestError> {
-    let api = Api::<Etcd>::namespaced(ctx.client().clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(ctx.client().clone(), &etcd.namespace_any());
     // The cache may lack the names that were recorded last.
     let live = api
         .get(&etcd.name_any())
@@ -102,7 +102,7 @@ async fn replace_record(
 
 /// Removes the finalizer from those of the Secrets that no Etcd of any class names.
 async fn release(ctx: StepContext<'_>, etcd: &Etcd, names: BTreeSet<String>) -> Result<(), RequestError> {
-    let api = Api::<Secret>::namespaced(ctx.client().clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Secret>::namespaced(ctx.client().clone(), &etcd.namespace_any());
     for name in names {
         let secret = api.get_metadata_opt(&name).await;
         let secret = secret.map_err(request_error(format!("read Secret {name}")))?;

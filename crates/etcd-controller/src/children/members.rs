@@ -1,6 +1,9 @@
 //! Writes to the pod and the record of a single member.
 
-use api::v1alpha1::{Etcd, EtcdMember};
+use api::{
+    Namespaced,
+    v1alpha1::{Etcd, EtcdMember},
+};
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
 use kube::{
     Api, Client, ResourceExt as _,
@@ -14,7 +17,7 @@ use crate::context::StepContext;
 /// Deletes the pod, unless it has changed since it was read: a broken one may serve by now. Returns whether it was
 /// deleted.
 pub(crate) async fn delete_pod(client: &Client, pod: &Pod) -> Result<bool, RequestError> {
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let (namespace, name) = (pod.namespace_any(), pod.name_any());
     let api = Api::<Pod>::namespaced(client.clone(), &namespace);
     let params = DeleteParams {
         preconditions: Some(Preconditions {
@@ -25,7 +28,7 @@ pub(crate) async fn delete_pod(client: &Client, pod: &Pod) -> Result<bool, Reque
     };
     match api.delete(&name, &params).await {
         Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(false),
         Err(error) => Err(request_error(format!("delete pod {name}"))(error)),
     }
 }
@@ -38,7 +41,7 @@ pub(crate) async fn annotate_member(
     annotations: &Value,
     action: &str,
 ) -> Result<(), RequestError> {
-    let (client, namespace) = (ctx.client(), etcd.namespace().unwrap_or_default());
+    let (client, namespace) = (ctx.client(), etcd.namespace_any());
     let patch = json!({"metadata": {"annotations": annotations}});
     let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
     let objects = ctx.member_objects(etcd);

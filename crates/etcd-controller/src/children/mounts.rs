@@ -5,7 +5,7 @@
 
 use std::ops::RangeBounds;
 
-use api::{labels::annotation, names, v1alpha1::Etcd};
+use api::{Namespaced, labels::annotation, names, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
@@ -47,7 +47,7 @@ async fn annotate_pods(
     etcd: &Etcd,
     ordinals: impl RangeBounds<u32>,
 ) -> Result<(), RequestError> {
-    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
     let annotations = json!({annotation::MOUNTS_CHANGED_AT: Timestamp::now()});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let mut result = Ok(());
@@ -58,7 +58,7 @@ async fn annotate_pods(
         }
         match api.patch(&name, &PatchParams::default(), &patch).await {
             Ok(_) => {}
-            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            Err(kube::Error::Api(status)) if status.is_not_found() => {}
             Err(error) => result = Err(request_error(format!("annotate pod {name}"))(error)),
         }
     }

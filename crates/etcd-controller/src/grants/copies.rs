@@ -3,6 +3,7 @@
 use std::{future::ready, marker::PhantomData, sync::Arc};
 
 use api::{
+    Namespaced,
     labels::class_of,
     v1alpha1::{EtcdCopyBackupsConfig, EtcdCopyBackupsTask, EtcdOpsTask, EtcdOpsTaskStatus, TaskState},
 };
@@ -116,7 +117,7 @@ impl<K: Task> Reconciler for CopyGrants<K> {
     }
 
     async fn class(&self, task: &Guarded<K>) -> Result<String, RequestError> {
-        let namespace = task.namespace().unwrap_or_default();
+        let namespace = task.namespace_any();
         let name = task.0.as_ref().ok().and_then(K::etcd_name);
         let etcd = name.and_then(|name| self.caches.etcds.get(&ObjectRef::new(name).within(&namespace)));
         Ok(etcd

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    member_record, names,
+    Namespaced, member_record, names,
     v1alpha1::{Etcd, EtcdMember},
 };
 use k8s_openapi::api::{
@@ -51,7 +51,7 @@ impl Caches {
     /// The records of an Etcd's members, from EtcdMembers or Leases: see [`member_record`]. Includes records that
     /// can't be decoded.
     pub(crate) fn members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         records_of(&self.members, &self.leases, &namespace, &name)
     }
 
@@ -82,20 +82,12 @@ impl Caches {
 
     /// All EtcdMembers that are labeled as this Etcd's, those that can't be decoded included.
     pub(crate) fn etcd_members_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<EtcdMember>>> {
-        members_of(
-            &self.members,
-            &etcd.namespace().unwrap_or_default(),
-            &etcd.name_any(),
-        )
+        members_of(&self.members, &etcd.namespace_any(), &etcd.name_any())
     }
 
     /// The Leases in which members of this Etcd report, or are to.
     pub(crate) fn record_leases_of(&self, etcd: &Etcd) -> Vec<Arc<Guarded<Lease>>> {
-        record_leases_of(
-            &self.leases,
-            &etcd.namespace().unwrap_or_default(),
-            &etcd.name_any(),
-        )
+        record_leases_of(&self.leases, &etcd.namespace_any(), &etcd.name_any())
     }
 
     /// Members that have formed a cluster, which new members must join. Members of an earlier Etcd of this
@@ -113,7 +105,7 @@ impl Caches {
 
     /// The StatefulSet of the members.
     pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let set = self.stateful_sets.get(&namespace, &names::stateful_set(&name))?;
         let set = set.0.as_ref().ok()?;
         is_controlled_by(set, etcd).then(|| set.clone())
@@ -121,7 +113,7 @@ impl Caches {
 
     /// The configuration that was last applied for this Etcd.
     pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
-        let (namespace, name) = (etcd.namespace().unwrap_or_default(), etcd.name_any());
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let config = self.config_maps.get(&namespace, &names::config_map(&name))?;
         let config = config.0.as_ref().ok()?;
         is_controlled_by(config, etcd).then(|| config.clone())

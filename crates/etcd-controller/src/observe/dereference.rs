@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    names,
+    Namespaced, names,
     steward::{ClusterConfig, FILE, StewardConfig},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, SecretReference, StoreProvider, StoreSpec},
 };
@@ -83,7 +83,7 @@ pub(crate) async fn dereference(
     caches: &Caches,
     etcd: &Etcd,
 ) -> Result<Referenced, DereferenceError> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let api = Api::<Secret>::namespaced(client.clone(), &namespace);
     let (applied_config, formed_members) = (caches.applied_config(etcd), caches.formed_members(etcd));
     let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
@@ -159,7 +159,7 @@ async fn stateful_set(
     if !may_start_over {
         return Ok(cached);
     }
-    let api = Api::<StatefulSet>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<StatefulSet>::namespaced(client.clone(), &etcd.namespace_any());
     let set = api.get_opt(&names::stateful_set(&etcd.name_any())).await;
     let set = set.map_err(request_error("read the StatefulSet"))?;
     Ok(set.filter(|set| is_controlled_by(set, etcd)))

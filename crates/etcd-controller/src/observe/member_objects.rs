@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use api::{
+    Namespaced,
     conditions::member,
     labels::{self, component},
     member_record::{self, Record},
@@ -51,7 +52,7 @@ pub(crate) async fn read_records(
     etcd: &Etcd,
     objects: MemberObjects,
 ) -> Result<Vec<Arc<Record>>, RequestError> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let (mut members, mut leases) = (Vec::new(), Vec::new());
     if objects.include_etcd_members() {
         let of_etcd = ListParams::default().labels(&format!("{}={}", labels::OWNED_BY, etcd.name_any()));

@@ -1,14 +1,14 @@
 //! The pods of an Etcd's members. They aren't cached: this controller deletes some of them, and a cache may not have the
 //! last deletion yet.
 
-use api::{labels, names, v1alpha1::Etcd};
+use api::{Namespaced, labels, names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, request_error};
 
 /// The pods of all members, as the API server has them now.
 pub(crate) async fn list_pods(client: &Client, etcd: &Etcd) -> Result<Vec<Pod>, RequestError> {
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let selector = labels::selector(&labels::of_member_pods(&etcd.name_any()));
     let pods = Api::<Pod>::namespaced(client.clone(), &namespace)
         .list(&ListParams::default().labels(&selector))
@@ -25,7 +25,7 @@ pub(crate) async fn read_pods(
     wanted: u32,
     counted: i32,
 ) -> Result<Vec<Pod>, RequestError> {
-    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
     let mut pods = Vec::new();
     for ordinal in 0..wanted {
         let pod = api.get_opt(&names::pod(&etcd.name_any(), ordinal)).await;

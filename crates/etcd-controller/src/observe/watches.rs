@@ -1,6 +1,7 @@
 //! The watches that fill the caches, and the changes that trigger a reconcile.
 
 use api::{
+    Namespaced,
     conditions::{data_volumes_ready, member},
     labels::{self, annotation},
     member_record,
@@ -53,7 +54,7 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
             // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
             controller = controller.watches_stream(changed, |member| {
                 let etcd = member.labels().get(labels::OWNED_BY)?;
-                Some(ObjectRef::new(etcd).within(&member.namespace().unwrap_or_default()))
+                Some(ObjectRef::new(etcd).within(&member.namespace_any()))
             });
             store
         },

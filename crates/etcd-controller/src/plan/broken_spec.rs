@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use api::{names, v1alpha1::Etcd};
+use api::{Namespaced, names, v1alpha1::Etcd};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt as _,
@@ -66,10 +66,7 @@ pub(crate) async fn hibernate_despite(
 
 /// Makes the client Service lead to no pod, or to the members again.
 async fn set_disconnected(ctx: StepContext<'_>, etcd: &Etcd, wanted: bool) -> Result<(), RequestError> {
-    let (namespace, name) = (
-        etcd.namespace().unwrap_or_default(),
-        names::client_service(&etcd.name_any()),
-    );
+    let (namespace, name) = (etcd.namespace_any(), names::client_service(&etcd.name_any()));
     let service = ctx.caches.services.get(&namespace, &name);
     let Some(service) = service
         .as_ref()
@@ -93,7 +90,7 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
 {
     let (api, name) = (
-        Api::<K>::namespaced(ctx.client().clone(), &object.namespace().unwrap_or_default()),
+        Api::<K>::namespaced(ctx.client().clone(), &object.namespace_any()),
         object.name_any(),
     );
     let patch = json!({"metadata": {"uid": object.uid(), "annotations": {APPLIED_HASH: ""}}, "spec": spec});

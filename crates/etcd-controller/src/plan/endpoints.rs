@@ -1,7 +1,7 @@
 //! Keeps clients connected while stewards are down. The kubelet calls no pod ready whose sidecar doesn't run, however
 //! well its etcd serves.
 
-use api::{names, v1alpha1::Etcd};
+use api::{Namespaced, names, v1alpha1::Etcd};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{Pod, Service},
@@ -86,10 +86,7 @@ fn serves_without_steward(pod: &Pod) -> bool {
 }
 
 async fn set_ignores_readiness(ctx: StepContext<'_>, etcd: &Etcd, wanted: bool) -> Result<(), RequestError> {
-    let (namespace, name) = (
-        etcd.namespace().unwrap_or_default(),
-        names::client_service(&etcd.name_any()),
-    );
+    let (namespace, name) = (etcd.namespace_any(), names::client_service(&etcd.name_any()));
     let cached = ctx.caches.services.get(&namespace, &name);
     let differs = cached
         .as_ref()

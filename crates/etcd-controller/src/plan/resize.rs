@@ -3,7 +3,7 @@
 
 mod decision;
 
-use api::{conditions::data_volumes_ready, labels::annotation, names, quantity, v1alpha1::Etcd};
+use api::{Namespaced, conditions::data_volumes_ready, labels::annotation, names, quantity, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 use kube::{
@@ -161,7 +161,7 @@ async fn delete_unbound(
     let name = claim.name_any();
     match api_of(client, claim).delete(&name, &params).await {
         Ok(_) => info!(claim = name, "deleted a claim that never got a volume"),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => return Ok(()),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => return Ok(()),
         Err(error) => {
             return Err(request_error(format!("delete PersistentVolumeClaim {name}"))(
                 error,
@@ -179,7 +179,7 @@ async fn delete_unbound(
 }
 
 fn api_of(client: &Client, claim: &PersistentVolumeClaim) -> Api<PersistentVolumeClaim> {
-    Api::namespaced(client.clone(), &claim.namespace().unwrap_or_default())
+    Api::namespaced(client.clone(), &claim.namespace_any())
 }
 
 /// Has the API server check whether it would create the StatefulSet: policies and quotas may have changed since it was
@@ -192,7 +192,7 @@ async fn check_creation(context: &Context, wanted: &StatefulSet) -> Result<Resul
         dry_run: true,
         ..PostParams::default()
     };
-    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
+    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &wanted.namespace_any());
     match api.create(&params, &probe).await {
         Ok(_) => Ok(Ok(())),
         Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Err(status.message)),

@@ -10,6 +10,7 @@ mod observation;
 use std::{sync::Arc, time::Duration};
 
 use api::{
+    Namespaced,
     labels::annotation,
     names,
     v1alpha1::{Etcd, EtcdMember},
@@ -187,5 +188,5 @@ fn lacks_members(set: &StatefulSet) -> bool {
 /// The related object of an Event, so that Events about several members aren't counted as one.
 fn reference(etcd: &Etcd, member: &MemberVolume) -> ObjectReference {
     let member = ObjectRef::<EtcdMember>::new(&member.name);
-    member.within(&etcd.namespace().unwrap_or_default()).into()
+    member.within(&etcd.namespace_any()).into()
 }

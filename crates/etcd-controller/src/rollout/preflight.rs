@@ -6,6 +6,7 @@ mod placement;
 use std::time::Duration;
 
 use api::{
+    Namespaced,
     labels::{self, component},
     names,
     takeover::has_sidecar,
@@ -146,7 +147,7 @@ fn refused(refusal: &str) -> String {
 }
 
 fn pods(client: &Client, etcd: &Etcd) -> Api<Pod> {
-    Api::namespaced(client.clone(), &etcd.namespace().unwrap_or_default())
+    Api::namespaced(client.clone(), &etcd.namespace_any())
 }
 
 /// What a pod asks of the scheduler, of registries and of provisioners.

@@ -1,6 +1,6 @@
 //! How far a rollout is, by the cached StatefulSet alone. No request is made.
 
-use api::{labels::annotation::APPLIED_GENERATION, v1alpha1::Etcd};
+use api::{Namespaced, labels::annotation::APPLIED_GENERATION, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
@@ -28,7 +28,7 @@ pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) ->
         && is_due(etcd, set)
         && are_all_ready(set)
         && !limit.may_start(
-            &etcd.namespace().unwrap_or_default(),
+            &etcd.namespace_any(),
             &etcd.uid().unwrap_or_default(),
             cause(set),
             is_under_way,

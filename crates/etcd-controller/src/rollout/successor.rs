@@ -1,7 +1,7 @@
 //! Has the API server check a pod's successor before the pod is deleted. Admission doesn't look at the template of a
 //! StatefulSet, only at its pods.
 
-use api::{labels, names};
+use api::{Namespaced, labels, names};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaimVolumeSource, Pod, Volume},
@@ -21,7 +21,7 @@ pub(super) async fn refusal(
     ordinal: u32,
 ) -> Result<Option<String>, RequestError> {
     let new = successor(set, ordinal);
-    let api = Api::<Pod>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
+    let api = Api::<Pod>::namespaced(client.clone(), &set.namespace_any());
     let refusal = try_create(&api, &new, true).await?;
     Ok(refusal.filter(|refusal| !fits_in_place_of(old, &new, refusal)))
 }

@@ -1,7 +1,7 @@
 //! Makes this controller the manager of the fields that etcd-druid has written. Server-side apply only removes a
 //! manager's own fields, so the containers, ports and labels of both operators would otherwise be merged.
 
-use api::{labels, v1alpha1::Etcd};
+use api::{Namespaced, labels, v1alpha1::Etcd};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry};
 use kube::{
     Api, ResourceExt as _,
@@ -22,7 +22,7 @@ pub(super) async fn adopt<K: Child>(context: &Context, wanted: &K) -> Result<(),
         return Ok(());
     };
     ownership(&live, wanted)?;
-    let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace_any());
     let (name, manager) = (wanted.name_any(), context.applier.manager());
     let failed = || request_error(format!("adopt the fields of {}", kind_and_name(wanted)));
     if live.managed_fields().is_empty() {
@@ -56,7 +56,7 @@ pub(super) async fn release_status(context: &Context, etcd: &Etcd) -> Result<(),
     if entries.len() < live.managed_fields().len() {
         let patch =
             json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
-        Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace().unwrap_or_default())
+        Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace_any())
             .patch(&etcd.name_any(), &PatchParams::default(), &Patch::Merge(patch))
             .await
             .map_err(request_error("adopt the status of the Etcd"))?;

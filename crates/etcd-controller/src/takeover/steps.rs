@@ -1,6 +1,6 @@
 //! The writes of a move. Each can be repeated, and the record comes before those that depend on it.
 
-use api::{labels::annotation, v1alpha1::Etcd};
+use api::{Namespaced, labels::annotation, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
 use kube::{
     Api, ResourceExt as _,
@@ -127,7 +127,7 @@ impl Move {
 
     /// Ends a hand-back. The record goes last, when the status has the end: nothing is reported afterwards.
     async fn leave(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, ReconcileError> {
-        let (namespace, params) = (etcd.namespace().unwrap_or_default(), PatchParams::default());
+        let (namespace, params) = (etcd.namespace_any(), PatchParams::default());
         for member in ctx.caches.etcd_members_of(etcd) {
             delete(ctx.client(), &*member).await?;
         }

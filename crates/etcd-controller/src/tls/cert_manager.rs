@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use api::{
+    Namespaced,
     labels::{self, component},
     names,
     v1alpha1::{Condition, Etcd, IssuerReference, find_condition},
@@ -83,13 +84,13 @@ struct PrivateKey {
 /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
 pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Result<(), CertificateError> {
     let (mut wanted, mut pending) = (certificates(etcd, &context.platform.cluster_domain), None);
-    let namespace = etcd.namespace().unwrap_or_default();
+    let namespace = etcd.namespace_any();
     let api = Api::<Certificate>::namespaced(context.client.clone(), &namespace);
     for certificate in &mut wanted {
         let name = certificate.name_any();
         let existing = match api.get(&name).await {
             // Without cert-manager the answer is plain text, which `get_opt` takes for an error.
-            Err(kube::Error::Api(status)) if status.code == 404 => None,
+            Err(kube::Error::Api(status)) if status.is_not_found() => None,
             read => Some(read.map_err(request_error(format!("read Certificate {name}")))?),
         };
         if let Some(existing) = &existing {
@@ -124,7 +125,7 @@ async fn check_secret(
     certificate: &Certificate,
 ) -> Result<(), CertificateError> {
     let name = &certificate.spec.secret_name;
-    let api = Api::<Secret>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Secret>::namespaced(client.clone(), &etcd.namespace_any());
     let existing = api.get_opt(name).await;
     if let Some(existing) = existing.map_err(request_error(format!("read Secret {name}")))?
         && existing.annotations().get(CERTIFICATE_NAME) != Some(name)
@@ -180,7 +181,7 @@ async fn delete_unwanted(
     let existing = match api.list(&ListParams::default().labels(&labels)).await {
         Ok(existing) => existing.items,
         // There is no cert-manager.
-        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+        Err(kube::Error::Api(status)) if status.is_not_found() => return Ok(()),
         Err(error) => return Err(request_error("list Certificates")(error)),
     };
     let is_wanted = |name: &str| wanted.iter().any(|certificate| certificate.name_any() == name);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use api::{
+    Namespaced,
     conditions::tls_ready as condition,
     names,
     v1alpha1::{Condition, ConditionStatus, Etcd, find_condition},
@@ -115,7 +116,7 @@ pub(crate) fn reported(etcd: &Etcd) -> Option<Condition> {
 
 /// The hosts under which clients reach the members, and those under which the members reach each other.
 pub(crate) fn hosts(etcd: &Etcd) -> [Vec<String>; 2] {
-    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let members = u32::try_from(etcd.spec.replicas).unwrap_or(0).max(1);
     let pods = (0..members).map(|ordinal| names::pod_host(&name, &namespace, ordinal));
     let pods: Vec<_> = pods.collect();

@@ -7,7 +7,7 @@ mod secret;
 
 use std::time::{Duration, Instant};
 
-use api::{labels, names, v1alpha1::Etcd};
+use api::{Namespaced, labels, names, v1alpha1::Etcd};
 use futures::{Stream, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -130,7 +130,7 @@ impl DruidCa {
         tls: &Tls,
         cluster_domain: &str,
     ) -> Result<(), CertificateError> {
-        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+        let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
         let cas = self.cas();
         let ca = cas.trusted();
         let inputs = hash(&(etcd.uid(), &tls.steward, &ca));
@@ -165,7 +165,7 @@ impl DruidCa {
         etcd: &Etcd,
         cluster_domain: &str,
     ) -> Result<(), CertificateError> {
-        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+        let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
         let cas = self.cas();
         let ca = cas.trusted();
         let trusted = hash(&ca);
@@ -210,7 +210,7 @@ impl DruidCa {
         if is_new && self.applier.create(&build(None)?).await? {
             return Ok(());
         }
-        let existing = self.read(&etcd.namespace().unwrap_or_default(), name).await?;
+        let existing = self.read(&etcd.namespace_any(), name).await?;
         let secret = build(existing.as_ref())?;
         if let Some(existing) = &existing {
             ownership(existing, &secret)?;
@@ -234,7 +234,7 @@ impl DruidCa {
 
     /// Forgets when the certificates of an Etcd were checked.
     pub(crate) fn forget(&self, etcd: &Etcd) {
-        let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+        let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
         self.checked.forget(&format!("{namespace}/{name}"));
     }
 

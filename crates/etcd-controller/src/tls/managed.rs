@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use api::{
+    Namespaced,
     labels::{annotation::FULFILLED_OPERATION, component},
     names,
     steward::tls,
@@ -85,7 +86,7 @@ async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Re
     if !has_ca_request(etcd) && secret.and_then(recorded).is_none() {
         return Ok(Handling::default());
     }
-    let api = Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace_any());
     let live = api
         .get(&etcd.name_any())
         .await
@@ -136,7 +137,7 @@ fn ports(etcd: &Etcd, cluster_domain: &str) -> Vec<ManagedPort> {
 
 /// The certificate that etcd presents to its clients.
 pub(crate) fn server_certificate(etcd: &Etcd, cluster_domain: &str) -> CertificateSpec {
-    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let mut names = server_hosts(&name, &namespace, cluster_domain);
     let additional = etcd
         .spec
@@ -177,7 +178,7 @@ pub(crate) fn peer_certificate(etcd: &Etcd, cluster_domain: &str) -> Certificate
 /// The names in the peers' certificate. etcd looks up the name of a peer that connects, and compares it with the
 /// wildcards. If the Kubernetes cluster has another domain, that fails, and etcd resolves the other names.
 fn peer_hosts(etcd: &Etcd, cluster_domain: &str) -> Vec<String> {
-    let (name, namespace) = (etcd.name_any(), etcd.namespace().unwrap_or_default());
+    let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let mut hosts = pod_hosts(&name, &namespace, cluster_domain).to_vec();
     hosts.extend((0..MAX_MEMBERS).map(|ordinal| names::pod_host(&name, &namespace, ordinal)));
     let additional = etcd.spec.etcd.additional_advertise_peer_urls.iter();

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use api::v1alpha1::Etcd;
+use api::{Namespaced, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -54,7 +54,7 @@ impl CertificateMetrics {
 
 fn labels(etcd: &Etcd, port: &'static str) -> PortLabels {
     PortLabels {
-        namespace: etcd.namespace().unwrap_or_default(),
+        namespace: etcd.namespace_any(),
         etcd: etcd.name_any(),
         port,
     }

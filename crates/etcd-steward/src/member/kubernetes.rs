@@ -13,7 +13,6 @@ use api::{
     steward::{ClusterConfig, StewardConfig},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, EtcdSpec},
 };
-use kube_access::events::Events;
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
@@ -21,6 +20,7 @@ use kube::{
     api::{Patch, PatchParams},
     core::{DeserializeGuard, PartialObjectMeta},
 };
+use kube_access::events::Events;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Value, json};
 use service::error_chain;
@@ -94,7 +94,9 @@ impl Kubernetes {
         volume_contents: OwnVolumeContents,
     ) -> kube::Result<Self> {
         let cluster = &steward.cluster;
-        let mut config = kube_access::config::infer().await.map_err(kube::Error::InferConfig)?;
+        let mut config = kube_access::config::infer()
+            .await
+            .map_err(kube::Error::InferConfig)?;
         config.read_timeout = Some(WATCH_TIMEOUT);
         let watch_client = Client::try_from(config.clone())?;
         // Backups must not hang when the API server vanishes without closing its connections.

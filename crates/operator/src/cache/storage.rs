@@ -6,7 +6,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use api::labels::{OWNED_BY, PART_OF};
+use api::{
+    Namespaced,
+    labels::{OWNED_BY, PART_OF},
+};
 use kube::{
     Resource, ResourceExt as _,
     core::DeserializeGuard,
@@ -216,11 +219,11 @@ impl<K: Cacheable> Contents<K> {
 }
 
 fn key(object: &impl Resource) -> String {
-    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+    format!("{}/{}", object.namespace_any(), object.name_any())
 }
 
 fn index_entries(object: &impl Resource) -> impl Iterator<Item = String> {
-    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+    let (namespace, name) = (object.namespace_any(), object.name_any());
     let labeled = [OWNED_BY, PART_OF].map(|label| object.labels().get(label));
     let referenced = object.owner_references().iter().map(|owner| &owner.name);
     labeled

@@ -1,7 +1,7 @@
 //! The last step before a Job is created. It looks at the finished Job, because that is built from a spec and from Secrets
 //! which the etcd-controller may have refused, or hasn't seen yet.
 
-use api::{conditions::policy_met, labels::NETWORK_ALLOWED};
+use api::{Namespaced, conditions::policy_met, labels::NETWORK_ALLOWED};
 use k8s_openapi::api::{
     batch::v1::Job,
     core::v1::{PodSpec, ServiceAccount},
@@ -59,7 +59,7 @@ pub async fn admit(
     default_image: &str,
     named_account: Option<&str>,
 ) -> Result<Admitted, GateError> {
-    let namespace = job.namespace().unwrap_or_default();
+    let namespace = job.namespace_any();
     let template = job
         .spec
         .as_ref()
@@ -131,8 +131,7 @@ fn review_pod(review: &mut Review<'_>, pod: &PodSpec, platform: &Platform, defau
 }
 
 async fn check_account(context: &Context, job: &Job, name: &str) -> Result<(), GateError> {
-    let accounts =
-        Api::<ServiceAccount>::namespaced(context.client.clone(), &job.namespace().unwrap_or_default());
+    let accounts = Api::<ServiceAccount>::namespaced(context.client.clone(), &job.namespace_any());
     let found = accounts.get_opt(name).await;
     match found.map_err(request_error(format!("read ServiceAccount {name}")))? {
         Some(found)

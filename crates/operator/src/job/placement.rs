@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{
-    labels, names,
+    Namespaced, labels, names,
     v1alpha1::{Etcd, MemberRole, MemberStatus, StoreProvider},
 };
 use k8s_openapi::{
@@ -77,7 +77,7 @@ pub async fn node_of_leader(client: &Client, etcd: &Etcd) -> Result<Option<Strin
     let Some(ordinal) = leader_of(etcd).and_then(|leader| names::ordinal(&name, prefix, leader)) else {
         return Ok(None);
     };
-    let pods = Api::<Pod>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let pods = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
     let pod = pods.get_opt(&names::pod(&name, ordinal)).await;
     Ok(pod
         .map_err(request_error("read the pod of the leader"))?
@@ -101,7 +101,7 @@ pub async fn place_at_local_store(
     let found = Api::<Node>::all(client.clone()).get_metadata_opt(&node).await;
     let may_exist = match found {
         // An installation that has only Roles can't read nodes.
-        Err(kube::Error::Api(status)) if status.code == 403 => true,
+        Err(kube::Error::Api(status)) if status.is_forbidden() => true,
         found => found
             .map_err(request_error(format!("read node {node}")))?
             .is_some(),

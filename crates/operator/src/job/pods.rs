@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::conditions::compaction as condition;
+use api::{Namespaced, conditions::compaction as condition};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::Job,
@@ -34,7 +34,7 @@ pub fn is_pod_of(pod: &Pod, job: &Job) -> bool {
 
 /// Oldest first.
 pub async fn pods_of(client: &Client, job: &Job) -> Result<Vec<Pod>, RequestError> {
-    let api = Api::<Pod>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+    let api = Api::<Pod>::namespaced(client.clone(), &job.namespace_any());
     let of_job = ListParams::default().labels(&format!("{JOB_UID}={}", job.uid().unwrap_or_default()));
     let mut pods = api
         .list(&of_job)
@@ -58,7 +58,7 @@ pub async fn blocked(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<Op
     if pod.is_some_and(|pod| !is_pending(&pod)) || age.is_none_or(|age| age.unsigned_abs() < STARTUP_TIME) {
         return Ok(None);
     }
-    let api = Api::<Event>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+    let api = Api::<Event>::namespaced(client.clone(), &job.namespace_any());
     let uid = waiting.uid.as_deref().unwrap_or_default();
     let warnings = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
     let warnings = api

@@ -3,6 +3,7 @@
 //! Kubernetes deletes the running pods of a Job that is suspended or past its deadline. A pod that is past its own deadline
 //! is only stopped, and counts as failed.
 
+use api::Namespaced;
 use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use kube::{
     Api, Client, ResourceExt as _,
@@ -76,7 +77,7 @@ async fn expire(client: &Client, object: &impl Applicable) -> Result<(), Request
 
 /// The UID makes the patch fail for another object of the same name.
 async fn patch_spec<K: Applicable>(client: &Client, object: &K, spec: Value) -> Result<(), RequestError> {
-    let api = Api::<K>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     let (name, patch) = (
         object.name_any(),
         json!({"metadata": {"uid": object.uid()}, "spec": spec}),

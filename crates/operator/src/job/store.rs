@@ -62,7 +62,7 @@ pub async fn host_path(
     };
     let api = Api::<Secret>::namespaced(client.clone(), namespace);
     let mut secret = api.get(name).await;
-    if matches!(&secret, Err(kube::Error::Api(status)) if status.code == 403) {
+    if matches!(&secret, Err(kube::Error::Api(status)) if status.is_forbidden()) {
         tokio::time::sleep(GRANT_DELAY).await;
         secret = api.get(name).await;
     }

@@ -130,7 +130,7 @@ pub(super) async fn without_filled_in(
 /// Roles that were written for an earlier version lack these rights. Pods then stay as that version made them.
 fn unless_forbidden<T: Default>(result: kube::Result<T>, action: &'static str) -> Result<T, RequestError> {
     match result {
-        Err(kube::Error::Api(status)) if status.code == 403 => {
+        Err(kube::Error::Api(status)) if status.is_forbidden() => {
             warn!("pods aren't adapted to their namespace: this controller needs the right to {action}");
             Ok(T::default())
         }

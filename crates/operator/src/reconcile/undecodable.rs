@@ -2,6 +2,7 @@
 //! before.
 
 use api::{
+    Namespaced,
     conditions::shared::UNDECODABLE,
     v1alpha1::{Condition, ConditionStatus},
 };
@@ -26,7 +27,7 @@ pub(super) async fn report<K>(
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Sync,
 {
-    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+    let (namespace, name) = (object.namespace_any(), object.name_any());
     let message = format!(
         "{} {name} can't be decoded, and nothing is done for it before it is corrected: {error}",
         K::kind(&()),

@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
-    quantity,
+    Namespaced, quantity,
     v1alpha1::{EtcdOpsTask, SnapshotCompactionResult, SnapshotInfo},
 };
 use async_trait::async_trait;
@@ -38,7 +38,7 @@ impl Handler for OnDemandSnapshotCompaction {
         let etcd = preconditions::etcd_exists(context)?;
         let job = async {
             let spec = preconditions::backup_store(etcd)?;
-            let host_path = host_path(&self.0.client, &etcd.namespace().unwrap_or_default(), spec).await?;
+            let host_path = host_path(&self.0.client, &etcd.namespace_any(), spec).await?;
             let store = JobStore {
                 spec,
                 host_path: host_path.as_deref(),

@@ -6,7 +6,7 @@ mod finality;
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
-    quantity,
+    Namespaced, quantity,
     steward::store_location,
     v1alpha1::{
         CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout, StoreSpec,
@@ -109,7 +109,7 @@ impl EtcdCopyBackups {
             (&config.target_store, StoreRole::Primary),
             (&config.source_store, StoreRole::Source),
         ] {
-            let host_path = host_path(client, &task.namespace().unwrap_or_default(), spec).await?;
+            let host_path = host_path(client, &task.namespace_any(), spec).await?;
             job = job.with_store(
                 JobStore {
                     spec,
@@ -160,8 +160,7 @@ impl EtcdCopyBackups {
         task: &EtcdOpsTask,
         keep: impl FnMut(&Etcd) -> bool,
     ) -> Result<Vec<Etcd>, TaskError> {
-        let api =
-            Api::<Guarded<Etcd>>::namespaced(self.0.client.clone(), &task.namespace().unwrap_or_default());
+        let api = Api::<Guarded<Etcd>>::namespaced(self.0.client.clone(), &task.namespace_any());
         let listed = list_filtered(&api, ListParams::default(), keep).await;
         Ok(listed.map_err(request_error("list the Etcds"))?)
     }

@@ -8,6 +8,7 @@ mod verdict;
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
+    Namespaced,
     capability::Capability,
     conditions::task as condition,
     names,
@@ -250,7 +251,7 @@ impl VerifyBackups {
     ) -> Result<StewardJob, TaskError> {
         let (client, image) = (&self.jobs.client, &self.jobs.images.steward);
         let spec = preconditions::backup_store(etcd)?;
-        let host_path = host_path(client, &etcd.namespace().unwrap_or_default(), spec).await?;
+        let host_path = host_path(client, &etcd.namespace_any(), spec).await?;
         let store = JobStore {
             spec,
             host_path: host_path.as_deref(),
@@ -267,8 +268,7 @@ impl VerifyBackups {
     /// The image with which a restored member would start. The spec may name none, or one that isn't rolled out.
     async fn etcd_image(&self, etcd: &Etcd) -> Result<String, TaskError> {
         let name = names::stateful_set(&etcd.name_any());
-        let api =
-            Api::<StatefulSet>::namespaced(self.jobs.client.clone(), &etcd.namespace().unwrap_or_default());
+        let api = Api::<StatefulSet>::namespaced(self.jobs.client.clone(), &etcd.namespace_any());
         let set = api
             .get_opt(&name)
             .await

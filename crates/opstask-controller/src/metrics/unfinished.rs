@@ -1,6 +1,6 @@
 //! The tasks that wait or run. Each scrape reads them from the cache, so that a series ends with its task.
 
-use api::v1alpha1::EtcdOpsTask;
+use api::{Namespaced, v1alpha1::EtcdOpsTask};
 use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{reconcile::Guarded, scope::Scope};
 use prometheus_client::{
@@ -34,7 +34,7 @@ impl Collector for UnfinishedTasks {
             let Some(created) = task.creation_timestamp() else {
                 continue;
             };
-            let (namespace, name) = (task.namespace().unwrap_or_default(), task.name_any());
+            let (namespace, name) = (task.namespace_any(), task.name_any());
             let etcd = task.spec.etcd_name.as_deref().unwrap_or_default();
             let labels = [
                 ("namespace", namespace.as_str()),

@@ -2,6 +2,7 @@
 //! already run, the last automatic defragmentation, and the proof of the backups.
 
 use api::{
+    Namespaced,
     steward::store_location,
     v1alpha1::{
         AutomaticDefragmentation, BackupProof, Etcd, KnownRevision, MAX_TASK_INTENTS, Recovery, TaskIntent,
@@ -24,7 +25,7 @@ pub(crate) async fn set_recovery(
     if etcd.recovery() == recovery {
         return Ok(());
     }
-    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
     let (name, mut version) = (etcd.name_any(), etcd.resource_version());
     let failed = |error| request_error("write the lock of the Etcd")(error);
     loop {
@@ -33,7 +34,7 @@ pub(crate) async fn set_recovery(
             .patch_status(&name, &PatchParams::default(), &Patch::Merge(patch))
             .await
         {
-            Err(kube::Error::Api(status)) if status.code == 409 => kube::Error::Api(status),
+            Err(kube::Error::Api(status)) if status.is_conflict() => kube::Error::Api(status),
             result => return result.map(drop).map_err(failed),
         };
         // Other controllers write other fields of the status.
@@ -120,7 +121,7 @@ pub(super) fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
 /// Writes status fields with a merge patch, because different tasks write them. The UID makes the patch fail
 /// for another Etcd of the same name.
 async fn patch(client: &Client, etcd: &Etcd, status: Value) -> Result<(), RequestError> {
-    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
     let patch = Patch::Merge(json!({"metadata": {"uid": etcd.uid()}, "status": status}));
     let patched = api
         .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)

@@ -4,6 +4,7 @@
 //! its own tasks too, so that those of others can't push them out.
 
 use api::{
+    Namespaced,
     conditions::task as condition,
     v1alpha1::{EtcdOpsTask, TaskIntent},
 };
@@ -41,7 +42,7 @@ pub(crate) async fn take_turn(
     let Some(own) = entry_of(&context.task) else {
         return Ok(None);
     };
-    let api = Api::<ConfigMap>::namespaced(client.clone(), &context.task.namespace().unwrap_or_default());
+    let api = Api::<ConfigMap>::namespaced(client.clone(), &context.task.namespace_any());
     let stored = api
         .get_opt(CONFIG_MAP)
         .await

@@ -3,6 +3,7 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
+    Namespaced,
     conditions::{policy_met, task as condition},
     labels::{self, component},
     names,
@@ -70,7 +71,7 @@ impl TaskJobs {
             };
             let job = job.build(&name, component::TASK_JOB, task);
             let job = Box::pin(self.admitted(task, job)).await?;
-            let namespace = task.namespace().unwrap_or_default();
+            let namespace = task.namespace_any();
             let Some(_slot) = self
                 .slots
                 .take(&self.operator, &namespace, component::TASK_JOB)
@@ -141,7 +142,7 @@ impl TaskJobs {
     }
 
     async fn own_job(&self, task: &EtcdOpsTask) -> Result<Option<Job>, TaskError> {
-        let api = Api::<Job>::namespaced(self.client.clone(), &task.namespace().unwrap_or_default());
+        let api = Api::<Job>::namespaced(self.client.clone(), &task.namespace_any());
         let job = api
             .get_opt(&job_name(task))
             .await

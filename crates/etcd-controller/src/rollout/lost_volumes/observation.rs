@@ -2,6 +2,7 @@
 //! volumes and nodes aren't cached.
 
 use api::{
+    Namespaced,
     conditions::member as condition,
     labels::annotation,
     names,
@@ -66,8 +67,7 @@ pub(super) async fn observe_volumes(
 
 /// The volume of a member whose pod no node has accepted yet.
 async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volume, RequestError> {
-    let claims =
-        Api::<PersistentVolumeClaim>::namespaced(client.clone(), &etcd.namespace().unwrap_or_default());
+    let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &etcd.namespace_any());
     let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
     let claim = claims.get_opt(&name).await;
     let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
@@ -83,7 +83,7 @@ async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volum
     let volumes = Api::<PersistentVolume>::all(client.clone());
     let found = match volumes.get_opt(&volume).await {
         // An installation that has only Roles can't find out.
-        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(Volume::Usable),
+        Err(kube::Error::Api(status)) if status.is_forbidden() => return Ok(Volume::Usable),
         found => found.map_err(request_error(format!("read PersistentVolume {volume}")))?,
     };
     Ok(match found {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::{labels::OWNED_BY, names, steward::certificates_hash, v1alpha1::EtcdMember};
+use api::{Namespaced, labels::OWNED_BY, names, steward::certificates_hash, v1alpha1::EtcdMember};
 use futures::StreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
@@ -147,7 +147,7 @@ fn missing(caches: &Caches, scope: &Scope, cas: &CaSet, now: Timestamp) -> Vec<S
         !has_loaded && !is_foreign(caches, scope, member) && may_run(caches, member, now)
     });
     let mut names: Vec<_> = missing
-        .map(|member| format!("{}/{}", member.namespace().unwrap_or_default(), member.name_any()))
+        .map(|member| format!("{}/{}", member.namespace_any(), member.name_any()))
         .collect();
     names.sort();
     names
@@ -155,14 +155,14 @@ fn missing(caches: &Caches, scope: &Scope, cas: &CaSet, now: Timestamp) -> Vec<S
 
 /// Whether another installation manages the member, which then has the CAs of that one.
 fn is_foreign(caches: &Caches, scope: &Scope, member: &Guarded<EtcdMember>) -> bool {
-    let namespace = member.namespace().unwrap_or_default();
+    let namespace = member.namespace_any();
     let etcd = member.labels().get(OWNED_BY);
     let etcd = etcd.and_then(|etcd| caches.etcds.get(&ObjectRef::new(etcd).within(&namespace)));
     etcd.is_some_and(|etcd| !scope.contains(&*etcd))
 }
 
 fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> bool {
-    let namespace = member.namespace().unwrap_or_default();
+    let namespace = member.namespace_any();
     let etcd = member
         .labels()
         .get(OWNED_BY)

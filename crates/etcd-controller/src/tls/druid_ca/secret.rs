@@ -167,7 +167,7 @@ impl WantedSecret {
             Ok(_) => Ok(true),
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
             // A Secret that can't be created has no namespace. To try that again at once wouldn't help.
-            Err(kube::Error::Api(status)) if status.code == 404 && existing.is_some() => Ok(false),
+            Err(kube::Error::Api(status)) if status.is_not_found() && existing.is_some() => Ok(false),
             Err(source) => Err(failed(action, name, source)),
         }
     }

@@ -65,7 +65,7 @@ impl Kubernetes {
         }
         match self.write_status(status, &mut report).await {
             // A heartbeat or an annotation was written in the meantime, or the object was created again.
-            Err(kube::Error::Api(conflict)) if conflict.code == 409 => {
+            Err(kube::Error::Api(conflict)) if conflict.is_conflict() => {
                 if !self.reports_in_lease {
                     let member = self.members.get(&self.name).await?;
                     self.notice_recreation(member.uid(), status, &mut report);
