@@ -7,10 +7,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
-use crate::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask};
-
-/// The annotation with the version of Druid. The chart doesn't replace CRDs of a later one.
-const VERSION: &str = "druid.gardener.cloud/version";
+use crate::{
+    labels::annotation::CRD_VERSION,
+    v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask},
+};
 
 /// Every kind's CRD, ready to be applied.
 pub fn all() -> Vec<CustomResourceDefinition> {
@@ -22,7 +22,7 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     ];
     for crd in &mut crds {
         let annotations = crd.metadata.annotations.get_or_insert_default();
-        annotations.insert(VERSION.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+        annotations.insert(CRD_VERSION.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
     }
     for version in crds.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
         if let Some(schema) = version

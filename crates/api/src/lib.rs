@@ -26,9 +26,13 @@ pub mod v1alpha1;
 #[doc(hidden)]
 pub mod instantiations;
 
+mod annotations;
 mod namespaced;
 mod open_enum;
 mod schema;
 mod tolerant;
 
-pub use self::namespaced::Namespaced;
+pub use self::{
+    annotations::{AppliedState, MemberOrders, OrderChange, RecoveryOrder},
+    namespaced::Namespaced,
+};

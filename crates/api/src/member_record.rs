@@ -13,6 +13,7 @@ use kube::{
 };
 
 use crate::{
+    annotations::MemberOrders,
     labels::{OWNED_BY, PART_OF, annotation},
     v1alpha1::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus},
 };
@@ -30,7 +31,7 @@ pub fn has_status(lease: &Lease) -> bool {
 
 /// Whether a Lease is for the reports of a member, which may not have made any yet.
 pub fn is_record(lease: &Lease) -> bool {
-    has_status(lease) || lease.annotations().contains_key(annotation::WANTED_CONFIG_HASH)
+    has_status(lease) || MemberOrders::of(lease).config_hash.is_some()
 }
 
 /// The record of a member, whose EtcdMember and Lease these are.

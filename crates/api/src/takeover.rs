@@ -3,15 +3,12 @@
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::ResourceExt as _;
 
+pub use crate::labels::{OPERATOR_LABEL, annotation::ALLOW_UPGRADE};
 use crate::{
     labels,
     v1alpha1::{Etcd, EtcdSpec},
 };
 
-/// Label of an Etcd: the [`Operator`] that is to run its cluster.
-pub const OPERATOR_LABEL: &str = "druid.gardener.cloud/operator";
-/// Annotation of an Etcd, with the value `true`: a takeover may go from etcd 3.4 to 3.5, which closes the way back.
-pub const ALLOW_UPGRADE: &str = "druid.gardener.cloud/allow-etcd-upgrade";
 /// The container of etcd-backup-restore in etcd-druid's pods.
 pub const SIDECAR: &str = "backup-restore";
 /// The key of the members' ConfigMap that etcd-druid's pods read.

@@ -108,7 +108,7 @@ fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
             _ => {}
         }
     }
-    let since = member.annotation(annotation::VOLUME_LOST_SINCE)?;
+    let since = member.orders().volume_lost_since?;
     (!member.is_ready()).then(|| (Finding::Lost, format!("its volume has been lost since {since}")))
 }
 

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use api::{
+    AppliedState,
     conditions::{all_members_ready, all_members_updated, cluster_id_mismatch, member_summary, ready},
-    labels::{self, annotation},
+    labels,
     v1alpha1::{Condition, ConditionStatus, LastError, MemberStatus},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -84,7 +85,7 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
         ))
     } else if updated == wanted {
         with_newest_template(cluster, message)
-    } else if set.annotations().contains_key(annotation::UPDATE_PENDING) {
+    } else if AppliedState::of(set).update_pending {
         let message = format!(
             "{message}. Only Druid was updated: the pods are replaced in the maintenance window, with the next change \
              of the spec, or on request"

@@ -3,8 +3,8 @@
 use std::{cmp::Reverse, time::Duration};
 
 use api::{
+    MemberOrders,
     conditions::{member as member_condition, member_summary as reason},
-    labels::annotation,
     v1alpha1::{Condition, EtcdMemberStatus, EtcdMemberSummary, MemberRole, MemberStatus, find_condition},
 };
 use jiff::Timestamp;
@@ -12,7 +12,6 @@ use k8s_openapi::{
     api::{coordination::v1::Lease, core::v1::Pod},
     apimachinery::pkg::apis::meta::v1::Time,
 };
-use kube::ResourceExt as _;
 
 use crate::{cluster::ObservedMember, heartbeats::renew_time};
 
@@ -102,21 +101,21 @@ impl<'a> AssessedMember<'a> {
 
     /// Whether the member was created to join as a learner, and isn't a voter yet.
     pub fn joins_as_learner(&self) -> bool {
-        self.annotation(annotation::CREATE_AS_LEARNER).is_some()
+        self.orders().joins_as_learner
     }
 
     /// Whether scaling in has removed the member from the cluster, or is about to.
     pub fn is_leaving(&self) -> bool {
-        self.annotation(annotation::LEAVES_CLUSTER).is_some()
+        self.orders().leaves
     }
 
     /// Whether etcd doesn't run with the newest configuration yet.
     pub fn is_outdated(&self) -> bool {
-        let wanted = self.annotation(annotation::WANTED_CONFIG_HASH);
+        let wanted = self.orders().config_hash;
         let running = self
             .reported
             .and_then(|status| status.observed_config_hash.as_ref());
-        wanted.is_some_and(|wanted| running != Some(wanted))
+        wanted.is_some_and(|wanted| running != Some(&wanted))
             || self.condition(member_condition::RESTARTING).is_some()
     }
 
@@ -134,8 +133,9 @@ impl<'a> AssessedMember<'a> {
         find_condition(&self.reported?.conditions, type_)
     }
 
-    pub(crate) fn annotation(&self, key: &str) -> Option<&'a String> {
-        self.observed.etcd_member.as_deref()?.annotations().get(key)
+    pub(crate) fn orders(&self) -> MemberOrders {
+        let record = self.observed.etcd_member.as_deref();
+        record.map(MemberOrders::of).unwrap_or_default()
     }
 
     /// The member's entry in the Etcd's status. It keeps the transition time of `previous` unless the status

@@ -106,7 +106,7 @@ impl Toolbox {
             host_aliases: None,
             // Services and disruption budgets may select it by the members' labels. They ignore a pod that is never ready.
             readiness_gates: Some(vec![PodReadinessGate {
-                condition_type: "druid.gardener.cloud/never-ready".to_owned(),
+                condition_type: labels::readiness_gate::NEVER_READY.to_owned(),
             }]),
             // With the members' priority it could preempt other pods.
             priority_class_name: None,

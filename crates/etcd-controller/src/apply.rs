@@ -7,7 +7,7 @@ mod service_account;
 mod update;
 
 use api::{
-    Namespaced,
+    MemberOrders, Namespaced,
     labels::{self, COMPONENT, component},
     member_record, takeover,
     v1alpha1::Etcd,
@@ -196,24 +196,21 @@ async fn apply_record<K: Child>(
     has_run: bool,
 ) -> Result<(String, Change), ChildError> {
     let mut wanted = wanted.clone();
-    let learner = labels::annotation::CREATE_AS_LEARNER;
     if has_run {
         // The record of a member that is in the cluster may have been deleted. If the member is still a learner, it
         // learns that from the other members.
-        wanted.annotations_mut().remove(learner);
+        MemberOrders::edit(&mut wanted, |orders| orders.joins_as_learner = false);
     }
     let change = match existing_or_created(context, store, &wanted).await? {
         Some(existing) => {
             // The member may report in its other object.
             let record = caches.member(&wanted.namespace_any(), &wanted.name_any());
-            let known = match &record {
-                Some(record) => record.annotations(),
-                None => existing.annotations(),
-            };
-            let present = known.get_key_value(learner);
-            let annotations = wanted.annotations_mut();
-            annotations.remove(learner);
-            annotations.extend(present.map(|(key, value)| (key.clone(), value.clone())));
+            let known = record
+                .as_deref()
+                .map_or_else(|| MemberOrders::of(&existing), MemberOrders::of);
+            MemberOrders::edit(&mut wanted, |orders| {
+                orders.joins_as_learner = known.joins_as_learner
+            });
             context.applier.apply(&wanted, Some(&existing)).await?
         }
         None => Change::Created,

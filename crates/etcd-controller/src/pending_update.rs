@@ -7,14 +7,11 @@
 //! later, when the members are prepared for its version. All other changes of the template are Druid's own.
 
 use api::{
-    labels::annotation::{
-        APPLIED_GENERATION, APPLIED_SPEC_HASH, AWAITED_ETCD_IMAGE, TEMPLATE_HASH, UPDATE_PENDING,
-    },
+    AppliedState,
     v1alpha1::{Etcd, EtcdSpec, InvalidTime},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use kube::ResourceExt as _;
 use operator::apply::hash;
 
 use crate::operation::requested_operation;
@@ -23,8 +20,8 @@ use crate::operation::requested_operation;
 #[derive(Debug)]
 pub(crate) struct RequestedUpdate {
     /// The generation of the Etcd.
-    generation: String,
-    /// See [`APPLIED_SPEC_HASH`].
+    generation: i64,
+    /// See [`AppliedState::spec_hash`].
     spec_hash: String,
     /// Whether the spec has changed since it was last applied, or somebody requests a reconcile.
     is_new: bool,
@@ -41,18 +38,20 @@ impl RequestedUpdate {
         etcd_image: &str,
         existing: Option<&StatefulSet>,
     ) -> Self {
-        let recorded = |annotation: &str| existing.and_then(|set| set.annotations().get(annotation));
-        let generation = etcd.metadata.generation.unwrap_or_default().to_string();
+        let applied = existing.map(AppliedState::of).unwrap_or_default();
+        let generation = etcd.metadata.generation.unwrap_or_default();
         let spec_hash = hash(&EtcdSpec {
             maintenance: None,
             ..etcd.spec.clone()
         });
         // Whoever sets or moves the window wants a pending update to wait for it.
         let only_sets_window =
-            etcd.spec.maintenance.is_some() && recorded(APPLIED_SPEC_HASH) == Some(&spec_hash);
-        let is_applied = is_observed || only_sets_window || recorded(APPLIED_GENERATION) == Some(&generation);
+            etcd.spec.maintenance.is_some() && applied.spec_hash.as_ref() == Some(&spec_hash);
+        let is_applied = is_observed || only_sets_window || applied.generation == Some(generation);
         let is_new = !is_applied || requested_operation(etcd).is_some();
-        let is_awaited = recorded(AWAITED_ETCD_IMAGE).is_some_and(|image| image == etcd_image);
+        let is_awaited = applied
+            .awaited_etcd_image
+            .is_some_and(|image| image == etcd_image);
         Self {
             generation,
             spec_hash,
@@ -68,18 +67,17 @@ impl RequestedUpdate {
 
     /// Records on the StatefulSet what it is applied for. `etcd_image` is the one in its template.
     pub(crate) fn record(&self, wanted: &mut StatefulSet, etcd_image: &str) {
-        let annotations = wanted.metadata.annotations.get_or_insert_default();
-        annotations.insert(APPLIED_GENERATION.to_owned(), self.generation.clone());
-        annotations.insert(APPLIED_SPEC_HASH.to_owned(), self.spec_hash.clone());
-        if let Some(awaited) = self.etcd_image.as_ref().filter(|image| *image != etcd_image) {
-            annotations.insert(AWAITED_ETCD_IMAGE.to_owned(), awaited.clone());
-        }
+        AppliedState::edit(wanted, |state| {
+            state.generation = Some(self.generation);
+            state.spec_hash = Some(self.spec_hash.clone());
+            state.awaited_etcd_image = self.etcd_image.clone().filter(|image| image != etcd_image);
+        });
     }
 
     /// Whether a user has asked for this template: the spec is new, or the template now has the awaited image of
     /// etcd.
     fn includes_template(&self, wanted: &StatefulSet) -> bool {
-        let is_awaited = wanted.annotations().contains_key(AWAITED_ETCD_IMAGE);
+        let is_awaited = AppliedState::of(wanted).awaited_etcd_image.is_some();
         self.is_new || (self.has_etcd_image() && !is_awaited)
     }
 }
@@ -87,8 +85,7 @@ impl RequestedUpdate {
 /// Marks the StatefulSet if only Druid has changed its template. [`RequestedUpdate::record`] comes before.
 pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, request: &RequestedUpdate) {
     if is_pending(wanted, existing, request) {
-        let annotations = wanted.metadata.annotations.get_or_insert_default();
-        annotations.insert(UPDATE_PENDING.to_owned(), String::new());
+        AppliedState::edit(wanted, |state| state.update_pending = true);
     }
 }
 
@@ -101,7 +98,7 @@ pub(crate) fn is_pending(
     existing.is_some_and(|existing| {
         if request.includes_template(wanted) {
             false
-        } else if has_same(TEMPLATE_HASH, wanted, existing) {
+        } else if AppliedState::of(wanted).template_hash == AppliedState::of(existing).template_hash {
             is_marked(existing)
         } else {
             // A rollout that is under way isn't interrupted by a further change.
@@ -112,15 +109,12 @@ pub(crate) fn is_pending(
 
 /// Whether the StatefulSet was applied for the same generation, with the same template.
 pub(crate) fn is_applied(wanted: &StatefulSet, existing: &StatefulSet) -> bool {
-    has_same(APPLIED_GENERATION, wanted, existing) && has_same(TEMPLATE_HASH, wanted, existing)
-}
-
-fn has_same(annotation: &str, one: &StatefulSet, other: &StatefulSet) -> bool {
-    one.annotations().get(annotation) == other.annotations().get(annotation)
+    let (wanted, existing) = (AppliedState::of(wanted), AppliedState::of(existing));
+    wanted.generation == existing.generation && wanted.template_hash == existing.template_hash
 }
 
 pub(crate) fn is_marked(set: &StatefulSet) -> bool {
-    set.annotations().contains_key(UPDATE_PENDING)
+    AppliedState::of(set).update_pending
 }
 
 /// Whether the StatefulSet's controller has found pods with an older template than the current one.
@@ -160,7 +154,9 @@ pub(crate) fn next_window(etcd: &Etcd, now: Timestamp) -> Result<Due, InvalidTim
 
 #[cfg(test)]
 mod tests {
-    use api::labels::annotation::{OPERATION, OPERATION_RECONCILE};
+    use api::labels::annotation::{
+        APPLIED_GENERATION, AWAITED_ETCD_IMAGE, OPERATION, OPERATION_RECONCILE, TEMPLATE_HASH, UPDATE_PENDING,
+    };
     use serde_json::json;
 
     use super::*;

@@ -22,16 +22,13 @@ use std::{
 };
 
 use api::{
-    Namespaced,
-    labels::annotation,
-    names,
+    Namespaced, OrderChange, names,
     v1alpha1::{Etcd, EtcdMember},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Api, Resource as _, ResourceExt as _};
 use operator::{Context, RequestError, cache::decoded, children::is_controlled_by, request_error};
-use serde_json::json;
 use service::{backoff, error_chain};
 use steward_client::{StewardCalls, StewardError, locator, members::list_members};
 use tracing::info;
@@ -400,7 +397,7 @@ async fn ask_members(
 /// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
 /// since the API server orders the writes, at least one side sees the other and gives way.
 async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    let announcement = json!({annotation::POD_REPLACED_AT: Timestamp::now().to_string()});
+    let announcement = OrderChange::PodReplacedAt(Timestamp::now());
     let action = "announce the replacement of a pod";
     annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);

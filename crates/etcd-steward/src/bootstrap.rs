@@ -51,7 +51,7 @@ use crate::{
         peer_scheme::{check_peer_scheme, other_recorded_scheme},
         scheme_of,
     },
-    member::{MemberContext, kubernetes::Kubernetes},
+    member::MemberContext,
     volume::{self, contents::VolumeContents, recovery_mark},
 };
 
@@ -205,7 +205,7 @@ impl Bootstrap {
         };
         let own = kubernetes.own_member().await;
         let own = own.map_err(|error| BootstrapError::Record(Box::new(error)))?;
-        Ok(own.as_ref().is_some_and(Kubernetes::is_leaving))
+        Ok(own.is_some_and(|own| own.orders().leaves))
     }
 
     /// Before a rejoin, which removes this member from the cluster, the other voters have to have a quorum.

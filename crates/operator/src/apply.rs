@@ -6,6 +6,7 @@
 
 use std::fmt::Debug;
 
+pub use api::labels::annotation::APPLIED_HASH;
 use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
@@ -15,9 +16,6 @@ use kube::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
-
-/// Annotation with the hash of the state that was applied last.
-pub const APPLIED_HASH: &str = "druid.gardener.cloud/applied-hash";
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";

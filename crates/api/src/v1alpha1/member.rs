@@ -196,14 +196,6 @@ const MAX_TRANSITIONS: usize = 50;
 /// Wrong volumes that an EtcdMember remembers.
 const MAX_VOLUME_MISMATCHES: usize = 10;
 
-impl EtcdMember {
-    /// False if the etcd-controller has annotated another hash than this one of an etcd configuration.
-    pub fn wants_config(&self, hash: &str) -> bool {
-        let wanted = kube::ResourceExt::annotations(self).get(crate::labels::annotation::WANTED_CONFIG_HASH);
-        wanted.is_none_or(|wanted| wanted == hash)
-    }
-}
-
 impl EtcdMemberStatus {
     /// The restore that has made the member's cluster. `last_restoration` may be that of an earlier cluster, or one that
     /// didn't get so far.

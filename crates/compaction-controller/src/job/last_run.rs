@@ -2,17 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use api::conditions::compaction as condition;
+use api::{
+    conditions::compaction as condition,
+    labels::annotation::{COMPACTION_ATTEMPT, COMPACTION_COVERS, COMPACTION_ENDED, COMPACTION_RECORDED},
+};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use operator::job::JobResult;
-
-const ATTEMPT: &str = "druid.gardener.cloud/compaction-attempt";
-const LAST_REVISION: &str = "druid.gardener.cloud/compaction-covers";
-/// Set once the result is reported, so that no Event and no metric repeats it.
-const REASON: &str = "druid.gardener.cloud/compaction-recorded";
-const FINISHED_AT: &str = "druid.gardener.cloud/compaction-ended";
 
 /// The last compaction that has finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,11 +28,11 @@ impl LastRun {
     /// Reads the record of a finished Job, or `None` if its result isn't reported yet.
     pub fn of(job: &Job) -> Option<Self> {
         let annotations = job.annotations();
-        let reason = annotations.get(REASON)?.clone();
-        let finished_at: Timestamp = annotations.get(FINISHED_AT)?.parse().ok()?;
+        let reason = annotations.get(COMPACTION_RECORDED)?.clone();
+        let finished_at: Timestamp = annotations.get(COMPACTION_ENDED)?.parse().ok()?;
         Some(Self {
             attempt: annotations
-                .get(ATTEMPT)
+                .get(COMPACTION_ATTEMPT)
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(1),
             succeeded: reason == condition::NONE,
@@ -48,22 +45,22 @@ impl LastRun {
 
 /// Last revision of the snapshots that a Job was created for.
 pub fn last_revision(job: &Job) -> i64 {
-    let revision = job.annotations().get(LAST_REVISION);
+    let revision = job.annotations().get(COMPACTION_COVERS);
     revision.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 /// Annotations of a new Job.
 pub fn start_annotations(attempt: u32, last_revision: i64) -> BTreeMap<String, String> {
     BTreeMap::from([
-        (ATTEMPT.to_owned(), attempt.to_string()),
-        (LAST_REVISION.to_owned(), last_revision.to_string()),
+        (COMPACTION_ATTEMPT.to_owned(), attempt.to_string()),
+        (COMPACTION_COVERS.to_owned(), last_revision.to_string()),
     ])
 }
 
 /// Annotations that record the result on its Job.
 pub fn result_annotations(result: &JobResult) -> BTreeMap<String, String> {
     BTreeMap::from([
-        (REASON.to_owned(), result.reason.to_owned()),
-        (FINISHED_AT.to_owned(), result.finished_at.to_string()),
+        (COMPACTION_RECORDED.to_owned(), result.reason.to_owned()),
+        (COMPACTION_ENDED.to_owned(), result.finished_at.to_string()),
     ])
 }

@@ -2,12 +2,11 @@
 //! docs/design/0031-quorum-loss-recovery.md.
 
 use api::{
-    labels::annotation,
-    v1alpha1::{Etcd, EtcdMember, Recovery, RecoveryPhase},
+    MemberOrders, OrderChange, RecoveryOrder,
+    v1alpha1::{Etcd, EtcdMember, RecoveryPhase},
 };
 use kube::ResourceExt as _;
 use operator::{RequestError, reconcile::Guarded};
-use serde_json::json;
 
 use crate::{children::members::annotate_member, context::StepContext};
 
@@ -17,18 +16,20 @@ pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
     let recovery = etcd
         .recovery()
         .filter(|recovery| !matches!(recovery.phase, RecoveryPhase::Joining | RecoveryPhase::Resuming));
-    let wanted = recovery.map(Recovery::to_annotation);
+    let wanted = recovery
+        .cloned()
+        .map(Box::new)
+        .map_or(RecoveryOrder::None, RecoveryOrder::Given);
     let mut members = ctx.caches.members_of(etcd);
     // After an abort, the others must not start while this one can still complete the new cluster.
     members.sort_by_key(|member| !restores(member));
     for member in members {
-        if member.annotations().get(annotation::RECOVERY) != wanted.as_ref() {
-            let annotations = json!({annotation::RECOVERY: wanted});
+        if MemberOrders::of(&*member).recovery != wanted {
             annotate_member(
                 ctx,
                 etcd,
                 &member.name_any(),
-                &annotations,
+                &OrderChange::Recovery(wanted.clone()),
                 "pass a recovery on to a member",
             )
             .await?;
@@ -38,7 +39,8 @@ pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
 }
 
 fn restores(member: &Guarded<EtcdMember>) -> bool {
-    let annotation = member.annotations().get(annotation::RECOVERY);
-    let recovery = annotation.and_then(|annotation| Recovery::from_annotation(annotation));
-    recovery.is_some_and(|recovery| recovery.restoring_member == member.name_any())
+    let order = MemberOrders::of(member).recovery;
+    order
+        .given()
+        .is_some_and(|recovery| recovery.restoring_member == member.name_any())
 }

@@ -1,24 +1,25 @@
 //! The objects in which each member reports its state.
 
-use std::collections::BTreeMap;
-
 use api::{
+    MemberOrders,
     labels::{self, component},
     names,
     v1alpha1::{EtcdMember, EtcdMemberSpec},
 };
 use k8s_openapi::api::coordination::v1::Lease;
+use kube::Resource;
 
 use super::{config, meta};
 use crate::cluster::{Plan, ValidatedCluster};
 
 /// The Lease of a member's heartbeat. Its steward writes the spec.
 pub fn lease(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Lease {
-    let mut metadata = meta(cluster, component::MEMBER_LEASE, cluster.member_name(ordinal));
+    let metadata = meta(cluster, component::MEMBER_LEASE, cluster.member_name(ordinal));
+    let mut lease = Lease { metadata, spec: None };
     if plan.member_objects.include_leases() {
-        metadata.annotations = Some(annotations(cluster, plan, ordinal));
+        give_orders(&mut lease, cluster, plan, ordinal);
     }
-    Lease { metadata, spec: None }
+    lease
 }
 
 /// The Leases with the last revisions of full and delta snapshots. The steward that takes them writes the specs.
@@ -46,33 +47,21 @@ pub fn member(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> EtcdMemb
         .labels
         .get_or_insert_default()
         .insert(labels::OWNED_BY.to_owned(), cluster.name.clone());
-    metadata.annotations = Some(annotations(cluster, plan, ordinal));
-    EtcdMember {
+    let mut member = EtcdMember {
         metadata,
         spec: EtcdMemberSpec {},
         status: None,
-    }
+    };
+    give_orders(&mut member, cluster, plan, ordinal);
+    member
 }
 
-/// The annotations that instruct a member's steward: the hash of the wanted configuration, the number of members,
-/// and whether the member joins or leaves. A member that is created after the cluster has formed joins as a
-/// learner.
-fn annotations(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> BTreeMap<String, String> {
-    let mut annotations = BTreeMap::from([
-        (
-            labels::annotation::WANTED_CONFIG_HASH.to_owned(),
-            config::hash(cluster, plan, ordinal),
-        ),
-        (
-            labels::annotation::WANTED_MEMBERS.to_owned(),
-            plan.replicas.to_string(),
-        ),
-    ]);
-    if cluster.has_formed {
-        annotations.insert(labels::annotation::CREATE_AS_LEARNER.to_owned(), String::new());
-    }
-    if plan.leaving == Some(ordinal) {
-        annotations.insert(labels::annotation::LEAVES_CLUSTER.to_owned(), String::new());
-    }
-    annotations
+/// Instructs a member's steward. A member that is created after the cluster has formed joins as a learner.
+fn give_orders(record: &mut impl Resource, cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) {
+    MemberOrders::edit(record, |orders| {
+        orders.config_hash = Some(config::hash(cluster, plan, ordinal));
+        orders.members = Some(plan.replicas);
+        orders.joins_as_learner = cluster.has_formed;
+        orders.leaves = plan.leaving == Some(ordinal);
+    });
 }

@@ -1,11 +1,11 @@
 //! Applies and records the defaults that were chosen for an Etcd's pods.
 
-use api::labels::{self, annotation::POD_DEFAULTS};
+use api::{AppliedState, labels};
 use k8s_openapi::{
     api::core::v1::{PodAffinityTerm, PodAntiAffinity, PodSpec, WeightedPodAffinityTerm},
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
-use kube::{Resource, ResourceExt as _};
+use kube::Resource;
 use serde_json::json;
 
 use crate::cluster::{PodDefaults, ValidatedCluster};
@@ -26,8 +26,8 @@ pub(super) fn apply(cluster: &ValidatedCluster, mut pod: PodSpec) -> PodSpec {
 
 pub(super) fn record<K: Resource>(cluster: &ValidatedCluster, mut object: K) -> K {
     if cluster.pod.defaults != PodDefaults::default() {
-        let defaults = json!(cluster.pod.defaults).to_string();
-        object.annotations_mut().insert(POD_DEFAULTS.to_owned(), defaults);
+        let defaults = json!(cluster.pod.defaults);
+        AppliedState::edit(&mut object, |state| state.pod_defaults = Some(defaults));
     }
     object
 }

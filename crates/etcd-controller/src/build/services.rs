@@ -33,7 +33,7 @@ pub fn peer(cluster: &ValidatedCluster) -> Service {
 }
 
 /// A label that no pod has: the Service leads to none.
-pub(crate) const NO_PODS: (&str, &str) = ("druid.gardener.cloud/hibernated", "true");
+pub(crate) const NO_PODS: (&str, &str) = (labels::HIBERNATED, "true");
 
 /// Leads clients to the members that the plan names.
 pub fn client(cluster: &ValidatedCluster, plan: &Plan) -> Service {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{
+    AppliedState,
     labels::{self, annotation, component},
     names, quantity,
 };
@@ -25,13 +26,9 @@ use crate::cluster::{Plan, ValidatedCluster};
 pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
     let name = names::stateful_set(&cluster.name);
     let template = template(cluster, plan, &name);
-    let mut metadata = meta(cluster, component::STATEFUL_SET, name.clone());
-    let annotations = metadata.annotations.get_or_insert_default();
-    annotations.insert(annotation::TEMPLATE_HASH.to_owned(), hash(&template));
-    let members = initial_cluster(cluster, plan.replicas);
-    annotations.insert(annotation::INITIAL_CLUSTER.to_owned(), members);
-    StatefulSet {
-        metadata,
+    let template_hash = hash(&template);
+    let mut set = StatefulSet {
+        metadata: meta(cluster, component::STATEFUL_SET, name),
         spec: Some(StatefulSetSpec {
             replicas: i32::try_from(plan.replicas).ok(),
             service_name: Some(names::peer_service(&cluster.name)),
@@ -51,7 +48,12 @@ pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
             ..StatefulSetSpec::default()
         }),
         ..StatefulSet::default()
-    }
+    };
+    AppliedState::edit(&mut set, |state| {
+        state.template_hash = Some(template_hash);
+        state.initial_cluster = Some(initial_cluster(cluster, plan.replicas));
+    });
+    set
 }
 
 fn template(cluster: &ValidatedCluster, plan: &Plan, name: &str) -> PodTemplateSpec {

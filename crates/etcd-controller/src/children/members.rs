@@ -1,7 +1,7 @@
 //! Writes to the pod and the record of a single member.
 
 use api::{
-    Namespaced,
+    Namespaced, OrderChange,
     v1alpha1::{Etcd, EtcdMember},
 };
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
@@ -10,7 +10,6 @@ use kube::{
     api::{DeleteParams, Patch, PatchParams, Preconditions},
 };
 use operator::{RequestError, request_error};
-use serde_json::{Value, json};
 
 use crate::context::StepContext;
 
@@ -33,17 +32,16 @@ pub(crate) async fn delete_pod(client: &Client, pod: &Pod) -> Result<bool, Reque
     }
 }
 
-/// Sets annotations of a member, or removes those that are null. `action` completes the message of an error.
+/// Changes the orders of a member, in each object that may be its record. `action` completes the message of an error.
 pub(crate) async fn annotate_member(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     member: &str,
-    annotations: &Value,
+    change: &OrderChange,
     action: &str,
 ) -> Result<(), RequestError> {
     let (client, namespace) = (ctx.client(), etcd.namespace_any());
-    let patch = json!({"metadata": {"annotations": annotations}});
-    let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
+    let (params, patch) = (PatchParams::default(), Patch::Merge(change.patch()));
     let objects = ctx.member_objects(etcd);
     if objects.include_etcd_members() {
         let api = Api::<EtcdMember>::namespaced(client.clone(), &namespace);

@@ -1,11 +1,9 @@
 //! Chooses the defaults of a new Etcd's pods, and finds those of an existing one. They are recorded, so that neither a
 //! change of the namespace nor an update of Druid gives running members another user, place or limit.
 
-use api::{
-    conditions::member_fault::POD_NOT_CREATED, labels::annotation::POD_DEFAULTS, names, v1alpha1::Etcd,
-};
+use api::{AppliedState, conditions::member_fault::POD_NOT_CREATED, names, v1alpha1::Etcd};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use kube::{Resource, ResourceExt as _};
+use kube::Resource;
 use operator::{
     Context, RequestError,
     children::{controller_of, is_controlled_by},
@@ -73,9 +71,10 @@ async fn recorded_or_chosen(
 /// `None` for an object of another Etcd. One without an owner is about to be adopted, and its pods may be running.
 fn recorded_on(object: &impl Resource, etcd: &Etcd) -> Option<PodDefaults> {
     let is_own = controller_of(object).is_none() || is_controlled_by(object, etcd);
-    let text = object.annotations().get(POD_DEFAULTS);
+    let recorded = AppliedState::of(object).pod_defaults;
     is_own.then(|| {
-        text.and_then(|text| serde_json::from_str(text).ok())
+        recorded
+            .and_then(|defaults| serde_json::from_value(defaults).ok())
             .unwrap_or_default()
     })
 }

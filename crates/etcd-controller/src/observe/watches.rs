@@ -1,10 +1,9 @@
 //! The watches that fill the caches, and the changes that trigger a reconcile.
 
 use api::{
-    Namespaced,
+    MemberOrders, Namespaced,
     conditions::{data_volumes_ready, member},
-    labels::{self, annotation},
-    member_record,
+    labels, member_record,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
     },
@@ -117,9 +116,7 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
     let refusal = status
         .and_then(configuration_refusal)
         .map(|condition| condition.message.clone());
-    // Whether the member counts as a voter, and whether it may be removed.
-    let membership = [annotation::CREATE_AS_LEARNER, annotation::LEAVES_CLUSTER]
-        .map(|annotation| member.annotations().contains_key(annotation));
+    let orders = MemberOrders::of(member);
     let is_learner = status.is_some_and(|status| status.role == Some(MemberRole::Learner));
     let versions = status.map(|status| {
         let EtcdMemberStatus {
@@ -147,9 +144,12 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
         recorded,
         serves,
         refusal,
-        membership,
-        [annotation::RECOVERY, annotation::WANTED_CONFIG_HASH]
-            .map(|key| member.annotations().get(key).cloned()),
+        (
+            orders.joins_as_learner,
+            orders.leaves,
+            orders.recovery,
+            orders.config_hash,
+        ),
         (is_learner, followed, versions),
     )
 }

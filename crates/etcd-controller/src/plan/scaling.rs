@@ -11,8 +11,8 @@ pub(super) mod hibernation;
 use std::sync::Arc;
 
 use api::{
+    MemberOrders,
     capability::Capability,
-    labels::annotation,
     names,
     v1alpha1::{Etcd, EtcdMember, MemberRole},
 };
@@ -137,8 +137,8 @@ async fn remove_last(
     plan.leaving = Some(ordinal);
     let record = ctx.caches.member(&cluster.namespace, &name);
     let must_leave = record
-        .as_ref()
-        .is_some_and(|record| record.annotations().contains_key(annotation::LEAVES_CLUSTER));
+        .as_deref()
+        .is_some_and(|record| MemberOrders::of(record).leaves);
     if !must_leave && ordinal < plan.replicas {
         // It has a pod, and without the annotation its steward would have it join again.
         return Ok(Progress::UnderWay(format!(
@@ -222,7 +222,7 @@ fn is_joining(cluster: &ValidatedCluster, members: &[Arc<EtcdMember>], ordinal: 
         return ordinal >= running;
     };
     let role = member.status.as_ref().and_then(|status| status.role.as_ref());
-    role == Some(&MemberRole::Learner) || member.annotations().contains_key(annotation::CREATE_AS_LEARNER)
+    role == Some(&MemberRole::Learner) || member.orders().joins_as_learner
 }
 
 /// Whether the pod of this ordinal exists or may still be created.

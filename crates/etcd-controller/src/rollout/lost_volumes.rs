@@ -10,9 +10,7 @@ mod observation;
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    Namespaced,
-    labels::annotation,
-    names,
+    MemberOrders, Namespaced, OrderChange, names,
     v1alpha1::{Etcd, EtcdMember},
 };
 use jiff::Timestamp;
@@ -22,7 +20,6 @@ use k8s_openapi::api::{
 };
 use kube::{Client, ResourceExt as _, runtime::reflector::ObjectRef};
 use operator::{Context, RequestError, children::delete, reconcile::Guarded};
-use serde_json::json;
 use service::{Reason as _, backoff, error_chain};
 use steward_client::{locator, members::remove_member};
 use tracing::info;
@@ -64,10 +61,8 @@ pub(crate) async fn replace_lost_volume(
     };
     let may_lack_volume = wait.is_some() && lacks_members(&set);
     let records = ctx.caches.members_of(etcd);
-    let is_recorded = |record: &Arc<Guarded<EtcdMember>>| {
-        let annotations = record.annotations();
-        annotations.contains_key(annotation::VOLUME_LOST_SINCE)
-    };
+    let is_recorded =
+        |record: &Arc<Guarded<EtcdMember>>| MemberOrders::of(&**record).volume_lost_since.is_some();
     if !may_lack_volume && !records.iter().any(is_recorded) {
         return Ok(None);
     }
@@ -175,7 +170,7 @@ async fn record_loss(
     member: &MemberVolume,
     since: Option<Timestamp>,
 ) -> Result<(), RequestError> {
-    let record = json!({annotation::VOLUME_LOST_SINCE: since.map(|since| since.to_string())});
+    let record = OrderChange::VolumeLostSince(since);
     annotate_member(ctx, etcd, &member.name, &record, "record the loss of a volume").await
 }
 

@@ -8,8 +8,7 @@ use std::{sync::Arc, time::Duration};
 use api::{
     capability::Capability,
     conditions::member as condition,
-    labels::{self, annotation},
-    names,
+    labels, names,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberStatus, MemberRole, RestorationStatus, RestorationType,
         find_condition,
@@ -109,10 +108,7 @@ pub(super) fn observe(
             .filter(|pod| pod.metadata.deletion_timestamp.is_none());
         let record = records.iter().find(|record| record.name_any() == name);
         let status = record.and_then(|record| record.status.as_ref());
-        let joins = record.is_some_and(|record| {
-            let annotations = record.annotations();
-            annotations.contains_key(annotation::CREATE_AS_LEARNER)
-        });
+        let joins = record.is_some_and(|record| record.orders().joins_as_learner);
         let health = pod.map_or(Health::NoPod, |pod| match health(pod, status, now) {
             // After a power failure, all pods start. An update of Druid must not reach all of them then.
             Health::NotRunning | Health::Interrupted | Health::Stuck

@@ -1,6 +1,6 @@
 //! How far a rollout is, by the cached StatefulSet alone. No request is made.
 
-use api::{Namespaced, labels::annotation::APPLIED_GENERATION, v1alpha1::Etcd};
+use api::{AppliedState, Namespaced, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
@@ -40,8 +40,8 @@ pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) ->
 pub(crate) fn description(etcd: &Etcd, set: &StatefulSet, has_new_spec: bool) -> Option<String> {
     let status = set.status.as_ref()?;
     let last = etcd.status.as_ref()?.last_operation.as_ref()?;
-    let generation = etcd.metadata.generation?.to_string();
-    let is_stale = has_new_spec && set.annotations().get(APPLIED_GENERATION) != Some(&generation);
+    let generation = etcd.metadata.generation?;
+    let is_stale = has_new_spec && AppliedState::of(set).generation != Some(generation);
     let is_unknown = status.observed_generation.is_some()
         && (is_stale || (status.observed_generation < set.metadata.generation && is_due(etcd, set)));
     let is_under_way = is_unknown

@@ -1,7 +1,10 @@
 //! What stands in the way of a move, and what differs after a takeover. Pure.
 
 use api::{
-    labels::{self, annotation::SUSPEND_SPEC_RECONCILE},
+    labels::{
+        self,
+        annotation::{DISABLE_RUNTIME_COMPONENTS, SUSPEND_SPEC_RECONCILE},
+    },
     port,
     takeover::{ALLOW_UPGRADE, CONFIG_FILE, SIDECAR, WRAPPER_IMAGE, is_pod_of_etcd_druid, name_and_tag},
     v1alpha1::{CompressionPolicy, Etcd},
@@ -100,8 +103,7 @@ impl Situation {
                 "the StatefulSet has an outdated selector: let a current etcd-druid reconcile the Etcd",
             ),
             (
-                etcd.annotations()
-                    .contains_key("druid.gardener.cloud/disable-etcd-runtime-component-creation"),
+                etcd.annotations().contains_key(DISABLE_RUNTIME_COMPONENTS),
                 "the members run outside of the StatefulSet, which Druid doesn't support",
             ),
             (

@@ -1,6 +1,6 @@
 //! The objects of a cluster that has pods of both operators. Pure.
 
-use api::{labels::annotation::TEMPLATE_HASH, takeover::CONFIG_FILE};
+use api::{AppliedState, takeover::CONFIG_FILE};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
@@ -43,7 +43,7 @@ pub(super) fn for_both(
         .get_or_insert_default()
         .insert(CONFIG_FILE.to_owned(), file);
     if record.phase == Phase::HandingBack {
-        objects.stateful_set.annotations_mut().remove(TEMPLATE_HASH);
+        AppliedState::edit(&mut objects.stateful_set, |state| state.template_hash = None);
         objects.stateful_set.spec.get_or_insert_default().template = record.template.clone();
     }
     Ok(objects)

@@ -8,7 +8,7 @@ pub mod snapshot_leases;
 use std::{fmt, sync::Arc, time::Duration};
 
 use api::{
-    labels,
+    MemberOrders, OrderChange, RecoveryOrder,
     member_record::{self, Record},
     steward::{ClusterConfig, StewardConfig},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, EtcdSpec},
@@ -16,13 +16,13 @@ use api::{
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
-    Api, Client, ResourceExt as _,
+    Api, Client,
     api::{Patch, PatchParams},
     core::{DeserializeGuard, PartialObjectMeta},
 };
 use kube_access::events::Events;
 use serde::de::{DeserializeOwned, Error as _};
-use serde_json::{Value, json};
+use serde_json::Value;
 use service::error_chain;
 use tokio::{
     sync::{Mutex, watch},
@@ -59,7 +59,7 @@ pub struct Kubernetes {
     reports_in_lease: bool,
     report_lock: Arc<Mutex<ReportState>>,
     /// The annotation of a recovery, as the watch of this member's object has seen it last.
-    recovery: watch::Sender<Option<String>>,
+    recovery: watch::Sender<RecoveryOrder>,
     /// Decides what is reported again after somebody has deleted the record.
     volume_contents: OwnVolumeContents,
 }
@@ -119,8 +119,8 @@ impl Kubernetes {
         })
     }
 
-    /// This member's annotation [`labels::annotation::RECOVERY`]. It may be outdated: decisions read the record.
-    pub fn watch_recovery(&self) -> watch::Receiver<Option<String>> {
+    /// This member's order of a recovery. It may be outdated: decisions read the record.
+    pub fn watch_recovery(&self) -> watch::Receiver<RecoveryOrder> {
         self.recovery.subscribe()
     }
 
@@ -150,36 +150,22 @@ impl Kubernetes {
         join_all(reads).await
     }
 
-    /// Whether the member was created by a scale-out, and has to join as a learner.
-    pub fn is_created_as_learner(member: &EtcdMember) -> bool {
-        member
-            .annotations()
-            .contains_key(labels::annotation::CREATE_AS_LEARNER)
-    }
-
-    /// Whether scaling in removes the member from the cluster.
-    pub fn is_leaving(member: &EtcdMember) -> bool {
-        member
-            .annotations()
-            .contains_key(labels::annotation::LEAVES_CLUSTER)
-    }
-
     /// Whether this member's record names more members than its configuration, which is then outdated.
     pub fn lacks_members(&self, own: &EtcdMember) -> bool {
-        let wanted = own.annotations().get(labels::annotation::WANTED_MEMBERS);
-        wanted.and_then(|wanted| wanted.parse().ok()) > Some(self.member_names.len())
+        own.orders()
+            .members
+            .is_some_and(|wanted| wanted as usize > self.member_names.len())
     }
 
     /// Removes the learner annotation, once the member votes.
     pub async fn remove_learner_annotation(&self) -> kube::Result<()> {
         let (member, lease) = self.objects(&self.name).await?;
-        let key = labels::annotation::CREATE_AS_LEARNER;
-        let removal = json!({"metadata": {"annotations": {key: null}}});
-        if member.is_some_and(|member| member.annotations().contains_key(key)) {
+        let removal = OrderChange::Promoted.patch();
+        if member.is_some_and(|member| MemberOrders::of(&member).joins_as_learner) {
             self.patch(&self.members, &removal).await?;
             info!("removed the learner annotation");
         }
-        if lease.is_some_and(|lease| lease.annotations().contains_key(key)) {
+        if lease.is_some_and(|lease| MemberOrders::of(&lease).joins_as_learner) {
             self.patch(&self.leases, &removal).await?;
             info!("removed the learner annotation");
         }

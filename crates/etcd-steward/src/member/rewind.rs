@@ -2,12 +2,8 @@
 
 use std::time::Duration;
 
-use api::{
-    labels::annotation,
-    v1alpha1::{Recovery, RecoveryPhase},
-};
+use api::{RecoveryOrder, v1alpha1::RecoveryPhase};
 use jiff::Timestamp;
-use kube::ResourceExt as _;
 use tokio::time::sleep;
 use tracing::info;
 
@@ -23,17 +19,14 @@ pub async fn stop_for_rewinds(context: MemberContext) {
     };
     let mut orders = kubernetes.watch_recovery();
     while orders
-        .wait_for(|order| demands_stop(&context, order.as_deref()))
+        .wait_for(|order| demands_stop(&context, order))
         .await
         .is_ok()
     {
         // The watch may be outdated, and must not stop etcd again and again after an abort.
         if runs(&context)
             && let Ok(Some(own)) = kubernetes.own_member().await
-            && demands_stop(
-                &context,
-                own.annotations().get(annotation::RECOVERY).map(String::as_str),
-            )
+            && demands_stop(&context, &own.orders().recovery)
         {
             info!("stopping etcd: a task takes the cluster back to an earlier state");
             context.etcd.request_restart();
@@ -45,16 +38,14 @@ pub async fn stop_for_rewinds(context: MemberContext) {
 /// Whether etcd has stopped for a rewind that hasn't begun to restore.
 pub fn is_stopped(context: &MemberContext) -> bool {
     let orders = context.kubernetes.as_ref().map(Kubernetes::watch_recovery);
-    !runs(context) && orders.is_some_and(|orders| demands_stop(context, orders.borrow().as_deref()))
+    !runs(context) && orders.is_some_and(|orders| demands_stop(context, &orders.borrow()))
 }
 
 /// Waits until no rewind demands that etcd is stopped.
 pub async fn released(context: &MemberContext) {
     if let Some(mut orders) = context.kubernetes.as_ref().map(Kubernetes::watch_recovery) {
         // The sender exists as long as the context.
-        let _ = orders
-            .wait_for(|order| !demands_stop(context, order.as_deref()))
-            .await;
+        let _ = orders.wait_for(|order| !demands_stop(context, order)).await;
     }
 }
 
@@ -64,7 +55,7 @@ pub async fn aborted(context: &MemberContext) {
         sleep(RECHECK_INTERVAL).await;
         if let Some(kubernetes) = &context.kubernetes
             && let Ok(Some(own)) = kubernetes.own_member().await
-            && !own.annotations().contains_key(annotation::RECOVERY)
+            && own.orders().recovery == RecoveryOrder::None
         {
             return;
         }
@@ -75,8 +66,8 @@ fn runs(context: &MemberContext) -> bool {
     context.etcd.running().borrow().is_some()
 }
 
-fn demands_stop(context: &MemberContext, order: Option<&str>) -> bool {
-    order.and_then(Recovery::from_annotation).is_some_and(|recovery| {
+fn demands_stop(context: &MemberContext, order: &RecoveryOrder) -> bool {
+    order.given().is_some_and(|recovery| {
         recovery.rewind_to.is_some()
             && recovery.phase == RecoveryPhase::Stopping
             && recovery.has_consent(&context.cluster.uid, Timestamp::now())
@@ -104,7 +95,10 @@ mod tests {
             });
             order[field] = value;
             assert_eq!(
-                demands_stop(&MemberContext::unreachable(), Some(&order.to_string())),
+                demands_stop(
+                    &MemberContext::unreachable(),
+                    &RecoveryOrder::parse(&order.to_string())
+                ),
                 expected,
                 "{order}"
             );

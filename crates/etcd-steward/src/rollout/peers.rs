@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use api::{
     conditions::member as condition,
-    labels::annotation,
     steward::etcd_file,
     v1alpha1::{Condition, EtcdMember, find_condition},
 };
 use etcd_client::Member;
 use futures::future::join_all;
 use jiff::Timestamp;
-use kube::ResourceExt as _;
 use serde_json::{Map, Value};
 
 use super::restart_order::Peer;
@@ -107,14 +105,14 @@ async fn query_peer(
 
 /// Whether the etcd-controller has just begun to replace the member's pod, which may still answer.
 fn is_being_replaced(record: &EtcdMember, now: Timestamp) -> bool {
-    let begun = record.annotations().get(annotation::POD_REPLACED_AT);
-    let begun = begun.and_then(|time| time.parse::<Timestamp>().ok());
+    let begun = record.orders().pod_replaced_at;
     let end = begun.and_then(|begun| begun.checked_add(REPLACEMENT_TIME).ok());
     end.is_some_and(|end| now < end)
 }
 
 #[cfg(test)]
 mod tests {
+    use api::labels::annotation;
     use serde_json::json;
 
     use super::*;

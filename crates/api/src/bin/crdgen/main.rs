@@ -2,6 +2,7 @@
 //! date.
 
 mod docs;
+mod metadata;
 
 use std::{env, fs, io, path::Path, process::ExitCode};
 
@@ -31,14 +32,14 @@ fn run() -> Result<()> {
     for arg in env::args().skip(1) {
         match arg.as_str() {
             "crds" => files.extend(crds()?),
-            "docs" => files.push(reference()?),
+            "docs" => files.extend(reference()?),
             "--check" => check = true,
             _ => bail!(USAGE),
         }
     }
     if files.is_empty() {
         files = crds()?;
-        files.push(reference()?);
+        files.extend(reference()?);
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     files.iter().try_for_each(|file| {
@@ -50,11 +51,12 @@ fn run() -> Result<()> {
     })
 }
 
-fn reference() -> Result<Generated> {
-    Ok(Generated {
-        path: "docs/reference/api.md".to_owned(),
-        content: docs::render()?,
-    })
+fn reference() -> Result<[Generated; 2]> {
+    let pages = [("api", docs::render()?), ("metadata", metadata::render())];
+    Ok(pages.map(|(name, content)| Generated {
+        path: format!("docs/reference/{name}.md"),
+        content,
+    }))
 }
 
 fn crds() -> Result<Vec<Generated>> {

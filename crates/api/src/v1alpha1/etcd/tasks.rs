@@ -61,16 +61,6 @@ impl Recovery {
         self.etcd_uid.as_deref().is_none_or(|uid| uid == etcd_uid)
             && self.deadline.as_ref().is_none_or(|deadline| now < deadline.0)
     }
-
-    /// The value of a member's annotation [`RECOVERY`](crate::labels::annotation::RECOVERY): JSON.
-    pub fn to_annotation(&self) -> String {
-        serde_json::json!(self).to_string()
-    }
-
-    /// `None` if the annotation can't be decoded. That doesn't mean that there is no recovery.
-    pub fn from_annotation(value: &str) -> Option<Self> {
-        serde_json::from_str(value).ok()
-    }
 }
 
 /// How far a source of a recovery was known to reach.

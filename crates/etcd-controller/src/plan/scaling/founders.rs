@@ -4,8 +4,7 @@
 //! can't reach each other, all of them stop, and start over. Their stewards discard what etcd has stored if no
 //! cluster has formed.
 
-use api::{labels::annotation, v1alpha1::Etcd};
-use kube::ResourceExt as _;
+use api::{AppliedState, v1alpha1::Etcd};
 use operator::RequestError;
 
 use crate::{
@@ -35,8 +34,8 @@ pub(super) async fn must_start_over(
     match replicas(set) {
         0 => Ok(!list_pods(ctx.client(), etcd).await?.is_empty()),
         running => {
-            let started = set.annotations().get(annotation::INITIAL_CLUSTER);
-            Ok(started.is_some_and(|started| *started != initial_cluster(cluster, running)))
+            let started = AppliedState::of(set).initial_cluster;
+            Ok(started.is_some_and(|started| started != initial_cluster(cluster, running)))
         }
     }
 }

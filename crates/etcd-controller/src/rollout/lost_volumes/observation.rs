@@ -4,7 +4,6 @@
 use api::{
     Namespaced,
     conditions::member as condition,
-    labels::annotation,
     names,
     v1alpha1::{Etcd, EtcdMember, find_condition},
 };
@@ -37,7 +36,7 @@ pub(super) async fn observe_volumes(
     for ordinal in 0..replicas {
         let name = names::member(&etcd.name_any(), prefix, ordinal);
         let record = records.iter().find(|record| record.name_any() == name);
-        if record.is_some_and(|record| record.annotations().contains_key(annotation::LEAVES_CLUSTER)) {
+        if record.is_some_and(|record| record.orders().leaves) {
             continue;
         }
         let pod_name = names::pod(&etcd.name_any(), ordinal);
@@ -145,11 +144,7 @@ fn waits_with(reason: &str, pod: &Pod, record: Option<&EtcdMember>) -> bool {
 
 /// Since when a volume is lost: the recorded time, or the creation of the pod if that is later.
 fn lost_since(record: &EtcdMember, pod: Option<&Pod>) -> Option<Timestamp> {
-    let recorded: Timestamp = record
-        .annotations()
-        .get(annotation::VOLUME_LOST_SINCE)?
-        .parse()
-        .ok()?;
+    let recorded = record.orders().volume_lost_since?;
     let created = pod.and_then(|pod| pod.metadata.creation_timestamp.as_ref());
     Some(created.map_or(recorded, |created| created.0.max(recorded)))
 }

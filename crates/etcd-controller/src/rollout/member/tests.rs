@@ -1,3 +1,4 @@
+use api::labels::annotation;
 use serde_json::{Value, json};
 
 use super::*;

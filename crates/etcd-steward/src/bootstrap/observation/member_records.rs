@@ -4,11 +4,10 @@
 use std::{collections::BTreeSet, fmt};
 
 use api::{
+    MemberOrders, RecoveryOrder,
     conditions::member as condition,
-    labels::annotation,
     v1alpha1::{BootstrapDecision, EtcdMemberStatus, find_condition},
 };
-use kube::ResourceExt as _;
 use service::error_chain;
 use tracing::warn;
 
@@ -37,8 +36,7 @@ pub(super) struct MemberRecords {
     /// Whether scaling in removes this member.
     pub(super) is_leaving: bool,
     pub(super) configured_members: ConfiguredMembers,
-    /// This member's annotation of a recovery.
-    pub(super) recovery: Option<String>,
+    pub(super) recovery: RecoveryOrder,
     /// What this member has reported.
     pub(super) own_status: Option<Box<EtcdMemberStatus>>,
     /// Names of other members that have recorded that they have no data.
@@ -81,17 +79,16 @@ impl MemberRecords {
                 let mut records = Self::read_all(context, kubernetes).await;
                 records.bootstrapped_before =
                     status.is_some_and(|status| status.bootstrap.is_some() || status.id.is_some());
-                records.created_as_learner = own.as_ref().is_some_and(Kubernetes::is_created_as_learner);
-                records.is_leaving = own.as_ref().is_some_and(Kubernetes::is_leaving);
+                let orders = own.as_ref().map(MemberOrders::of).unwrap_or_default();
+                records.created_as_learner = orders.joins_as_learner;
+                records.is_leaving = orders.leaves;
                 records.configured_members = if own.as_ref().is_some_and(|own| kubernetes.lacks_members(own))
                 {
                     ConfiguredMembers::Incomplete
                 } else {
                     ConfiguredMembers::Complete
                 };
-                records.recovery = own
-                    .as_ref()
-                    .and_then(|own| own.annotations().get(annotation::RECOVERY).cloned());
+                records.recovery = orders.recovery;
                 records.own_status = own.and_then(|own| own.status).map(Box::new);
                 records
             }

@@ -4,12 +4,11 @@
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use api::{
-    labels::annotation,
-    v1alpha1::{EtcdMember, Recovery, RecoveryPhase},
+    RecoveryOrder,
+    v1alpha1::{Recovery, RecoveryPhase},
 };
 use etcd_storage::validate::DatabaseSummary;
 use jiff::Timestamp;
-use kube::ResourceExt as _;
 use service::{Backoff, error_chain};
 use tokio::{sync::watch, time::sleep};
 use tracing::warn;
@@ -38,7 +37,7 @@ pub(super) fn observe(
     records: &MemberRecords,
     data_cluster: Option<&str>,
 ) -> (RecoveryRole, Option<Recovery>) {
-    let Some(annotation) = &records.recovery else {
+    if records.recovery == RecoveryOrder::None {
         // The record of another member may have the new cluster.
         let is_open = !records.is_complete && is_marked(context);
         return (
@@ -49,8 +48,8 @@ pub(super) fn observe(
             },
             None,
         );
-    };
-    let Some(recovery) = Recovery::from_annotation(annotation) else {
+    }
+    let Some(recovery) = records.recovery.given().cloned() else {
         return (RecoveryRole::Unknown, None);
     };
     let own = records.own_status.as_deref();
@@ -74,8 +73,9 @@ pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &
     };
     let own = kubernetes.own_member().await;
     let own = own.inspect_err(|error| warn!(error = error_chain(error), "failed to confirm the recovery"));
-    let annotated = |own: EtcdMember| Recovery::from_annotation(own.annotations().get(annotation::RECOVERY)?);
-    own.ok().flatten().and_then(annotated).as_ref() == Some(recovery)
+    own.ok()
+        .flatten()
+        .is_some_and(|own| own.orders().recovery.given() == Some(recovery))
 }
 
 /// A member that was silent when the recovery was chosen, and has come back with a revision that nobody knew of.
@@ -104,7 +104,7 @@ fn is_restoring_member(context: &MemberContext, recovery: &Recovery) -> bool {
 }
 
 /// Notices when a recovery begins, goes on or ends.
-pub(in crate::bootstrap) struct RecoveryWatch(Option<watch::Receiver<Option<String>>>);
+pub(in crate::bootstrap) struct RecoveryWatch(Option<watch::Receiver<RecoveryOrder>>);
 
 impl RecoveryWatch {
     pub(in crate::bootstrap) fn new(context: &MemberContext) -> Self {
@@ -126,8 +126,7 @@ impl RecoveryWatch {
     }
 
     fn stops_member(&self, context: &MemberContext) -> bool {
-        let annotation = self.0.as_ref().and_then(|annotation| annotation.borrow().clone());
-        let recovery = annotation.as_deref().and_then(Recovery::from_annotation);
+        let recovery = self.0.as_ref().and_then(|order| order.borrow().given().cloned());
         // The member that restores was stopped before, and runs the new cluster.
         recovery.is_some_and(|recovery| !is_restoring_member(context, &recovery))
     }
@@ -191,7 +190,7 @@ mod tests {
                 "etcdUID": etcd_uid, "deadline": deadline,
             });
             let mut records = MemberRecords::default();
-            records.recovery = Some(order.to_string());
+            records.recovery = RecoveryOrder::parse(&order.to_string());
             assert_eq!(observe(&context, &records, None).0, expected, "{order}");
         }
     }

@@ -3,6 +3,7 @@
 use std::{fmt::Debug, future::ready, time::Duration};
 
 use api::{
+    MemberOrders,
     conditions::member as condition,
     labels::annotation,
     member_record,
@@ -223,9 +224,9 @@ where
             })
             .ok()
             .inspect(|object| {
-                let new = object.annotations().get(annotation::RECOVERY);
-                if recovery.borrow().as_ref() != new {
-                    recovery.send_replace(new.cloned());
+                let new = MemberOrders::of(object).recovery;
+                if *recovery.borrow() != new {
+                    recovery.send_replace(new);
                 }
             })
             .and_then(|object| object.metadata.uid);

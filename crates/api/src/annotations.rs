@@ -1,0 +1,196 @@
+//! The annotations by which Druid's programs instruct each other, as types. Programs of different releases run side by
+//! side, so keys and values keep their spelling.
+
+use jiff::Timestamp;
+use kube::{Resource, ResourceExt as _};
+use serde_json::{Value, json};
+
+use crate::{
+    labels::annotation as key,
+    v1alpha1::{EtcdMember, Recovery},
+};
+
+/// What the etcd-controller tells a member's steward, and notes about the member. It is on the member's record: its
+/// EtcdMember or its Lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberOrders {
+    /// The member was added to a formed cluster, and doesn't vote yet.
+    pub joins_as_learner: bool,
+    /// Scaling in removes the member, and it must not join again.
+    pub leaves: bool,
+    pub recovery: RecoveryOrder,
+    /// The hash of the configuration that etcd is to run with.
+    pub config_hash: Option<String>,
+    /// The number of members in the newest configuration.
+    pub members: Option<u32>,
+    /// When the last replacement of the member's serving pod began.
+    pub pod_replaced_at: Option<Timestamp>,
+    pub volume_lost_since: Option<Timestamp>,
+}
+
+impl MemberOrders {
+    pub fn of(record: &impl Resource) -> Self {
+        let get = |key: &str| record.annotations().get(key);
+        let time = |key: &str| get(key).and_then(|text| text.parse().ok());
+        Self {
+            joins_as_learner: get(key::CREATE_AS_LEARNER).is_some(),
+            leaves: get(key::LEAVES_CLUSTER).is_some(),
+            recovery: get(key::RECOVERY).map_or(RecoveryOrder::None, |text| RecoveryOrder::parse(text)),
+            config_hash: get(key::WANTED_CONFIG_HASH).cloned(),
+            members: get(key::WANTED_MEMBERS).and_then(|text| text.parse().ok()),
+            pod_replaced_at: time(key::POD_REPLACED_AT),
+            volume_lost_since: time(key::VOLUME_LOST_SINCE),
+        }
+    }
+
+    /// Changes the orders on a record that is yet to be applied. An [`OrderChange`] changes a stored one.
+    pub fn edit(record: &mut impl Resource, change: impl FnOnce(&mut Self)) {
+        let mut orders = Self::of(record);
+        change(&mut orders);
+        write(
+            record,
+            [
+                (key::CREATE_AS_LEARNER, orders.joins_as_learner.then(String::new)),
+                (key::LEAVES_CLUSTER, orders.leaves.then(String::new)),
+                (key::RECOVERY, orders.recovery.encode()),
+                (key::WANTED_CONFIG_HASH, orders.config_hash),
+                (key::WANTED_MEMBERS, text(orders.members)),
+                (key::POD_REPLACED_AT, text(orders.pod_replaced_at)),
+                (key::VOLUME_LOST_SINCE, text(orders.volume_lost_since)),
+            ],
+        );
+    }
+}
+
+impl EtcdMember {
+    pub fn orders(&self) -> MemberOrders {
+        MemberOrders::of(self)
+    }
+
+    /// False if the etcd-controller has ordered a configuration of etcd with another hash.
+    pub fn wants_config(&self, hash: &str) -> bool {
+        self.orders().config_hash.is_none_or(|wanted| wanted == hash)
+    }
+}
+
+/// The recovery or rewind for which a member has to stop or to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum RecoveryOrder {
+    #[default]
+    None,
+    Given(Box<Recovery>),
+    /// There is an order, with this text that can't be decoded.
+    Unreadable(String),
+}
+
+impl RecoveryOrder {
+    pub fn parse(text: &str) -> Self {
+        serde_json::from_str(text).map_or_else(|_| Self::Unreadable(text.to_owned()), Self::Given)
+    }
+
+    /// The recovery, if it is readable. Only [`Self::None`] says that there is none.
+    pub fn given(&self) -> Option<&Recovery> {
+        match self {
+            Self::Given(recovery) => Some(recovery),
+            Self::None | Self::Unreadable(_) => None,
+        }
+    }
+
+    fn encode(&self) -> Option<String> {
+        match self {
+            Self::None => None,
+            Self::Given(recovery) => Some(json!(recovery).to_string()),
+            Self::Unreadable(text) => Some(text.clone()),
+        }
+    }
+}
+
+/// A change to one of the [`MemberOrders`] of a stored record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OrderChange {
+    /// The learner has become a voter.
+    Promoted,
+    Recovery(RecoveryOrder),
+    PodReplacedAt(Timestamp),
+    VolumeLostSince(Option<Timestamp>),
+}
+
+impl OrderChange {
+    /// The JSON merge patch for the record.
+    pub fn patch(&self) -> Value {
+        let (key, value) = match self {
+            Self::Promoted => (key::CREATE_AS_LEARNER, None),
+            Self::Recovery(order) => (key::RECOVERY, order.encode()),
+            Self::PodReplacedAt(time) => (key::POD_REPLACED_AT, Some(time.to_string())),
+            Self::VolumeLostSince(time) => (key::VOLUME_LOST_SINCE, text(*time)),
+        };
+        json!({"metadata": {"annotations": {key: value}}})
+    }
+}
+
+/// What a StatefulSet was last applied for. One of etcd-druid or of an earlier release lacks some or all of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppliedState {
+    /// The generation of the Etcd.
+    pub generation: Option<i64>,
+    /// The hash of the Etcd's spec, without `spec.maintenance`.
+    pub spec_hash: Option<String>,
+    /// The hash of the pod template as Druid has built it.
+    pub template_hash: Option<String>,
+    /// The names and peer URLs with which the members form a cluster if there is none.
+    pub initial_cluster: Option<String>,
+    /// The requested image of etcd, while the members aren't prepared for its version.
+    pub awaited_etcd_image: Option<String>,
+    /// Only an update of Druid has changed the pod template, so the pods aren't replaced at once.
+    pub update_pending: bool,
+    /// The defaults that the etcd-controller chose for the pods, in a form that is private to it. The ConfigMap has them too.
+    pub pod_defaults: Option<Value>,
+}
+
+impl AppliedState {
+    pub fn of(object: &impl Resource) -> Self {
+        let get = |key: &str| object.annotations().get(key);
+        Self {
+            generation: get(key::APPLIED_GENERATION).and_then(|text| text.parse().ok()),
+            spec_hash: get(key::APPLIED_SPEC_HASH).cloned(),
+            template_hash: get(key::TEMPLATE_HASH).cloned(),
+            initial_cluster: get(key::INITIAL_CLUSTER).cloned(),
+            awaited_etcd_image: get(key::AWAITED_ETCD_IMAGE).cloned(),
+            update_pending: get(key::UPDATE_PENDING).is_some(),
+            pod_defaults: get(key::POD_DEFAULTS).and_then(|text| text.parse().ok()),
+        }
+    }
+
+    /// Changes the state on an object that is yet to be applied.
+    pub fn edit(object: &mut impl Resource, change: impl FnOnce(&mut Self)) {
+        let mut state = Self::of(object);
+        change(&mut state);
+        write(
+            object,
+            [
+                (key::APPLIED_GENERATION, text(state.generation)),
+                (key::APPLIED_SPEC_HASH, state.spec_hash),
+                (key::TEMPLATE_HASH, state.template_hash),
+                (key::INITIAL_CLUSTER, state.initial_cluster),
+                (key::AWAITED_ETCD_IMAGE, state.awaited_etcd_image),
+                (key::UPDATE_PENDING, state.update_pending.then(String::new)),
+                (key::POD_DEFAULTS, text(state.pod_defaults)),
+            ],
+        );
+    }
+}
+
+fn text(value: Option<impl ToString>) -> Option<String> {
+    value.map(|value| value.to_string())
+}
+
+/// Sets the annotations that have a value, and removes the others.
+fn write(object: &mut impl Resource, values: impl IntoIterator<Item = (&'static str, Option<String>)>) {
+    let annotations = object.annotations_mut();
+    for (key, value) in values {
+        match value {
+            Some(value) => annotations.insert(key.to_owned(), value),
+            None => annotations.remove(key),
+        };
+    }
+}

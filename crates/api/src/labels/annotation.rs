@@ -1,0 +1,151 @@
+//! Annotations. Those of a member's record are read and written through `MemberOrders`, and those of the StatefulSet
+//! through `AppliedState`.
+
+use super::key::keys;
+
+keys! {
+    /// Asks for one operation: `reconcile`, `rotate-ca` or `drop-old-ca`. It is removed after success.
+    OPERATION = "druid.gardener.cloud/operation",
+        on "Etcd, Secret `druid-ca`", by [User, Druidctl], for [EtcdController];
+    /// The older spelling of `druid.gardener.cloud/operation`.
+    OPERATION_LEGACY = "gardener.cloud/operation",
+        on "Etcd, Secret `druid-ca`", by [User], for [EtcdController];
+    /// With any value: the spec isn't reconciled. The status is still updated, and deletion isn't held up.
+    SUSPEND_SPEC_RECONCILE = "druid.gardener.cloud/suspend-etcd-spec-reconcile",
+        on "Etcd", by [User, Druidctl], for [EtcdController, Druidctl];
+    /// With any value: the chart's admission policy lets everybody change the children.
+    DISABLE_PROTECTION = "druid.gardener.cloud/disable-etcd-component-protection",
+        on "Etcd", by [User, Druidctl], for [Chart];
+    /// With any value: the disruption budget always lets unhealthy pods be evicted.
+    ALLOW_UNHEALTHY_POD_EVICTION = "resources.druid.gardener.cloud/allow-unhealthy-pod-eviction",
+        on "Etcd", by [User], for [EtcdController];
+    /// With any value: hibernation, a takeover and a change of etcd's minor version don't wait for a snapshot.
+    SKIP_SNAPSHOT = "druid.gardener.cloud/skip-snapshot",
+        on "Etcd", by [User], for [EtcdController];
+    /// With `true`: a takeover may go from etcd 3.4 to 3.5, which closes the way back.
+    ALLOW_UPGRADE = "druid.gardener.cloud/allow-etcd-upgrade",
+        on "Etcd", by [User, Druidctl], for [EtcdController];
+    /// A setting of etcd-druid that Druid lacks. A cluster that has it isn't taken over.
+    DISABLE_RUNTIME_COMPONENTS = "druid.gardener.cloud/disable-etcd-runtime-component-creation",
+        on "Etcd", by [User], for [EtcdController];
+    /// With any value: the members of the Etcd of the same name may run as this account.
+    PREPARED_ACCOUNT = "druid.gardener.cloud/prepared",
+        on "ServiceAccount", by [User], for [Controllers, Chart];
+    /// The member was added to a formed cluster, and joins as a learner. Its steward removes this once it
+    /// votes.
+    CREATE_AS_LEARNER = "druid.gardener.cloud/create-as-learner",
+        on "member's record", by [EtcdController, Steward], for [Steward, EtcdController, Custodian];
+    /// Scaling in removes the member from its cluster, and it must not join again.
+    LEAVES_CLUSTER = "druid.gardener.cloud/leaves-cluster",
+        on "member's record", by [EtcdController], for [Steward, EtcdController, Custodian];
+    /// `status.recovery` of the Etcd as JSON, while the member has to stop or to restore for it.
+    RECOVERY = "druid.gardener.cloud/recovery",
+        on "member's record", by [EtcdController], for [Steward, EtcdController];
+    /// The hash of the configuration that the member's etcd is to run with, as in `status.observedConfigHash`.
+    WANTED_CONFIG_HASH = "druid.gardener.cloud/wanted-config-hash",
+        on "member's record", by [EtcdController], for [Steward, EtcdController, Custodian];
+    /// The number of members in the ConfigMap. It is set before their pods are created, while the kubelet may
+    /// take a minute to update the files of a running pod.
+    WANTED_MEMBERS = "druid.gardener.cloud/wanted-members",
+        on "member's record", by [EtcdController], for [Steward];
+    /// When the last replacement of the member's serving pod began. Stewards don't restart their etcd
+    /// meanwhile.
+    POD_REPLACED_AT = "druid.gardener.cloud/pod-replaced-at",
+        on "member's record", by [EtcdController], for [Steward];
+    /// Since when the member's volume is known to be lost. It stays until the member serves again.
+    VOLUME_LOST_SINCE = "druid.gardener.cloud/volume-lost-since",
+        on "member's record", by [EtcdController], for [EtcdController, Custodian];
+    /// With the feature gate `EtcdMember` off: what the status of the EtcdMember would be, as JSON.
+    MEMBER_STATUS = "druid.gardener.cloud/member-status",
+        on "member's Lease", by [Steward], for [Controllers, Steward, Druidctl];
+    /// Whether the member serves its peers with TLS: `true` or `false`.
+    PEER_TLS_ENABLED = "member.etcd.gardener.cloud/tls-enabled",
+        on "member's Lease", by [Steward], for [Custodian];
+    /// `<memberID>:<clusterID>:<index>`, the Raft index that the member is known to have stored. A volume with
+    /// a lower index was put back to an earlier state.
+    RAFT_INDEX = "druid.gardener.cloud/raft-index",
+        on "member's Lease", by [Steward], for [Steward];
+    /// The UID of the Etcd that the Raft index applies to.
+    RAFT_INDEX_ETCD_UID = "druid.gardener.cloud/raft-index-etcd-uid",
+        on "member's Lease", by [Steward], for [Steward];
+    /// The size of all delta snapshots since the newest full one, before compression.
+    ACCUMULATED_DELTA_SIZE = "druid.gardener.cloud/accumulated-delta-size",
+        on "Lease of the delta snapshots", by [Steward], for [CompactionController];
+    /// The generation of the Etcd that the StatefulSet was last applied for.
+    APPLIED_GENERATION = "druid.gardener.cloud/applied-generation",
+        on "StatefulSet", by [EtcdController], for [EtcdController];
+    /// The hash of the spec that the StatefulSet was last applied for, without `spec.maintenance`.
+    APPLIED_SPEC_HASH = "druid.gardener.cloud/applied-spec-hash",
+        on "StatefulSet", by [EtcdController], for [EtcdController];
+    /// The hash of the pod template as Druid has built it.
+    TEMPLATE_HASH = "druid.gardener.cloud/template-hash",
+        on "StatefulSet", by [EtcdController], for [EtcdController];
+    /// The names and peer URLs with which the members form a cluster if there is none.
+    INITIAL_CLUSTER = "druid.gardener.cloud/initial-cluster",
+        on "StatefulSet", by [EtcdController], for [EtcdController];
+    /// The requested image of etcd. The pod template gets it when the members are prepared for its version.
+    AWAITED_ETCD_IMAGE = "druid.gardener.cloud/awaited-etcd-image",
+        on "StatefulSet", by [EtcdController], for [EtcdController];
+    /// Only an update of Druid has changed the pod template, so the pods aren't replaced at once.
+    UPDATE_PENDING = "druid.gardener.cloud/update-pending",
+        on "StatefulSet", by [EtcdController], for [EtcdController, Custodian];
+    /// The defaults that were chosen for the pods, as JSON.
+    POD_DEFAULTS = "druid.gardener.cloud/pod-defaults",
+        on "StatefulSet, ConfigMap", by [EtcdController], for [EtcdController];
+    /// The hash of the state that was applied last. A field that is no longer wanted changes it.
+    APPLIED_HASH = "druid.gardener.cloud/applied-hash",
+        on "each applied child", by [Controllers], for [Controllers, Chart];
+    /// The hash of the references to the Secrets that the members' certificates were copied from.
+    CERTIFICATE_SOURCES = "druid.gardener.cloud/certificate-sources",
+        on "ConfigMap", by [EtcdController], for [EtcdController];
+    /// The hash of `spec.serviceAccount.annotations`, so that pods are replaced when their cloud identity
+    /// changes.
+    ACCOUNT_HASH = "druid.gardener.cloud/service-account-hash",
+        on "member's pod", by [EtcdController], for [Kubernetes];
+    /// When the ConfigMap or one of Druid's Secrets last changed. Writing it makes the kubelet update the
+    /// mounted files at once.
+    MOUNTS_CHANGED_AT = "druid.gardener.cloud/mounts-changed-at",
+        on "member's pod", by [EtcdController], for [Kubernetes];
+    /// When the requested size last changed.
+    RESIZED_AT = "druid.gardener.cloud/resized-at",
+        on "member's claim", by [EtcdController], for [Custodian];
+    /// The operation that was carried out, and that a manifest still asks for.
+    FULFILLED_OPERATION = "druid.gardener.cloud/fulfilled-operation",
+        on "Secret with CAs", by [EtcdController], for [EtcdController];
+    /// How far the replacement of the authority is.
+    AUTHORITY_ROTATION = "druid.gardener.cloud/ca-rotation",
+        on "Secret `druid-ca`", by [EtcdController], for [EtcdController];
+    /// Why Druid has created this task to defragment the members.
+    DEFRAGMENTATION_REASON = "druid.gardener.cloud/defragmentation-reason",
+        on "EtcdOpsTask", by [OpstaskController], for [OpstaskController];
+    /// 1 for the first try, and one more for each that failed before.
+    COMPACTION_ATTEMPT = "druid.gardener.cloud/compaction-attempt",
+        on "compaction Job", by [CompactionController], for [CompactionController];
+    /// The last revision that the Job is to compact.
+    COMPACTION_COVERS = "druid.gardener.cloud/compaction-covers",
+        on "compaction Job", by [CompactionController], for [CompactionController];
+    /// The reason with which the Job ended. It is set once that is reported, so that no Event or metric repeats
+    /// it.
+    COMPACTION_RECORDED = "druid.gardener.cloud/compaction-recorded",
+        on "compaction Job", by [CompactionController], for [CompactionController];
+    /// When the Job ended.
+    COMPACTION_ENDED = "druid.gardener.cloud/compaction-ended",
+        on "compaction Job", by [CompactionController], for [CompactionController];
+    /// The version of Druid. The chart doesn't replace the CRDs of a later one.
+    CRD_VERSION = "druid.gardener.cloud/version",
+        on "CustomResourceDefinition", by [Chart], for [Chart];
+    /// What an installation manages, as JSON. The chart refuses a second installation that overlaps with it.
+    SCOPE = "druid.gardener.cloud/scope",
+        on "roles of the controllers", by [Chart], for [Chart];
+}
+
+/// The value of [`OPERATION`] that asks for one reconcile of the spec.
+pub const OPERATION_RECONCILE: &str = "reconcile";
+/// The value of [`OPERATION`] that has Druid replace the certificate authorities that it manages itself.
+pub const OPERATION_ROTATE_CA: &str = "rotate-ca";
+/// The value of [`OPERATION`] that ends the trust in replaced authorities as soon as nobody needs them, instead of
+/// after a week.
+pub const OPERATION_DROP_OLD_CA: &str = "drop-old-ca";
+
+/// On pods: keeps the cluster autoscaler from evicting them; never copied to compaction pods.
+pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
