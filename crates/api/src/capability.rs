@@ -1,6 +1,8 @@
 //! What the steward of a member can do. It may be of any earlier release than the controllers: until its pod is replaced, or
 //! for good if `spec.backup.image` pins it.
 
+mod compat;
+
 use std::sync::Arc;
 
 use crate::v1alpha1::{EtcdMember, EtcdMemberStatus};
@@ -27,26 +29,22 @@ pub enum Capability {
     Encrypt,
     /// Hashes the keyspace, and its image has the command `prove`.
     ProveBackups,
+    /// Its retention counts scheduled snapshots separately, and `explain` takes `--etcd-uid` and `--keep-all`.
+    RetainByTime,
+    /// Refuses a snapshot until the Secrets that the caller has read have reached its pod.
+    CompareSecrets,
 }
 
 impl Capability {
-    /// Those of release 539ee5f, which doesn't report them.
-    const UNREPORTED: [Self; 6] = [
-        Self::YieldToRollouts,
-        Self::ScaleIn,
-        Self::SwitchPeerTls,
-        Self::Downgrade,
-        Self::Recover,
-        Self::JobsByEtcdUid,
-    ];
-
     /// The names that a steward of this release reports.
     pub fn reported() -> Vec<String> {
-        let all = Self::UNREPORTED.iter().chain(&[
+        let all = compat::UNREPORTED.iter().chain(&[
             Self::DefragmentByTask,
             Self::HoldEtcd,
             Self::Encrypt,
             Self::ProveBackups,
+            Self::RetainByTime,
+            Self::CompareSecrets,
         ]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
@@ -64,7 +62,19 @@ impl Capability {
             Self::HoldEtcd => "HoldEtcd",
             Self::Encrypt => "Encrypt",
             Self::ProveBackups => "ProveBackups",
+            Self::RetainByTime => "RetainByTime",
+            Self::CompareSecrets => "CompareSecrets",
         }
+    }
+
+    /// Whether the stewards of all members have this. Where a steward would report it, silence counts as no.
+    pub fn is_shared_by(self, members: &[Arc<EtcdMember>]) -> bool {
+        if compat::UNREPORTED.contains(&self) {
+            return self.lacked_by(members).is_none();
+        }
+        let reports =
+            |member: &Arc<EtcdMember>| member.status.as_ref().is_some_and(|status| status.reports(self));
+        !members.is_empty() && members.iter().all(reports)
     }
 
     /// The first member whose steward is known to lack this.
@@ -77,13 +87,15 @@ impl Capability {
 impl EtcdMemberStatus {
     /// Whether the steward that has written this is known to lack a capability.
     pub fn lacks(&self, capability: Capability) -> bool {
-        if !self.capabilities.is_empty() {
-            return !self.capabilities.iter().any(|name| name == capability.name());
+        if self.capabilities.is_empty() {
+            compat::lacks(self, capability)
+        } else {
+            !self.reports(capability)
         }
-        // The releases without a list are told apart by what they report once their etcd has answered.
-        let has_answered = self.etcd_version.is_some() && self.peer_tls_enabled.is_some();
-        let is_304eeaf = self.client_tls_enabled.is_none() && self.observed_steward_tls_hash.is_none();
-        has_answered && (is_304eeaf || !Capability::UNREPORTED.contains(&capability))
+    }
+
+    fn reports(&self, capability: Capability) -> bool {
+        self.capabilities.iter().any(|name| name == capability.name())
     }
 }
 

@@ -3,24 +3,22 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    Namespaced,
     conditions::compaction as condition,
-    labels::component,
     names,
     v1alpha1::{Etcd, EtcdMember, StoreProvider, StoreSpec, UnknownStoreProvider},
 };
 use async_trait::async_trait;
 use jiff::Timestamp;
-use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
-use kube::{ResourceExt as _, runtime::controller::Action};
+use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
+use kube::runtime::controller::Action;
 use operator::{
     Context, RequestError,
     apply::ApplyError,
     cache::Cache,
-    children::{create, delete},
+    children::delete,
     job::{
-        Blocked, GateError, JobResult, JobSlot, JobSlots, JobStore, STARTUP_TIME, admit, blocked, host_path,
-        is_ready, node_of_leader, place_at_local_store, pods_of, stop_sidecars,
+        Blocked, Command, JobError, JobResult, JobRunner, JobState, QUEUE_POLL_INTERVAL, STARTUP_TIME, Start,
+        StewardJob, node_of_leader,
     },
     reconcile::Reconciler,
 };
@@ -32,9 +30,8 @@ use crate::{
     config::Config,
     decision::{Decision, DecisionInput, Thresholds, decide, decide_while_waiting},
     dereference,
-    disruptions::Disruptions,
     full_snapshot::FullSnapshots,
-    job::{self, JobParameters, JobPhase, LastRun},
+    job::{self, LastRun},
     metrics::CompactionMetrics,
     report, retention,
 };
@@ -54,9 +51,8 @@ pub enum CompactionError {
     Store(#[from] UnknownStoreProvider),
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The Job must not be created.
     #[error(transparent)]
-    Refused(GateError),
+    Job(#[from] JobError),
     /// The condition can't be written.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -73,7 +69,7 @@ impl Reason for CompactionError {
         match self {
             Self::Store(_) => "UnknownStoreProvider",
             Self::Request(error) => error.reason(),
-            Self::Refused(error) => error.reason(),
+            Self::Job(error) => error.reason(),
             Self::Apply(_) => "ApiServer",
             Self::Steward(error) => error.reason(),
             Self::FullSnapshot(_) => condition::FULL_SNAPSHOT_FAILED,
@@ -94,11 +90,10 @@ pub struct CompactionController {
     pub context: Context,
     pub config: Config,
     pub members: Cache<EtcdMember>,
-    /// They only exist for members without EtcdMembers.
+    /// Snapshot Leases only exist for members without EtcdMembers.
     pub snapshot_leases: Cache<Lease>,
     pub jobs: Cache<Job>,
-    pub slots: JobSlots,
-    pub disruptions: Disruptions,
+    pub runner: JobRunner,
     pub full_snapshots: FullSnapshots,
     pub metrics: CompactionMetrics,
 }
@@ -145,15 +140,14 @@ impl CompactionController {
         let backlog = dereference::backlog(&self.snapshot_leases, etcd, &members);
         self.metrics.observe(etcd, job, backlog);
 
-        let mut last_run = None;
-        if let Some(job) = job {
-            match JobPhase::of(job) {
-                JobPhase::Deleting => return Ok(Action::requeue(DELETION_RESYNC)),
-                JobPhase::Running if is_ready(job) => return Ok(Action::await_change()),
-                JobPhase::Running => return self.wait_for_pod(etcd, &members, job, backlog).await,
-                JobPhase::Finished => return self.report_result(etcd, job).await,
-                JobPhase::Reported(run) => last_run = Some(run),
+        let last_run = job.and_then(LastRun::of);
+        match job {
+            Some(job) if job.metadata.deletion_timestamp.is_some() => {
+                return Ok(Action::requeue(DELETION_RESYNC));
             }
+            Some(job) if last_run.is_none() => return self.follow_job(etcd, &members, job, backlog).await,
+            Some(job) => self.runner.stop(job).await?,
+            None => {}
         }
         let Some(backlog) = backlog else {
             return Ok(Action::await_change());
@@ -181,18 +175,19 @@ impl CompactionController {
         }
     }
 
-    /// Reports why the pod of a Job can't start, unless the Job isn't needed any more.
-    async fn wait_for_pod(
+    /// Reports the result of a compaction, or why its pod can't start. A Job that is blocked and no longer needed is deleted.
+    async fn follow_job(
         &self,
         etcd: &Etcd,
         members: &[Arc<EtcdMember>],
         job: &Job,
         backlog: Option<Backlog>,
     ) -> Result<Action, CompactionError> {
-        let client = &self.context.client;
-        let pod = self.tend_pod(job).await?;
-        let Some(blocked) = blocked(client, job, pod.as_ref()).await? else {
-            return Ok(Action::requeue(STARTUP_TIME));
+        let blocked = match self.runner.observe(job).await? {
+            JobState::Starting | JobState::PodFailed(_) => return Ok(Action::requeue(STARTUP_TIME)),
+            JobState::Running => return Ok(Action::await_change()),
+            JobState::Ended(result) => return self.report_result(etcd, job, &result).await,
+            JobState::Blocked(blocked) => blocked,
         };
         if let Some(backlog) = backlog {
             match decide_while_waiting(&self.input(etcd, backlog, None), job::last_revision(job)) {
@@ -215,51 +210,36 @@ impl CompactionController {
     ) -> Result<Option<Timestamp>, CompactionError> {
         let (client, due_at) = (&self.context.client, retention::due_at(etcd, &self.config));
         let job = dereference::job(&self.jobs, etcd, names::retention_job);
+        let after = |wait: Duration| Timestamp::now().checked_add(wait).ok();
         match (store.zip(due_at), job) {
             (None, job) => {
                 self.delete_job(job.as_ref()).await?;
             }
             (Some((_, time)), None) if time > Timestamp::now() => return Ok(Some(time)),
-            (Some((spec, _)), None) => {
-                let host_path = host_path(client, &etcd.namespace_any(), spec).await?;
-                let store = JobStore {
-                    spec,
-                    host_path: host_path.as_deref(),
-                };
-                let members = dereference::members(&self.members, etcd);
-                let job = retention::build(etcd, &members, store, &self.config)?;
-                let job = self.prepare(etcd, job).await?;
-                let Some(_slot) = self.slot(etcd, component::RETENTION_JOB).await? else {
-                    return Ok(Timestamp::now().checked_add(JobSlots::RETRY_INTERVAL).ok());
-                };
-                create(client, &job).await?;
-            }
-            (Some(_), Some(job)) if JobPhase::of(&job) == JobPhase::Running && !is_ready(&job) => {
-                self.tend_pod(&job).await?;
-                return Ok(Timestamp::now().checked_add(UNREADY_POLL_INTERVAL).ok());
-            }
-            (Some(_), Some(job)) => {
-                if let Some((job, result)) = self.unreported_result(&job).await? {
-                    report::record_result(client, &job, &result).await?;
-                    if !result.succeeded {
-                        report::retention_failed(&self.context, etcd, &result).await;
-                    }
+            (Some((store, _)), None) => {
+                let build = |job| retention::build(job, etcd, &self.config);
+                if let Start::Queued = self.start_job(etcd, store, Command::Prune, build, None).await? {
+                    return Ok(after(QUEUE_POLL_INTERVAL));
                 }
             }
+            (Some(_), Some(job)) if job.metadata.deletion_timestamp.is_some() => {}
+            (Some(_), Some(job)) if LastRun::of(&job).is_some() => self.runner.stop(&job).await?,
+            (Some(_), Some(job)) => match self.runner.observe(&job).await? {
+                JobState::Starting | JobState::PodFailed(_) => return Ok(after(UNREADY_POLL_INTERVAL)),
+                JobState::Blocked(blocked) => {
+                    report::retention_failed(&self.context, etcd, &blocked.message).await;
+                    return Ok(after(UNREADY_POLL_INTERVAL));
+                }
+                JobState::Ended(result) if dereference::is_unreported(client, &job).await? => {
+                    report::record_result(client, &job, &result).await?;
+                    if !result.succeeded {
+                        report::retention_failed(&self.context, etcd, &result.message).await;
+                    }
+                }
+                JobState::Running | JobState::Ended(_) => {}
+            },
         }
         Ok(None)
-    }
-
-    async fn unreported_result(&self, cached: &Job) -> Result<Option<(Job, JobResult)>, RequestError> {
-        if JobPhase::of(cached) != JobPhase::Finished {
-            return Ok(None);
-        }
-        let live = dereference::unreported_job(&self.context.client, cached).await?;
-        Ok(live.and_then(|(job, pod)| {
-            let pod = pod.or_else(|| self.disruptions.pod_of(&job));
-            let result = JobResult::of(&job, pod.as_ref(), Timestamp::now())?;
-            Some((job, result))
-        }))
     }
 
     /// Deletes the Job of an Etcd that is being deleted, or whose backups were switched off.
@@ -275,14 +255,19 @@ impl CompactionController {
         }
     }
 
-    async fn report_result(&self, etcd: &Etcd, cached: &Job) -> Result<Action, CompactionError> {
+    async fn report_result(
+        &self,
+        etcd: &Etcd,
+        job: &Job,
+        result: &JobResult,
+    ) -> Result<Action, CompactionError> {
         let client = &self.context.client;
-        if let Some((job, result)) = self.unreported_result(cached).await? {
-            report::job_result(&self.context, etcd, &result).await?;
+        if dereference::is_unreported(client, job).await? {
+            report::job_result(&self.context, etcd, result).await?;
             // What comes before the record may happen twice, what comes after it may not.
-            report::record_result(client, &job, &result).await?;
-            self.metrics.job_finished(etcd, &result);
-            report::publish_result(&self.context, etcd, &result).await;
+            report::record_result(client, job, result).await?;
+            self.metrics.job_finished(etcd, result);
+            report::publish_result(&self.context, etcd, result).await;
         }
         Ok(Action::await_change())
     }
@@ -295,31 +280,18 @@ impl CompactionController {
         attempt: u32,
         backlog: Backlog,
     ) -> Result<Action, CompactionError> {
-        let client = &self.context.client;
-        let host_path = host_path(client, &etcd.namespace_any(), store).await?;
-        let job = job::build(&JobParameters {
-            etcd,
-            members: &dereference::members(&self.members, etcd),
-            store: JobStore {
-                spec: store,
-                host_path: host_path.as_deref(),
-            },
-            image: &self.config.images.steward,
-            active_deadline: self.config.active_deadline.into(),
-            attempt,
-            last_revision: backlog.last_revision,
-        })?;
-        let job = self.prepare(etcd, job).await?;
-        let Some(_slot) = self.slot(etcd, component::COMPACTION_JOB).await? else {
-            return Ok(Action::requeue(JobSlots::RETRY_INTERVAL));
-        };
-        // Both have the same name.
-        self.delete_job(last_job).await?;
-        if !create(client, &job).await? {
-            return Ok(Action::requeue(DELETION_RESYNC));
+        let build = |job| job::build(job, etcd, attempt, backlog.last_revision);
+        match self
+            .start_job(etcd, store, Command::Compact, build, last_job)
+            .await?
+        {
+            Start::Queued => Ok(Action::requeue(QUEUE_POLL_INTERVAL)),
+            Start::NameTaken => Ok(Action::requeue(DELETION_RESYNC)),
+            Start::Created(_) => {
+                report::job_created(&self.context, etcd, attempt, backlog).await;
+                Ok(Action::await_change())
+            }
         }
-        report::job_created(&self.context, etcd, &job, attempt, backlog).await;
-        Ok(Action::await_change())
     }
 
     /// Starts a full snapshot at the backup owner, or asks how far it is.
@@ -380,47 +352,29 @@ impl CompactionController {
         Ok(())
     }
 
-    async fn slot(&self, etcd: &Etcd, component: &str) -> Result<Option<JobSlot>, RequestError> {
-        let namespace = etcd.namespace_any();
-        let slot = self.slots.take(&self.context, &namespace, component).await?;
-        if slot.is_none() {
-            tracing::info!(component, "a Job waits for others in its namespace");
-        }
-        Ok(slot)
-    }
-
-    /// Fits a new Job to the node of its store, and to the platform. Reports it if the Job must not be created.
-    async fn prepare(&self, etcd: &Etcd, mut job: Job) -> Result<Job, CompactionError> {
-        let pod = job
-            .spec
-            .get_or_insert_default()
-            .template
-            .spec
-            .get_or_insert_default();
-        place_at_local_store(&self.context.client, etcd, pod).await?;
-        match Box::pin(admit(&self.context, job, &self.config.images.steward, None)).await {
-            Ok(admitted) => Ok(admitted.job),
-            Err(GateError::Request(error)) => Err(error.into()),
-            Err(error) => {
-                let blocked = Blocked {
-                    reason: error.reason(),
-                    message: error.to_string(),
-                };
-                report::job_blocked(&self.context, etcd, &blocked).await?;
-                Err(CompactionError::Refused(error))
-            }
-        }
-    }
-
-    /// Returns the Job's pod, after stopping it if only sidecars are left. That ends the Job, which has no retries.
-    async fn tend_pod(&self, job: &Job) -> Result<Option<Pod>, RequestError> {
-        let pod = pods_of(&self.context.client, job).await?.pop();
-        if let Some(pod) = &pod
-            && stop_sidecars(&self.context.client, job, pod).await?
+    /// Starts the Job that `build` names and completes. A refusal goes into the Etcd's condition.
+    async fn start_job(
+        &self,
+        etcd: &Etcd,
+        store: &StoreSpec,
+        command: Command,
+        build: impl FnOnce(StewardJob) -> Job,
+        predecessor: Option<&Job>,
+    ) -> Result<Start, CompactionError> {
+        let members = dereference::members(&self.members, etcd);
+        let mut job = self.runner.for_etcd(etcd, &members, store, &command).await?;
+        job.deadline = Some(self.config.active_deadline.into());
+        let started = Box::pin(self.runner.start(build(job), None, predecessor)).await;
+        if let Err(error) = &started
+            && !matches!(error, JobError::Request(_))
         {
-            self.disruptions.remember(pod.clone());
+            let blocked = Blocked {
+                reason: error.reason(),
+                message: error.to_string(),
+            };
+            report::job_blocked(&self.context, etcd, &blocked).await?;
         }
-        Ok(pod)
+        Ok(started?)
     }
 
     async fn delete_job(&self, job: Option<&Job>) -> Result<Action, CompactionError> {

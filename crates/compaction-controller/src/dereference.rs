@@ -6,12 +6,11 @@ use api::{
     Namespaced, names,
     v1alpha1::{Etcd, EtcdMember},
 };
-use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease, core::v1::Pod};
+use k8s_openapi::api::{batch::v1::Job, coordination::v1::Lease};
 use kube::{Api, Client, ResourceExt as _};
 use operator::{
     RequestError,
     cache::{self, Cache},
-    job::pods_of,
     request_error,
 };
 use steward_client::locator::is_of_replaced_cluster;
@@ -43,18 +42,10 @@ pub fn job(cache: &Cache<Job>, etcd: &Etcd, name: fn(&str) -> String) -> Option<
     job.0.as_ref().ok().cloned()
 }
 
-/// A finished Job as the API server has it, with its newest pod. `None` if its result is reported already,
-/// which the cache may not know yet.
-pub async fn unreported_job(
-    client: &Client,
-    cached: &Job,
-) -> Result<Option<(Job, Option<Pod>)>, RequestError> {
+/// Whether a Job still exists, and its result isn't reported. The cache may not know that yet.
+pub async fn is_unreported(client: &Client, cached: &Job) -> Result<bool, RequestError> {
     let api = Api::<Job>::namespaced(client.clone(), &cached.namespace_any());
     let live = api.get_opt(&cached.name_any()).await;
     let live = live.map_err(request_error("read the compaction Job"))?;
-    let Some(job) = live.filter(|job| job.uid() == cached.uid() && LastRun::of(job).is_none()) else {
-        return Ok(None);
-    };
-    let pod = pods_of(client, &job).await?.pop();
-    Ok(Some((job, pod)))
+    Ok(live.is_some_and(|job| job.uid() == cached.uid() && LastRun::of(&job).is_none()))
 }

@@ -28,16 +28,13 @@ use kube::{
 use operator::{
     Context,
     cache::{self, Cache},
-    job::JobSlots,
+    job::JobRunner,
     reconcile::{self, Guarded},
 };
 use steward_client::StewardClient;
 
 pub use crate::config::{Config, Images};
-use crate::{
-    controller::CompactionController, disruptions::Disruptions, full_snapshot::FullSnapshots,
-    metrics::CompactionMetrics,
-};
+use crate::{controller::CompactionController, full_snapshot::FullSnapshots, metrics::CompactionMetrics};
 
 /// Runs the controller until the process shuts down.
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
@@ -63,21 +60,20 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         .owns_stream(job_changes);
     let certificate = names::controller_client_secret("compaction-controller");
     let stewards = StewardClient::new(context.watch_client.clone(), &context.namespace, &certificate);
-    let disruptions = Disruptions::default();
+    let runner = JobRunner::new(&context, &config.images.steward);
     let reconciler = CompactionController {
         config,
         members,
         snapshot_leases,
         jobs,
-        slots: JobSlots::default(),
-        disruptions: disruptions.clone(),
+        runner: runner.clone(),
         full_snapshots: FullSnapshots::new(stewards),
         metrics: CompactionMetrics::new(&context.metrics.registry),
         context: context.clone(),
     };
     tokio::select! {
         () = reconcile::run("compaction", controller, reconciler, &context) => {}
-        () = disruptions.watch(context.watched()) => {}
+        () = disruptions::watch(context.watched(), &runner) => {}
     }
     Ok(())
 }
@@ -93,6 +89,7 @@ fn etcd_hash(etcd: &Guarded<Etcd>) -> Option<u64> {
         etcd.is_of_etcd_druid(),
         operator::job::leader_of(etcd),
         retention::hibernates_since(etcd),
+        retention::opens_newest_chain(etcd),
     );
     let mut hasher = DefaultHasher::new();
     watched.hash(&mut hasher);

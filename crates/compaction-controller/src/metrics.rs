@@ -143,6 +143,7 @@ mod tests {
         }))
         .unwrap();
         let result = JobResult {
+            report: None,
             succeeded: true,
             reason: "None",
             failure_reason: "none",

@@ -3,6 +3,7 @@
 use api::{
     Namespaced,
     conditions::compaction as condition,
+    names,
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
 use jiff::Timestamp;
@@ -25,12 +26,12 @@ use crate::{backlog::Backlog, job::result_annotations};
 /// The action of all Events.
 const ACTION: &str = "Compaction";
 
-pub async fn job_created(context: &Context, etcd: &Etcd, job: &Job, attempt: u32, backlog: Backlog) {
+pub async fn job_created(context: &Context, etcd: &Etcd, attempt: u32, backlog: Backlog) {
     info!(attempt, events = backlog.events, "compaction has started");
     let note = format!(
         "{} revisions are in delta snapshots: compacting them by Job {}",
         backlog.events,
-        job.name_any()
+        names::compaction_job(&etcd.name_any())
     );
     context
         .events
@@ -68,8 +69,8 @@ pub async fn job_blocked(context: &Context, etcd: &Etcd, blocked: &Blocked) -> R
     Ok(())
 }
 
-pub async fn retention_failed(context: &Context, etcd: &Etcd, result: &JobResult) {
-    let note = format!("old backups weren't deleted: {}", result.message);
+pub async fn retention_failed(context: &Context, etcd: &Etcd, cause: &str) {
+    let note = format!("old backups weren't deleted: {cause}");
     context
         .events
         .warning(etcd, "Retention", "RetentionFailed", note)

@@ -7,7 +7,7 @@ mod validate;
 use std::time::Duration;
 
 use api::conditions::policy_met;
-use operator::{RequestError, apply::ApplyError, job::GateError, policy::Refusal};
+use operator::{RequestError, apply::ApplyError, job::JobError, policy::Refusal};
 use service::{Reason, Retry, error_chain};
 use steward_client::StewardError;
 
@@ -25,7 +25,7 @@ pub enum ReconcileError {
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(transparent)]
-    Job(#[from] GateError),
+    Job(#[from] JobError),
     #[error(transparent)]
     Build(#[from] EncodeError),
     #[error(transparent)]
@@ -44,6 +44,13 @@ pub enum ReconcileError {
     /// An error that is retried earlier than usual, because a certificate is about to expire or a member is missing.
     #[error("{}", error_chain(&**.error))]
     Urgent { error: Box<Self>, retry_after: Duration },
+}
+
+impl ReconcileError {
+    /// Whether the error stays until somebody corrects its cause.
+    pub(crate) fn is_lasting(&self) -> bool {
+        !matches!(self.reason(), "ApiServer" | "Gone")
+    }
 }
 
 impl Reason for ReconcileError {

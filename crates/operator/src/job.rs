@@ -1,12 +1,15 @@
-//! Jobs that run a command of `etcd-steward` on backups: how they are built, and what has become of them.
+//! Jobs that run a command of `etcd-steward` on backups. A [`Command`] says what to do, a [`StewardJob`] what its pod needs, and
+//! the [`JobRunner`] starts, observes and stops it.
 
+mod command;
+mod copy;
 mod gate;
+mod image;
 mod of_etcd;
-mod pinned;
 mod placement;
 mod pods;
-mod proof;
 mod result;
+mod runner;
 mod slots;
 mod stop;
 mod store;
@@ -30,13 +33,14 @@ use kube::{Resource, ResourceExt as _, api::ObjectMeta};
 use service::job_report;
 
 pub use self::{
-    gate::{Admitted, GateError, admit},
+    command::Command,
+    gate::JobError,
     placement::{leader_of, member_selectors, node_of_leader, place_at_local_store},
-    pods::{Blocked, STARTUP_TIME, blocked, is_pod_of, is_ready, pods_of},
-    result::{JobResult, deciding_pod, is_disrupted, is_running, report_of},
-    slots::{JobSlot, JobSlots},
-    stop::{stop, stop_sidecars},
-    store::{JobStore, host_path},
+    pods::{Blocked, STARTUP_TIME, is_ready, pods_of},
+    result::{JobResult, is_disrupted, is_running},
+    runner::{JobRunner, JobState, Start},
+    slots::{MAX_RUNNING_JOBS, QUEUE_POLL_INTERVAL},
+    store::JobStore,
 };
 use crate::{
     pod::{env_var, literal, malloc_arena_env, pod_security, restricted_container},
@@ -51,21 +55,21 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 /// A command, and what its pod needs.
 #[derive(Debug, Clone, Default)]
 pub struct StewardJob {
-    pub image: String,
+    image: String,
     /// An image of etcd in which the command runs. The program is copied there from `image`.
-    pub etcd_image: Option<String>,
+    etcd_image: Option<String>,
     /// The command, which is also the name of the container, and its flags.
-    pub args: Vec<String>,
-    pub stores: StoreMounts,
+    args: Vec<String>,
+    stores: StoreMounts,
     /// `None`: temporary files are in an `emptyDir`.
-    pub scratch: Option<ScratchVolumeSpec>,
+    scratch: Option<ScratchVolumeSpec>,
     /// `None`: requests that suffice for any size of backups.
-    pub resources: Option<ResourceRequirements>,
-    pub as_root: bool,
-    pub pod_labels: BTreeMap<String, String>,
-    pub pod_annotations: BTreeMap<String, String>,
+    resources: Option<ResourceRequirements>,
+    as_root: bool,
+    pod_labels: BTreeMap<String, String>,
+    pod_annotations: BTreeMap<String, String>,
     /// Labels and annotations of both the Job and its pod.
-    pub metadata: JobsSpec,
+    metadata: JobsSpec,
     /// Selectors that must not match the pod: see [`member_selectors`].
     pub avoided_selectors: Vec<LabelSelector>,
     /// The parts of the pod that say where and as whom it runs.
@@ -123,8 +127,7 @@ impl StewardJob {
         }
     }
 
-    /// The resources of its containers.
-    pub fn resources(&self) -> ResourceRequirements {
+    fn resources(&self) -> ResourceRequirements {
         let request = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.to_owned()));
         self.resources.clone().unwrap_or_else(|| ResourceRequirements {
             requests: Some([request("cpu", "100m"), request("memory", "192Mi")].into()),
@@ -159,7 +162,7 @@ impl StewardJob {
             ..self.pod
         };
         if let Some(image) = self.etcd_image {
-            proof::move_to_image(&mut pod, image);
+            image::move_to_image(&mut pod, image);
         }
         pod
     }

@@ -11,6 +11,7 @@ pub mod feature_gates;
 pub mod fence;
 pub mod finalizers;
 pub mod job;
+pub mod keyed_mutex;
 pub mod leader;
 pub mod metrics;
 pub mod platform;

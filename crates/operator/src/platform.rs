@@ -9,7 +9,7 @@ use k8s_openapi::{
     api::{batch::v1::Job, core::v1::EnvVar},
     apimachinery::pkg::api::resource::Quantity,
 };
-use kube::{Client, ResourceExt as _};
+use kube::Client;
 use serde::{Deserialize, Serialize};
 
 pub use self::admission::Admission;

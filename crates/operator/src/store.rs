@@ -2,7 +2,10 @@
 //! members' pods and for the Jobs that work on backups; pure. The variables are those that the snapstore
 //! crate reads.
 
-use api::v1alpha1::{EncryptionSpec, SigningSpec, StoreProvider, StoreSpec, UnknownStoreProvider};
+use api::{
+    steward::STORE_SECRET_ENV,
+    v1alpha1::{EncryptionSpec, SigningSpec, StoreProvider, StoreSpec, UnknownStoreProvider},
+};
 use k8s_openapi::api::core::v1::{
     Container, EnvVar, EnvVarSource, HostPathVolumeSource, ResourceRequirements, SecretKeySelector,
     SecretVolumeSource, Volume, VolumeMount,
@@ -103,6 +106,9 @@ impl StoreMounts {
             (StoreProvider::Oss, Some(secret)) => mounts.add_credentials(role, secret, "ALICLOUD"),
             (StoreProvider::Ocs, Some(secret)) => mounts.add_credentials(role, secret, "OPENSHIFT"),
         }
+        if let Some(secret) = store.secret_name() {
+            mounts.set_env(role, STORE_SECRET_ENV, secret);
+        }
         Ok(mounts)
     }
 
@@ -111,7 +117,7 @@ impl StoreMounts {
         Self::of_signing_as(spec, StoreRole::Primary)
     }
 
-    /// The same for the snapshots of the store with this role.
+    /// For the keys that sign the snapshots of the store with this role.
     pub fn of_signing_as(spec: &SigningSpec, role: StoreRole) -> Self {
         let mut mounts = Self::default();
         if let Some(secret) = spec.secret_name() {
@@ -134,7 +140,7 @@ impl StoreMounts {
         mounts
     }
 
-    /// The same for a pod that has to start also while a Secret, or a key in it, is missing.
+    /// Lets the pod start while a Secret, or a key in it, is missing.
     #[must_use]
     pub fn with_optional_secrets(mut self) -> Self {
         for secret in self
@@ -154,7 +160,7 @@ impl StoreMounts {
         self
     }
 
-    /// The same for a pod that must change nothing in a Local store, not even the owner of its folder.
+    /// Lets the pod change nothing in a Local store, even the owner of its folder.
     #[must_use]
     pub fn read_only(mut self) -> Self {
         self.local_folders.clear();
@@ -164,7 +170,7 @@ impl StoreMounts {
         self
     }
 
-    /// Both together.
+    /// Adds the mounts of another store.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.volumes.extend(other.volumes);
@@ -235,7 +241,7 @@ impl StoreMounts {
         self.set_env(role, &format!("{cloud}_APPLICATION_CREDENTIALS"), &folder);
     }
 
-    fn add_secret(&mut self, secret: &str, volume: &str, folder: &str) {
+    pub(crate) fn add_secret(&mut self, secret: &str, volume: &str, folder: &str) {
         self.volumes.push(Volume {
             name: volume.to_owned(),
             secret: Some(SecretVolumeSource {
@@ -307,7 +313,7 @@ mod tests {
         let variable = "SOURCE_GOOGLE_APPLICATION_CREDENTIALS";
         assert!(env(&gcs).contains(&(variable.into(), "/var/.source-gcp/serviceaccount.json".into())));
         let ecs = StoreMounts::of_store(&store("dell", Some("keys")), StoreRole::Primary, None).unwrap();
-        assert_eq!((ecs.volumes.len(), ecs.env.len()), (0, 4));
+        assert_eq!((ecs.volumes.len(), ecs.env.len()), (0, 5));
     }
 
     /// With workload identity there is no Secret, and a mount of it would keep the pod from starting.
@@ -326,7 +332,8 @@ mod tests {
             (path.as_str(), local.local_folders.as_slice()),
             ("/data/bkp", ["/home/nonroot/bkp".to_owned()].as_slice())
         );
-        assert!(StoreMounts::of_store(&store("tape", None), StoreRole::Primary, None).is_err());
+        let unknown = StoreMounts::of_store(&store("tape", None), StoreRole::Primary, None);
+        assert_eq!(unknown, Err(UnknownStoreProvider("tape".to_owned())));
     }
 
     #[test]
@@ -367,6 +374,7 @@ mod tests {
         for (name, value) in [
             ("STORAGE_CONTAINER", "bkp"),
             ("SECONDARY_STORAGE_CONTAINER", "bkp"),
+            ("SECONDARY_STORE_SECRET", "keys"),
             (
                 "SECONDARY_AWS_APPLICATION_CREDENTIALS",
                 "/var/secondary-etcd-backup",

@@ -15,6 +15,7 @@ use operator::{
     apply::ApplyError,
     cache::Cache,
     children, finalizers,
+    keyed_mutex::KeyedMutex,
     reconcile::{Guarded, Reconciler},
     request_error,
 };
@@ -24,7 +25,6 @@ use crate::{
     class,
     dereference::{live_queue, live_task, task_context},
     handlers::Handlers,
-    keyed_mutex::KeyedMutex,
     metrics::TaskMetrics,
     preconditions,
     queue::{self, blocked_by, is_recovery},

@@ -7,7 +7,6 @@ mod copy_backups_controller;
 mod defragmentation;
 mod dereference;
 mod handlers;
-mod keyed_mutex;
 mod lock_controller;
 mod metrics;
 mod preconditions;
@@ -42,7 +41,8 @@ use kube::{
 use operator::{
     Context,
     cache::{self, Cache},
-    job::JobSlots,
+    job::JobRunner,
+    keyed_mutex::KeyedMutex,
     reconcile::{self, Guarded},
 };
 use steward_client::{StewardClient, locator};
@@ -53,7 +53,6 @@ use crate::{
     copy_backups_controller::CopyBackupsController,
     defragmentation::{DefragmentationController, EtcdTrigger},
     handlers::Handlers,
-    keyed_mutex::KeyedMutex,
     metrics::TaskMetrics,
     status::lifecycle,
     task_cache::TaskCache,
@@ -71,9 +70,9 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let stewards = StewardClient::new(context.watch_client.clone(), &context.namespace, &certificate);
     let jobs = TaskJobs {
         client: context.client.clone(),
-        images: config.images,
         operator: context.clone(),
-        slots: JobSlots::default(),
+        runner: JobRunner::new(&context, &config.images.steward),
+        pull_secrets: config.images.pull_secrets,
     };
     let ((trigger, triggered), (copy_trigger, copy_triggered)) = (Trigger::new(), Trigger::new());
     let (etcd_trigger, etcd_triggered) = Trigger::new();

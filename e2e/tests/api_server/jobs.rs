@@ -1,15 +1,45 @@
 //! The Job of a task, for which the test creates pods and reports their state.
 
 use anyhow::ensure;
-use api::v1alpha1::EtcdOpsTask;
+use api::v1alpha1::{EtcdOpsTask, TaskState};
 use e2e::{TestNamespace, simulation::ETCD, tasks::task};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::Job,
     core::v1::{Pod, ResourceQuota},
 };
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
+
+/// Creates the task `compact`, and pods of its Job.
+async fn compact_in_pods(ns: &TestNamespace, names: &[&str]) -> anyhow::Result<Api<Pod>> {
+    let mut manifest = task("compact", &json!({"onDemandSnapshotCompaction": {}}));
+    manifest["spec"]["etcdName"] = json!(ETCD);
+    ns.apply::<EtcdOpsTask>(&manifest).await?;
+    let job = ns
+        .wait_until("compact-worker", "be created", |_: &Job| true)
+        .await?;
+    let (pods, mut pod) = (ns.api::<Pod>(), json!(job.spec)["template"].take());
+    for name in names {
+        pod["metadata"]["name"] = json!(name);
+        pods.create(&PostParams::default(), &serde_json::from_value(pod.clone())?)
+            .await?;
+    }
+    Ok(pods)
+}
+
+/// The image is broken, so the command leaves no report. The Job has retries left.
+pub(crate) async fn the_first_failed_pod_says_why(ns: &TestNamespace) -> anyhow::Result<()> {
+    let pods = compact_in_pods(ns, &["first"]).await?;
+    let state = json!({"terminated": {"exitCode": 128, "reason": "StartError", "message": "no such file"}});
+    let status = json!({"phase": "Failed", "containerStatuses": [{"name": "compact", "state": state}]});
+    let patch = Patch::Merge(json!({"status": status}));
+    pods.patch_status("first", &PatchParams::default(), &patch)
+        .await?;
+    ns.wait_for_task("compact", TaskState::InProgress, "exit code 128: no such file")
+        .await?;
+    Ok(())
+}
 
 /// A sidecar has failed the pod that did the work, a retry runs, and a quota refuses the deadline that would stop it.
 pub(crate) async fn finished_work_counts_and_its_job_ends(ns: &TestNamespace) -> anyhow::Result<()> {
@@ -24,18 +54,7 @@ pub(crate) async fn finished_work_counts_and_its_job_ends(ns: &TestNamespace) ->
         .patch_status("full", &params, &counted)
         .await?;
 
-    let mut manifest = task("compact", &json!({"onDemandSnapshotCompaction": {}}));
-    manifest["spec"]["etcdName"] = json!(ETCD);
-    ns.apply::<EtcdOpsTask>(&manifest).await?;
-    let job = ns
-        .wait_until("compact-worker", "be created", |_: &Job| true)
-        .await?;
-    let (pods, mut pod) = (ns.api::<Pod>(), json!(job.spec)["template"].take());
-    for name in ["first", "retry"] {
-        pod["metadata"]["name"] = json!(name);
-        pods.create(&PostParams::default(), &serde_json::from_value(pod.clone())?)
-            .await?;
-    }
+    let pods = compact_in_pods(ns, &["first", "retry"]).await?;
     for (name, phase, state) in [
         ("retry", "Running", json!({"running": {}})),
         ("first", "Failed", json!({"terminated": {"exitCode": 0}})),

@@ -3,7 +3,10 @@ use std::collections::BTreeMap;
 use api::labels;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodSpec;
-use operator::{job::JobResult, pod::malloc_arena_env};
+use operator::{
+    job::{Command, JobResult, JobStore},
+    pod::malloc_arena_env,
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -26,19 +29,12 @@ fn job(backup: &Value) -> Job {
 }
 
 fn job_of(etcd: &Etcd) -> Job {
-    let parameters = JobParameters {
-        members: &[],
-        etcd,
-        store: JobStore {
-            spec: etcd.spec.backup.store.as_ref().unwrap(),
-            host_path: None,
-        },
-        image: "steward:1",
-        active_deadline: Duration::from_hours(3),
-        attempt: 2,
-        last_revision: 130,
+    let store = JobStore {
+        spec: etcd.spec.backup.store.as_ref().unwrap(),
+        host_path: None,
     };
-    build(&parameters).unwrap()
+    let job = StewardJob::of_etcd(&Command::Compact, etcd, &[], &store, "steward:1").unwrap();
+    build(job, etcd, 2, 130)
 }
 
 fn s3() -> Value {
@@ -65,8 +61,8 @@ fn runs_the_stewards_compact_command() {
             "--store-prefix=p",
             "--store-endpoint=http://s3:9000",
             "--allow-http",
-            "--etcd-uid=u1",
             "--temp-dir=/var/etcd/data/compaction",
+            "--etcd-uid=u1",
             "--verify",
         ]
     );
@@ -208,7 +204,7 @@ fn a_local_store_has_affinity_to_members() {
 #[test]
 fn a_reported_job_has_a_record_of_its_run() {
     let mut job = job(&s3());
-    assert_eq!(JobPhase::of(&job), JobPhase::Running);
+    assert_eq!(LastRun::of(&job), None);
     let finished_at: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let result = JobResult {
         succeeded: false,
@@ -217,11 +213,12 @@ fn a_reported_job_has_a_record_of_its_run() {
         message: String::new(),
         finished_at,
         seconds: 1.0,
+        report: None,
     };
     job.annotations_mut().extend(result_annotations(&result));
     assert_eq!(
-        JobPhase::of(&job),
-        JobPhase::Reported(LastRun {
+        LastRun::of(&job),
+        Some(LastRun {
             attempt: 2,
             succeeded: false,
             reason: "ProcessFailure".to_owned(),

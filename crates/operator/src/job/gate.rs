@@ -1,7 +1,7 @@
 //! The last step before a Job is created. It looks at the finished Job, because that is built from a spec and from Secrets
 //! which the etcd-controller may have refused, or hasn't seen yet.
 
-use api::{Namespaced, conditions::policy_met, labels::NETWORK_ALLOWED};
+use api::{Namespaced, conditions::policy_met, labels::NETWORK_ALLOWED, v1alpha1::UnknownStoreProvider};
 use k8s_openapi::api::{
     batch::v1::Job,
     core::v1::{PodSpec, ServiceAccount},
@@ -17,9 +17,11 @@ use crate::{
     runtime::Context,
 };
 
-/// Why a Job must not be created.
+/// Why a Job isn't created.
 #[derive(Debug, thiserror::Error)]
-pub enum GateError {
+pub enum JobError {
+    #[error(transparent)]
+    Store(#[from] UnknownStoreProvider),
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(
@@ -33,9 +35,10 @@ pub enum GateError {
     Request(#[from] RequestError),
 }
 
-impl Reason for GateError {
+impl Reason for JobError {
     fn reason(&self) -> &'static str {
         match self {
+            Self::Store(_) => "UnknownStoreProvider",
             Self::Policy(_) => policy_met::REFUSED,
             Self::ForeignAccount(_) | Self::NoAccount(_) => "NotOurs",
             Self::Request(error) => error.reason(),
@@ -45,20 +48,20 @@ impl Reason for GateError {
 
 /// A Job that may be created.
 #[derive(Debug)]
-pub struct Admitted {
-    pub job: Job,
+pub(super) struct Admitted {
+    pub(super) job: Job,
     /// What the restricted profile would refuse.
-    pub violations: Option<Violations>,
+    pub(super) violations: Option<Violations>,
 }
 
 /// Checks a Job against the policy, and adapts it to the platform. `default_image` is the installation's steward, and
 /// `named_account` the ServiceAccount that a user has chosen for this Job.
-pub async fn admit(
+pub(super) async fn admit(
     context: &Context,
     job: Job,
     default_image: &str,
     named_account: Option<&str>,
-) -> Result<Admitted, GateError> {
+) -> Result<Admitted, JobError> {
     let namespace = job.namespace_any();
     let template = job
         .spec
@@ -130,17 +133,17 @@ fn review_pod(review: &mut Review<'_>, pod: &PodSpec, platform: &Platform, defau
     }
 }
 
-async fn check_account(context: &Context, job: &Job, name: &str) -> Result<(), GateError> {
+async fn check_account(context: &Context, job: &Job, name: &str) -> Result<(), JobError> {
     let accounts = Api::<ServiceAccount>::namespaced(context.client.clone(), &job.namespace_any());
     let found = accounts.get_opt(name).await;
     match found.map_err(request_error(format!("read ServiceAccount {name}")))? {
         Some(found)
             if !account::is_made_for(&found, job) && !account::is_prepared(&found, &context.policy) =>
         {
-            Err(GateError::ForeignAccount(name.to_owned()))
+            Err(JobError::ForeignAccount(name.to_owned()))
         }
         // The Job would wait, and run as any account that gets this name.
-        None if context.policy.is_restricted() => Err(GateError::NoAccount(name.to_owned())),
+        None if context.policy.is_restricted() => Err(JobError::NoAccount(name.to_owned())),
         _ => Ok(()),
     }
 }

@@ -1,44 +1,42 @@
 //! Jobs that work on the backups of an Etcd, with the access that its members have. Pure.
 
+use std::sync::Arc;
+
 use api::{
     labels, names,
-    v1alpha1::{Etcd, StoreProvider, UnknownStoreProvider},
+    steward::path::CLIENT_TLS,
+    v1alpha1::{Etcd, EtcdMember, StoreProvider, UnknownStoreProvider},
 };
 use k8s_openapi::{
-    api::core::v1::{Affinity, PodAffinity, PodAffinityTerm, PodSpec, WeightedPodAffinityTerm},
+    api::core::v1::{Affinity, EnvVar, PodAffinity, PodAffinityTerm, PodSpec, WeightedPodAffinityTerm},
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use kube::ResourceExt as _;
 
-use super::{JobStore, SCRATCH, StewardJob, placement::member_selectors};
+use super::{
+    StewardJob, command::Command, image::StewardImage, placement::member_selectors, store::JobStore,
+};
 use crate::{
     pod::env_var,
     store::{ENCRYPTION_FLAG, StoreMounts, StoreRole},
 };
 
 impl StewardJob {
-    /// Compacts the newest chain, and reads the result back. `image` is for Etcds that name none.
-    pub fn compaction(etcd: &Etcd, store: JobStore<'_>, image: &str) -> Result<Self, UnknownStoreProvider> {
-        let mut job = Self::of_etcd("compact", etcd, store, image)?;
-        job.scratch.clone_from(&etcd.spec.backup.scratch_volume);
-        job.args
-            .extend([format!("--temp-dir={SCRATCH}/compaction"), "--verify".to_owned()]);
-        Ok(job)
-    }
-
-    /// Runs any command that takes a store and `--etcd-uid`.
+    /// The `members` tell what an image can do that the Etcd pins in place of the `default_image`.
     pub fn of_etcd(
-        command: &str,
+        command: &Command,
         etcd: &Etcd,
-        store: JobStore<'_>,
-        image: &str,
+        members: &[Arc<EtcdMember>],
+        store: &JobStore<'_>,
+        default_image: &str,
     ) -> Result<Self, UnknownStoreProvider> {
         let backup = &etcd.spec.backup;
-        let own_image = etcd.spec.steward_image().filter(|image| !image.is_empty());
+        let image = StewardImage::choose(etcd, members, default_image, command.needs());
         let is_local = store.spec.provider()? == Some(StoreProvider::Local);
         let mut job = Self {
-            image: own_image.unwrap_or(image).to_owned(),
-            args: vec![command.to_owned()],
+            image: image.name.to_owned(),
+            args: vec![command.name().to_owned()],
+            scratch: backup.scratch_volume.clone(),
             stores: backup
                 .signing
                 .as_ref()
@@ -80,10 +78,42 @@ impl StewardJob {
             ));
         }
         job.pod_annotations.remove(labels::annotation::SAFE_TO_EVICT);
-        // The same prefix may hold backups of other clusters.
-        job.args.extend(etcd.uid().map(|uid| format!("--etcd-uid={uid}")));
+        job.args.extend(command.flags(etcd, &image));
+        match command {
+            Command::Prune => job.scratch = None,
+            Command::Prove { etcd_image, .. } => {
+                job.stores.env.extend(destination(etcd));
+                job.etcd_image = Some(etcd_image.clone());
+                job.resources = backup.proof.as_ref().and_then(|proof| proof.resources.clone());
+            }
+            Command::Snapshot { tls: true, .. } => {
+                let secret = names::etcd_tls_secret(&etcd.name_any());
+                job.stores.add_secret(&secret, "etcd-tls", CLIENT_TLS);
+            }
+            Command::Compact | Command::Snapshot { .. } => {}
+        }
         Ok(job)
     }
+}
+
+/// What a member would check the restored data against. Unlike flags, variables don't stop the steward of an earlier release.
+fn destination(etcd: &Etcd) -> Vec<EnvVar> {
+    let config = &etcd.spec.etcd;
+    let credentials = match (&config.auth_secret_ref, &config.client_url_tls) {
+        (Some(_), _) => "password",
+        (None, Some(_)) => "certificate",
+        (None, None) => "none",
+    };
+    let sizes = [
+        ("RESTORE_QUOTA", config.quota()),
+        ("RESTORE_VOLUME_SIZE", etcd.spec.storage_capacity()),
+    ];
+    let sizes = sizes
+        .into_iter()
+        .filter_map(|(name, bytes)| Some(env_var(name, &bytes.ok()?.to_string())));
+    sizes
+        .chain([env_var("RESTORE_CREDENTIALS", credentials)])
+        .collect()
 }
 
 /// A Local store is a folder of a node, so the Job keeps to the nodes that members may run on, and prefers those that they
@@ -109,5 +139,68 @@ fn near_members(etcd: &Etcd) -> Affinity {
             ..PodAffinity::default()
         }),
         ..Affinity::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::capability::Capability;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// The Job of an Etcd that names `image`, and whose members report these capabilities.
+    fn job(command: &Command, image: &str, reports: &[&Vec<String>]) -> StewardJob {
+        let backup = json!({"image": image, "store": {"provider": "S3", "prefix": "p"}});
+        let etcd = json!({"metadata": {"uid": "u"}, "spec": {"replicas": 1, "backup": backup}});
+        let etcd: Etcd = from_value(etcd).unwrap();
+        let members: Vec<Arc<EtcdMember>> = reports
+            .iter()
+            .map(|names| {
+                Arc::new(from_value(json!({"metadata": {}, "status": {"capabilities": names}})).unwrap())
+            })
+            .collect();
+        let spec = etcd.spec.backup.store.as_ref().unwrap();
+        let store = JobStore {
+            spec,
+            host_path: None,
+        };
+        StewardJob::of_etcd(command, &etcd, &members, &store, "default").unwrap()
+    }
+
+    #[test]
+    fn a_pinned_image_gets_only_what_it_knows() {
+        let (old, new) = (vec!["Downgrade".to_owned()], Capability::reported());
+        for (reported, image, command, expected) in [
+            (&old, "pinned", Command::Compact, ("pinned", false, false)),
+            (&old, "pinned", Command::Prune, ("default", true, false)),
+            (&old, "default", Command::Compact, ("default", true, true)),
+            (&new, "pinned", Command::Compact, ("pinned", true, true)),
+        ] {
+            let job = job(&command, image, &[reported]);
+            let has = |flag: &str| job.args.iter().any(|arg| arg == flag);
+            assert_eq!(
+                (job.image.as_str(), has("--etcd-uid=u"), has("--verify")),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn the_program_of_a_proof_comes_from_an_image_that_has_the_command() {
+        let (silent, new) = (Vec::new(), Capability::reported());
+        let prove = Command::Prove {
+            revision: None,
+            etcd_image: "etcd".to_owned(),
+        };
+        for (reports, expected) in [
+            (vec![], "default"),
+            (vec![&new, &silent], "default"),
+            (vec![&new], "pinned"),
+        ] {
+            let pod = json!(job(&prove, "pinned", &reports).into_pod());
+            assert_eq!(pod["initContainers"][0]["image"], expected);
+            assert_eq!(pod["containers"][0]["image"], "etcd");
+        }
     }
 }

@@ -28,7 +28,7 @@ pub fn is_ready(job: &Job) -> bool {
     job.status.as_ref().and_then(|status| status.ready) > Some(0)
 }
 
-pub fn is_pod_of(pod: &Pod, job: &Job) -> bool {
+pub(super) fn is_pod_of(pod: &Pod, job: &Job) -> bool {
     pod.labels().get(JOB_UID) == job.metadata.uid.as_ref()
 }
 
@@ -47,7 +47,11 @@ pub async fn pods_of(client: &Client, job: &Job) -> Result<Vec<Pod>, RequestErro
 
 /// `pod` is the Job's newest one. That a pod is refused, or that a volume can't be mounted, Kubernetes only says in
 /// Events.
-pub async fn blocked(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<Option<Blocked>, RequestError> {
+pub(super) async fn blocked(
+    client: &Client,
+    job: &Job,
+    pod: Option<&Pod>,
+) -> Result<Option<Blocked>, RequestError> {
     let is_pending =
         |pod: &&Pod| pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending");
     let waiting = pod.filter(is_pending).map_or(&job.metadata, |pod| &pod.metadata);

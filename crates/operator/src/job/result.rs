@@ -4,14 +4,14 @@ use api::conditions::compaction as condition;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::{Job, JobCondition},
-    core::v1::{Container, ContainerStateTerminated, Pod},
+    core::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodSpec},
 };
 use service::job_report::{self, JobReport};
 
 /// The `activeDeadlineSeconds` with which Druid stops a Job or a pod.
 pub(super) const STOP_DEADLINE: i64 = 1;
 
-/// The result of a finished Job.
+/// The result of a finished Job, or of one of its pods.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobResult {
     pub succeeded: bool,
@@ -24,6 +24,8 @@ pub struct JobResult {
     pub finished_at: Timestamp,
     /// Seconds from the start of the Job to its end.
     pub seconds: f64,
+    /// What the command has reported at its end. It is lost with the pod.
+    pub report: Option<JobReport>,
 }
 
 /// Whether the Job hasn't finished yet.
@@ -33,112 +35,127 @@ pub fn is_running(job: &Job) -> bool {
 
 /// The pod whose command has succeeded, or else the last one. A sidecar can fail a pod that has done its work, and Kubernetes
 /// then starts another.
-pub fn deciding_pod<'a>(job: &Job, pods: &'a [Pod]) -> Option<&'a Pod> {
+pub(super) fn deciding_pod<'a>(job: &Job, pods: &'a [Pod]) -> Option<&'a Pod> {
     let has_succeeded = |pod: &&Pod| terminated_state(job, pod).is_some_and(|state| state.exit_code == 0);
     pods.iter().find(has_succeeded).or_else(|| pods.last())
 }
 
 impl JobResult {
-    /// The result of a Job, or `None` while it runs. `pod` is its newest pod, if that still exists.
-    pub fn of(job: &Job, pod: Option<&Pod>, now: Timestamp) -> Option<Self> {
+    /// The result of a Job, or `None` while it is open. `pod` is its [`deciding_pod`], if that still exists.
+    pub(super) fn of(job: &Job, pod: Option<&Pod>, now: Timestamp) -> Option<Self> {
         let failed = true_condition(job, "Failed").or_else(|| true_condition(job, "FailureTarget"));
         let complete = true_condition(job, "Complete").or_else(|| true_condition(job, "SuccessCriteriaMet"));
-        if let Some(complete) = complete {
-            let completed = job
-                .status
-                .as_ref()
-                .and_then(|status| status.completion_time.as_ref());
-            let time = completed.or(complete.last_transition_time.as_ref());
-            return Some(success(job, time.map_or(now, |time| time.0)));
-        }
-        // With an injected sidecar, the Job runs on or fails although its command has succeeded.
-        match pod.and_then(|pod| terminated_state(job, pod)) {
-            Some(state) if state.exit_code == 0 => Some(success(
-                job,
-                state.finished_at.as_ref().map_or(now, |time| time.0),
-            )),
-            _ => failed.map(|failed| failure(job, failed, pod, now)),
+        let completed = complete.and_then(|_| job.status.as_ref()?.completion_time.as_ref());
+        let end = completed.or_else(|| complete.or(failed)?.last_transition_time.as_ref());
+        let end = end.map_or(now, |time| time.0);
+        let of_pod = pod.and_then(|pod| Self::of_pod(pod, pod_template(job)?, end));
+        let report = of_pod.as_ref().and_then(|result| result.report.clone());
+        let is_hopeless = matches!(report, Some(JobReport::Failed { retryable: false, .. }));
+        let result = match (failed, of_pod) {
+            _ if complete.is_some() => Self::success(end),
+            // With an injected sidecar, the Job runs on or fails although its command has succeeded.
+            (_, Some(result)) if result.succeeded => result,
+            (None, of_pod) => of_pod.filter(|_| is_hopeless)?,
+            // A pod that was killed at the deadline has an exit code too, so the deadline comes first.
+            (Some(failed), of_pod) => {
+                missed_deadline(job, failed, pod, end)
+                    .or(of_pod)
+                    .unwrap_or_else(|| {
+                        let text = failed.message.as_deref().unwrap_or("no message");
+                        let message = format!("the Job failed, and its pod gives no reason: {text}");
+                        Self::new(condition::UNKNOWN, "unknown", message, end)
+                    })
+            }
+        };
+        let seconds = seconds_since_start(job, result.finished_at);
+        Some(Self {
+            seconds,
+            report,
+            ..result
+        })
+    }
+
+    /// The result of one pod that was made of `template`, or `None` while its command may still run. `now` stands in for
+    /// the time of an end that the pod doesn't record.
+    pub fn of_pod(pod: &Pod, template: &PodSpec, now: Timestamp) -> Option<Self> {
+        let command = command_status(template, pod).and_then(|command| Self::of_container(command, now));
+        match (command, disruption(pod)) {
+            (Some(result), _) if result.succeeded => Some(result),
+            (_, Some((reason, failure_reason, message))) => {
+                Some(Self::new(reason, failure_reason, message, now))
+            }
+            (command, None) => command.or_else(|| Self::of_failed_start(pod, now)),
         }
     }
-}
 
-fn success(job: &Job, finished_at: Timestamp) -> JobResult {
-    JobResult {
-        succeeded: true,
-        reason: condition::NONE,
-        failure_reason: "none",
-        message: "the Job has succeeded".to_owned(),
-        finished_at,
-        seconds: seconds_since_start(job, finished_at),
+    /// Why a pod has failed before its command ran: by an init container, or because the kubelet has rejected it.
+    fn of_failed_start(pod: &Pod, now: Timestamp) -> Option<Self> {
+        let status = pod
+            .status
+            .as_ref()
+            .filter(|status| status.phase.as_deref() == Some("Failed"))?;
+        // An injected sidecar may precede the init container that has failed, and is killed afterwards.
+        let init = status.init_container_statuses.iter().flatten();
+        let mut results = init.filter_map(|container| Self::of_container(container, now));
+        results.rfind(|result| !result.succeeded).or_else(|| {
+            let message = format!("the pod failed at its start: {}", status.message.as_ref()?);
+            Some(Self::new(condition::POD_NOT_STARTED, "unknown", message, now))
+        })
     }
-}
 
-fn failure(job: &Job, failed: &JobCondition, pod: Option<&Pod>, now: Timestamp) -> JobResult {
-    let failed_at = failed.last_transition_time.as_ref().map_or(now, |time| time.0);
-    let result = |reason, failure_reason, message, finished_at| JobResult {
-        succeeded: false,
-        reason,
-        failure_reason,
-        message,
-        finished_at,
-        seconds: seconds_since_start(job, finished_at),
-    };
-    let limit = job.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
-    let ended = pod.and_then(|pod| terminated_state(job, pod)?.finished_at.as_ref());
-    let was_stopped_after_end =
-        limit == Some(STOP_DEADLINE) && ended.is_some_and(|ended| ended.0 <= failed_at);
-    // A pod that was killed at the deadline has an exit code too, so the deadline is checked first.
-    if failed.reason.as_deref() == Some("DeadlineExceeded") && !was_stopped_after_end {
-        let message = format!("the Job wasn't done within {} seconds", limit.unwrap_or_default());
-        return result(
-            condition::DEADLINE_EXCEEDED,
-            "deadlineExceeded",
+    fn of_container(container: &ContainerStatus, now: Timestamp) -> Option<Self> {
+        let state = container.state.as_ref()?.terminated.as_ref()?;
+        let end = state.finished_at.as_ref().map_or(now, |time| time.0);
+        let report: Option<JobReport> = state
+            .message
+            .as_ref()
+            .and_then(|text| serde_json::from_str(text).ok());
+        let failure = |reason, message| Self::new(reason, "processFailure", message, end);
+        let result = match &report {
+            _ if state.exit_code == 0 => Self::success(end),
+            Some(JobReport::Failed { reason, message, .. }) if reason == job_report::DAMAGED => {
+                failure(condition::CHAIN_DAMAGED, message.clone())
+            }
+            Some(JobReport::Failed { reason, message, .. }) => {
+                failure(condition::PROCESS_FAILURE, format!("{reason}: {message}"))
+            }
+            _ => {
+                // Without a log there is still a reason, like `OOMKilled`.
+                let text = state.message.as_ref().or(state.reason.as_ref());
+                let text = text.map_or("no message", |text| text.trim());
+                let (name, code) = (&container.name, state.exit_code);
+                let message = format!("container {name} failed with exit code {code}: {text}");
+                failure(condition::PROCESS_FAILURE, message)
+            }
+        };
+        Some(Self { report, ..result })
+    }
+
+    fn success(end: Timestamp) -> Self {
+        Self::new(condition::NONE, "none", "the Job has succeeded".to_owned(), end)
+    }
+
+    fn new(reason: &'static str, failure_reason: &'static str, message: String, end: Timestamp) -> Self {
+        Self {
+            succeeded: reason == condition::NONE,
+            reason,
+            failure_reason,
             message,
-            failed_at,
-        );
-    }
-    if let Some((reason, failure_reason, message)) = pod.and_then(disruption) {
-        return result(reason, failure_reason, message, failed_at);
-    }
-    if let Some(state) = pod.and_then(|pod| terminated_state(job, pod)) {
-        let finished_at = state.finished_at.as_ref().map_or(failed_at, |time| time.0);
-        let (reason, message) = process_failure(state);
-        return result(reason, "processFailure", message, finished_at);
-    }
-    let message = format!(
-        "the Job failed, and its pod gives no reason: {}",
-        failed.message.as_deref().unwrap_or("no message")
-    );
-    result(condition::UNKNOWN, "unknown", message, failed_at)
-}
-
-fn process_failure(state: &ContainerStateTerminated) -> (&'static str, String) {
-    match report_in(state) {
-        Some(JobReport::Failed { reason, message, .. }) if reason == job_report::DAMAGED => {
-            (condition::CHAIN_DAMAGED, message)
-        }
-        Some(JobReport::Failed { reason, message, .. }) => {
-            (condition::PROCESS_FAILURE, format!("{reason}: {message}"))
-        }
-        _ => {
-            // For example `OOMKilled`.
-            let text = state.message.as_ref().or(state.reason.as_ref());
-            let text = text.map_or("no message", |text| text.trim());
-            (
-                condition::PROCESS_FAILURE,
-                format!("the Job failed with exit code {}: {text}", state.exit_code),
-            )
+            finished_at: end,
+            seconds: 0.0,
+            report: None,
         }
     }
 }
 
-/// What the command in a pod has reported at its end.
-pub fn report_of(job: &Job, pod: &Pod) -> Option<JobReport> {
-    report_in(terminated_state(job, pod)?)
-}
-
-fn report_in(state: &ContainerStateTerminated) -> Option<JobReport> {
-    serde_json::from_str(state.message.as_ref()?).ok()
+fn missed_deadline(job: &Job, failed: &JobCondition, pod: Option<&Pod>, end: Timestamp) -> Option<JobResult> {
+    let limit = job.spec.as_ref()?.active_deadline_seconds.unwrap_or_default();
+    let exited = pod.and_then(|pod| terminated_state(job, pod)?.finished_at.as_ref());
+    let was_stopped_after_exit = limit == STOP_DEADLINE && exited.is_some_and(|exited| exited.0 <= end);
+    (failed.reason.as_deref() == Some("DeadlineExceeded") && !was_stopped_after_exit).then(|| {
+        let message = format!("the Job wasn't done within {limit} seconds");
+        JobResult::new(condition::DEADLINE_EXCEEDED, "deadlineExceeded", message, end)
+    })
 }
 
 /// Whether the pod is evicted or preempted.
@@ -173,9 +190,19 @@ fn disruption(pod: &Pod) -> Option<(&'static str, &'static str, String)> {
     Some((reason, failure_reason, message))
 }
 
-/// How the Job's command has ended. Admission may have added other containers to the pod, or to the Job.
+pub(super) fn pod_template(job: &Job) -> Option<&PodSpec> {
+    job.spec.as_ref()?.template.spec.as_ref()
+}
+
+/// How the Job's command has ended.
 pub(super) fn terminated_state<'a>(job: &Job, pod: &'a Pod) -> Option<&'a ContainerStateTerminated> {
-    let wanted = &job.spec.as_ref()?.template.spec.as_ref()?.containers;
+    let command = command_status(pod_template(job)?, pod)?;
+    command.state.as_ref()?.terminated.as_ref()
+}
+
+/// The container with the command. Admission may have added others to the pod, or to its template.
+fn command_status<'a>(template: &PodSpec, pod: &'a Pod) -> Option<&'a ContainerStatus> {
+    let wanted = &template.containers;
     let reports = |container: &&Container| {
         container
             .env
@@ -186,8 +213,7 @@ pub(super) fn terminated_state<'a>(job: &Job, pod: &'a Pod) -> Option<&'a Contai
     // The Jobs of etcd-druid make no report.
     let own = wanted.iter().find(reports).or_else(|| wanted.first())?;
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    let own = containers.iter().find(|container| container.name == own.name)?;
-    own.state.as_ref()?.terminated.as_ref()
+    containers.iter().find(|container| container.name == own.name)
 }
 
 fn seconds_since_start(job: &Job, end: Timestamp) -> f64 {
@@ -316,7 +342,7 @@ mod tests {
         let result = JobResult::of(&job(&failed("BackoffLimitExceeded")), Some(&crashed()), now());
         assert_eq!(
             result.unwrap().message,
-            "the Job failed with exit code 3: gap between 10 and 20"
+            "container compact failed with exit code 3: gap between 10 and 20"
         );
     }
 

@@ -1,43 +1,39 @@
 //! Limits the Jobs that run in a namespace at one time, in the restricted profile.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use api::labels::{COMPONENT, MANAGED_BY, MANAGED_BY_VALUE};
 use k8s_openapi::api::batch::v1::Job;
 use kube::{Api, api::ListParams};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 
 use super::result::is_running;
 use crate::{
+    keyed_mutex::KeyedMutex,
     request::{RequestError, request_error},
     runtime::Context,
 };
 
+/// How many Jobs of one component may run in one namespace.
+pub const MAX_RUNNING_JOBS: usize = 16;
+/// When to try again to start a queued Job. The end of another Job wakes only its owner.
+pub const QUEUE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Jobs in one page of a listing, which is decoded as a whole.
 const PAGE_SIZE: u32 = 20;
 
 /// Lets one reconcile at a time count the Jobs of a namespace and add one. Clones share the locks.
 #[derive(Debug, Clone, Default)]
-pub struct JobSlots(Arc<Mutex<HashMap<String, Weak<Mutex<()>>>>>);
+pub(super) struct JobSlots(Arc<KeyedMutex>);
 
 /// The right to create one Job. Keep it until the Job exists.
 #[derive(Debug)]
-pub struct JobSlot {
+pub(super) struct JobSlot {
     _counting: Option<OwnedMutexGuard<()>>,
 }
 
 impl JobSlots {
-    /// Running Jobs of one component in one namespace.
-    pub const LIMIT: usize = 16;
-    /// When to ask again. The end of a Job wakes only its owner.
-    pub const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-
     /// `None` if the namespace is at its limit. A cache could lack the newest Jobs, so this asks the API server.
-    pub async fn take(
+    pub(super) async fn take(
         &self,
         context: &Context,
         namespace: &str,
@@ -47,7 +43,7 @@ impl JobSlots {
             return Ok(Some(JobSlot { _counting: None }));
         }
         let slot = JobSlot {
-            _counting: Some(self.lock_of(namespace).await.lock_owned().await),
+            _counting: Some(self.0.lock(namespace.to_owned()).await),
         };
         let api = Api::<Job>::namespaced(context.client.clone(), namespace);
         let mut params = ListParams::default()
@@ -60,7 +56,7 @@ impl JobSlots {
         loop {
             let page = api.list(&params).await.map_err(request_error("count the Jobs"))?;
             running += page.iter().filter(|job| is_running(job)).count();
-            if running >= Self::LIMIT {
+            if running >= MAX_RUNNING_JOBS {
                 return Ok(None);
             }
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
@@ -68,14 +64,6 @@ impl JobSlots {
                 return Ok(Some(slot));
             }
         }
-    }
-
-    async fn lock_of(&self, namespace: &str) -> Arc<Mutex<()>> {
-        let mut locks = self.0.lock().await;
-        locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
-        locks.insert(namespace.to_owned(), Arc::downgrade(&lock));
-        lock
     }
 }
 
@@ -95,10 +83,10 @@ mod tests {
         let slots = JobSlots::default();
         assert!(slots.take(&context, "ns", "a").await.unwrap().is_some());
         context.policy.profile = Profile::Restricted;
-        let _elsewhere = slots.lock_of("other").await.lock_owned().await;
+        let _elsewhere = slots.0.lock("other".to_owned()).await;
         for (more, has_room) in [(0, true), (1, false)] {
             let answer = async {
-                for (count, token) in [(JobSlots::LIMIT - 1, "next"), (more, "")] {
+                for (count, token) in [(MAX_RUNNING_JOBS - 1, "next"), (more, "")] {
                     let page = json!({"metadata": {"continue": token}, "items": vec![Job::default(); count]});
                     let (_, send) = server.next_request().await.unwrap();
                     send.send_response(Response::new(Body::from(page.to_string().into_bytes())));

@@ -11,15 +11,15 @@ use kube::{
 };
 use serde_json::{Value, json};
 
-use super::result::{STOP_DEADLINE, is_running, terminated_state};
+use super::result::{STOP_DEADLINE, terminated_state};
 use crate::{
     apply::Applicable,
     request::{RequestError, request_error},
 };
 
 /// Stops what runs, and keeps Kubernetes from starting another pod. `pod` is the Job's newest one.
-pub async fn stop(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<(), RequestError> {
-    if !is_running(job) || pod.is_some_and(|pod| has_succeeded(job, pod)) {
+pub(super) async fn stop(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<(), RequestError> {
+    if pod.is_some_and(|pod| has_succeeded(job, pod)) {
         return Ok(());
     }
     let Some(pod) = pod.filter(|pod| is_active(pod)) else {
@@ -33,7 +33,7 @@ pub async fn stop(client: &Client, job: &Job, pod: Option<&Pod>) -> Result<(), R
 
 /// Stops a pod whose command has ended, if a container that was injected would keep it running for ever. Returns whether it
 /// did. The pod, and with it the result, may be gone afterwards.
-pub async fn stop_sidecars(client: &Client, job: &Job, pod: &Pod) -> Result<bool, RequestError> {
+pub(super) async fn stop_sidecars(client: &Client, job: &Job, pod: &Pod) -> Result<bool, RequestError> {
     let lingers =
         is_active(pod) && terminated_state(job, pod).is_some() && exit_codes(pod).any(|code| code.is_none());
     if lingers {

@@ -15,16 +15,20 @@ use crate::{
 /// How long the etcd-controller gets to grant the right to read the Secret of a new task, before that is an error.
 const GRANT_DELAY: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct JobStore<'a> {
     pub spec: &'a StoreSpec,
-    /// See [`host_path`].
-    pub host_path: Option<&'a str>,
+    /// The folder on the node that the Secret of a Local store names.
+    pub host_path: Option<String>,
 }
 
 impl StewardJob {
     /// Adds the flags, volumes and variables for a store.
-    pub fn with_store(mut self, store: JobStore<'_>, role: StoreRole) -> Result<Self, UnknownStoreProvider> {
+    pub(super) fn with_store(
+        mut self,
+        store: &JobStore<'_>,
+        role: StoreRole,
+    ) -> Result<Self, UnknownStoreProvider> {
         let (spec, provider) = (store.spec, store.spec.provider()?);
         let container = match (provider, role) {
             (Some(StoreProvider::Local), StoreRole::Source) => Some(LOCAL_SOURCE),
@@ -46,28 +50,34 @@ impl StewardJob {
         }
         self.stores = self
             .stores
-            .and(StoreMounts::of_store(spec, role, store.host_path)?);
+            .and(StoreMounts::of_store(spec, role, store.host_path.as_deref())?);
         Ok(self)
     }
 }
 
-/// The folder on the node that the Secret of a Local store names. Other stores have none.
-pub async fn host_path(
-    client: &Client,
-    namespace: &str,
-    store: &StoreSpec,
-) -> Result<Option<String>, RequestError> {
-    let (Ok(Some(StoreProvider::Local)), Some(name)) = (store.provider(), store.secret_name()) else {
-        return Ok(None);
-    };
-    let api = Api::<Secret>::namespaced(client.clone(), namespace);
-    let mut secret = api.get(name).await;
-    if matches!(&secret, Err(kube::Error::Api(status)) if status.is_forbidden()) {
-        tokio::time::sleep(GRANT_DELAY).await;
-        secret = api.get(name).await;
+impl<'a> JobStore<'a> {
+    pub(super) async fn resolve(
+        client: &Client,
+        namespace: &str,
+        spec: &'a StoreSpec,
+    ) -> Result<Self, RequestError> {
+        let (Ok(Some(StoreProvider::Local)), Some(name)) = (spec.provider(), spec.secret_name()) else {
+            return Ok(Self {
+                spec,
+                host_path: None,
+            });
+        };
+        let api = Api::<Secret>::namespaced(client.clone(), namespace);
+        let mut secret = api.get(name).await;
+        if matches!(&secret, Err(kube::Error::Api(status)) if status.is_forbidden()) {
+            tokio::time::sleep(GRANT_DELAY).await;
+            secret = api.get(name).await;
+        }
+        let action =
+            format!("read Secret {name} of the store, with the right that the etcd-controller grants");
+        let secret = secret.map_err(request_error(action))?;
+        let path = secret.data.and_then(|mut data| data.remove("hostPath"));
+        let host_path = path.and_then(|bytes| Some(service::text::decode(&bytes.0).ok()?.trim().to_owned()));
+        Ok(Self { spec, host_path })
     }
-    let action = format!("read Secret {name} of the store, with the right that the etcd-controller grants");
-    let secret = secret.map_err(request_error(action))?;
-    let path = secret.data.and_then(|mut data| data.remove("hostPath"));
-    Ok(path.and_then(|bytes| Some(service::text::decode(&bytes.0).ok()?.trim().to_owned())))
 }

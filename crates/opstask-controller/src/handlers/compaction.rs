@@ -3,13 +3,12 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use api::{
-    Namespaced, quantity,
+    quantity,
     v1alpha1::{EtcdOpsTask, SnapshotCompactionResult, SnapshotInfo},
 };
 use async_trait::async_trait;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt as _;
-use operator::job::{JobStore, StewardJob, host_path, place_at_local_store};
+use operator::job::Command;
 use service::job_report::{Compacted, JobReport};
 
 use crate::{
@@ -35,20 +34,8 @@ impl Handler for OnDemandSnapshotCompaction {
         context: &TaskContext,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let etcd = preconditions::etcd_exists(context)?;
-        let job = async {
-            let spec = preconditions::backup_store(etcd)?;
-            let host_path = host_path(&self.0.client, &etcd.namespace_any(), spec).await?;
-            let store = JobStore {
-                spec,
-                host_path: host_path.as_deref(),
-            };
-            let image = &self.0.images.steward;
-            let mut job =
-                StewardJob::compaction(etcd, store, image)?.fit_to_pinned_image(&context.members, image);
-            place_at_local_store(&self.0.client, etcd, &mut job.pod).await?;
-            Ok(job)
-        };
+        preconditions::etcd_exists(context)?;
+        let job = self.0.for_etcd(context, Command::Compact);
         Ok(
             match self.0.run(&context.task, job, "compacting", progress).await? {
                 ControlFlow::Break(running) => running,

@@ -8,22 +8,19 @@ use std::{ops::ControlFlow, time::Duration};
 use api::{
     Namespaced, quantity,
     steward::store_location,
-    v1alpha1::{
-        CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, OnFinalSnapshotTimeout, StoreSpec,
-    },
+    v1alpha1::{CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, StoreSpec},
 };
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{PodSpec, ServiceAccount};
+use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::{
     Api, Resource as _, ResourceExt as _,
     api::{ListParams, ObjectMeta},
 };
 use operator::{
     children::create,
-    job::{JobStore, StewardJob, host_path, member_selectors, place_at_local_store},
+    job::{StewardJob, member_selectors, place_at_local_store},
     reconcile::Guarded,
     request_error,
-    store::StoreRole,
 };
 use service::job_report::{Copied, JobReport};
 
@@ -89,42 +86,9 @@ impl Handler for EtcdCopyBackups {
 
 impl EtcdCopyBackups {
     async fn job(&self, task: &EtcdOpsTask, config: &EtcdCopyBackupsConfig) -> Result<StewardJob, TaskError> {
-        let TaskJobs { client, images, .. } = &self.0;
-        let mut job = StewardJob {
-            image: images.steward.clone(),
-            args: args(config),
-            resources: config.resources.clone(),
-            pod_labels: config.pod_labels.clone(),
-            pod_annotations: config.pod_annotations.clone(),
-            pod: PodSpec {
-                service_account_name: Some(self.service_account(task, config).await?),
-                node_selector: Some(config.node_selector.clone()),
-                tolerations: Some(config.tolerations.clone()),
-                image_pull_secrets: Some([&images.pull_secrets[..], &config.image_pull_secrets].concat()),
-                ..PodSpec::default()
-            },
-            ..StewardJob::default()
-        };
-        for (spec, role) in [
-            (&config.target_store, StoreRole::Primary),
-            (&config.source_store, StoreRole::Source),
-        ] {
-            let host_path = host_path(client, &task.namespace_any(), spec).await?;
-            job = job.with_store(
-                JobStore {
-                    spec,
-                    host_path: host_path.as_deref(),
-                },
-                role,
-            )?;
-            // The source is left as it is.
-            if role == StoreRole::Primary {
-                job.pod.init_containers = job
-                    .stores
-                    .change_owner(&job.image, job.resources())
-                    .map(|init| vec![init]);
-            }
-        }
+        let mut job = self.0.runner.for_copy(&task.namespace_any(), config).await?;
+        job.pod.service_account_name = Some(self.service_account(task, config).await?);
+        job.pod.image_pull_secrets = Some([&self.0.pull_secrets[..], &config.image_pull_secrets].concat());
         self.place(&mut job, task, config).await?;
         Ok(job)
     }
@@ -202,37 +166,6 @@ impl EtcdCopyBackups {
 fn backs_up_to(etcd: &Etcd, store: &StoreSpec) -> bool {
     let own = etcd.spec.backup.store.as_ref();
     own.is_some_and(|own| store_location(own, None) == store_location(store, None))
-}
-
-fn args(config: &EtcdCopyBackupsConfig) -> Vec<String> {
-    let mut args = vec!["copy".to_owned(), "--replace".to_owned()];
-    args.extend((config.verify != Some(false)).then(|| "--verify".to_owned()));
-    args.extend(
-        config
-            .max_backups
-            .map(|count| format!("--max-backups-to-copy={count}")),
-    );
-    args.extend(
-        config
-            .max_backup_age
-            .map(|days| format!("--max-backup-age={days}")),
-    );
-    if let Some(wait) = config
-        .wait_for_final_snapshot
-        .as_ref()
-        .filter(|wait| wait.enabled)
-    {
-        args.push("--wait-for-final-snapshot".to_owned());
-        args.extend(
-            wait.timeout
-                .iter()
-                .map(|timeout| format!("--wait-for-final-snapshot-timeout={}", timeout.as_str())),
-        );
-        if wait.on_timeout == Some(OnFinalSnapshotTimeout::Copy) {
-            args.push("--on-expiry=copy".to_owned());
-        }
-    }
-    args
 }
 
 fn done(copied: Copied, progress: &mut TaskProgress) -> Execution {

@@ -13,32 +13,33 @@ use api::{
     conditions::task as condition,
     names,
     v1alpha1::{
-        Etcd, EtcdOpsTask, KeyspaceHash, MemberSubState, ProofVerdict, RestorationType, StoreProvider,
-        VerifyBackupsResult,
+        Etcd, EtcdMemberStatus, EtcdOpsTask, KeyspaceHash, MemberSubState, ProofVerdict, RestorationType,
+        StoreProvider, VerifyBackupsResult,
     },
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Api, ResourceExt as _};
-use operator::{
-    children::is_controlled_by,
-    job::{JobStore, StewardJob, host_path, place_at_local_store},
-    request_error,
-};
+use operator::{children::is_controlled_by, job::Command, request_error};
 use service::job_report::{self, JobReport};
 use steward_client::{StewardClient, StewardError, locator};
 use steward_proto::v1::{CreateSnapshotRequest, HashKeyspaceRequest, SnapshotType, operation};
 
-use self::verdict::{ERROR_CODE, HIBERNATES, REMEDY};
+use self::verdict::{ERROR_CODE, REFUSALS, REMEDY};
 use crate::{
     preconditions,
     status::{
-        etcd::{backup_proof, current_store, set_backup_proof},
+        etcd::{backup_proof, chain_in_store, current_store, set_backup_proof},
         lifecycle,
     },
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress},
-    work::{self, job::TaskJobs, operation::steward_error},
+    work::{
+        self,
+        backup_access::{await_secrets, snapshot_request},
+        job::TaskJobs,
+        operation::steward_error,
+    },
 };
 
 /// How long a step at the stewards is retried; a slow one is retried once. After that, the backups are at least restored.
@@ -82,7 +83,17 @@ impl Handler for VerifyBackups {
             return stored.or_else(|error| retry_or_skip(error, progress, Timestamp::now()));
         }
         if progress.enter("Restore") {
-            return self.restore(context, etcd, hashed, progress).await;
+            // Without the cluster's hash, the members' records say how far the backups have to reach.
+            let records = context.members.iter().filter_map(|member| member.status.as_ref());
+            let stored = EtcdMemberStatus::last_stored(records).map(|last| last.end_revision);
+            return self
+                .restore(
+                    context,
+                    etcd,
+                    hashed.or(stored.filter(|stored| *stored > 0)),
+                    progress,
+                )
+                .await;
         }
         // A full snapshot that was stored meanwhile may lack the history with the hashed revision.
         let restored = result(progress).restored.as_ref().map(|hash| hash.revision);
@@ -107,7 +118,7 @@ impl Handler for VerifyBackups {
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
         if let Some(etcd) = &context.etcd {
             let before = backup_proof(etcd);
-            if let Some(record) = verdict::record(before, &context.task)
+            if let Some(record) = verdict::record(before, &context.task, chain_in_store(etcd))
                 && record.store == current_store(etcd)
                 && Some(&record) != before
             {
@@ -129,7 +140,8 @@ impl VerifyBackups {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         if etcd.spec.replicas == 0 {
-            return Ok(skip_comparison(HIBERNATES, progress));
+            result(progress).hibernated = Some(true);
+            return Ok(skip_comparison("it hibernates", progress));
         }
         if preconditions::some_steward_can(context, Capability::ProveBackups, ERROR_CODE).is_err() {
             let cause = "its stewards are too old; remove spec.backup.image, or wait for the rollout";
@@ -185,12 +197,14 @@ impl VerifyBackups {
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
+        if let Some(waiting) = await_secrets(&context.task, etcd, false, progress) {
+            return Ok(waiting);
+        }
         let request = CreateSnapshotRequest {
             r#type: SnapshotType::Delta.into(),
             request_id: context.task.uid().unwrap_or_default(),
             r#async: true,
-            store: current_store(etcd).unwrap_or_default(),
-            ..CreateSnapshotRequest::default()
+            ..snapshot_request(&context.task, etcd)
         };
         let stewards = locator::by_rank(etcd, &context.members);
         let taken =
@@ -208,7 +222,11 @@ impl VerifyBackups {
         revision: Option<i64>,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let job = self.job(context, etcd, revision);
+        let job = async {
+            let etcd_image = self.etcd_image(etcd).await?;
+            let command = Command::Prove { revision, etcd_image };
+            self.jobs.for_etcd(context, command).await
+        };
         match self.jobs.run(&context.task, job, "restoring", progress).await {
             Ok(ControlFlow::Break(running)) => Ok(running),
             Ok(ControlFlow::Continue(Some(JobReport::Restored(report)))) => {
@@ -239,30 +257,13 @@ impl VerifyBackups {
                     format!("{error}. {REMEDY}"),
                 ))
             }
-            Err(error) => Err(error),
+            Err(error) => {
+                if REFUSALS.contains(&error.reason.as_str()) {
+                    result(progress).verdict = Some(ProofVerdict::Refused);
+                }
+                Err(error)
+            }
         }
-    }
-
-    async fn job(
-        &self,
-        context: &TaskContext,
-        etcd: &Etcd,
-        revision: Option<i64>,
-    ) -> Result<StewardJob, TaskError> {
-        let (client, image) = (&self.jobs.client, &self.jobs.images.steward);
-        let spec = preconditions::backup_store(etcd)?;
-        let host_path = host_path(client, &etcd.namespace_any(), spec).await?;
-        let store = JobStore {
-            spec,
-            host_path: host_path.as_deref(),
-        };
-        let mut job =
-            StewardJob::of_etcd("prove", etcd, store, image)?.for_proof(etcd, &context.members, image);
-        job.args
-            .extend(revision.map(|revision| format!("--revision={revision}")));
-        job.etcd_image = Some(self.etcd_image(etcd).await?);
-        place_at_local_store(client, etcd, &mut job.pod).await?;
-        Ok(job)
     }
 
     /// The image with which a restored member would start. The spec may name none, or one that isn't rolled out.

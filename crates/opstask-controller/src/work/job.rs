@@ -9,23 +9,22 @@ use api::{
     names,
     v1alpha1::EtcdOpsTask,
 };
-use jiff::Timestamp;
-use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+use k8s_openapi::api::{batch::v1::Job, core::v1::LocalObjectReference};
 use kube::{Api, Client, ResourceExt as _};
 use operator::{
     Context,
-    children::{create, delete, is_controlled_by},
+    children::{delete, is_controlled_by},
     job::{
-        GateError, JobResult, JobSlots, STARTUP_TIME, StewardJob, admit, blocked, deciding_pod, is_ready,
-        is_running, pods_of, report_of, stop, stop_sidecars,
+        Command, JobError, JobResult, JobRunner, JobState, MAX_RUNNING_JOBS, QUEUE_POLL_INTERVAL,
+        STARTUP_TIME, Start, StewardJob, is_running,
     },
     request_error,
 };
 use service::{Reason as _, job_report::JobReport};
 
 use crate::{
-    config::Images,
-    task::{Execution, TaskError, TaskProgress},
+    preconditions,
+    task::{Execution, TaskContext, TaskError, TaskProgress},
 };
 
 pub(crate) const ERROR_CODE: &str = "ERR_JOB";
@@ -42,9 +41,10 @@ pub(crate) type JobFlow = ControlFlow<Execution, Option<JobReport>>;
 #[derive(Clone)]
 pub(crate) struct TaskJobs {
     pub(crate) client: Client,
-    pub(crate) images: Images,
     pub(crate) operator: Context,
-    pub(crate) slots: JobSlots,
+    pub(crate) runner: JobRunner,
+    /// Secrets with which the kubelet pulls the image of a copy.
+    pub(crate) pull_secrets: Vec<LocalObjectReference>,
 }
 
 /// The name of the task's Job. It is the value of a label, too.
@@ -53,6 +53,20 @@ pub(crate) fn job_name(task: &EtcdOpsTask) -> String {
 }
 
 impl TaskJobs {
+    /// Describes a Job on the backups of the task's Etcd.
+    pub(crate) async fn for_etcd(
+        &self,
+        context: &TaskContext,
+        command: Command,
+    ) -> Result<StewardJob, TaskError> {
+        let etcd = preconditions::etcd_exists(context)?;
+        let store = preconditions::backup_store(etcd)?;
+        Ok(self
+            .runner
+            .for_etcd(etcd, &context.members, store, &command)
+            .await?)
+    }
+
     /// Creates the task's Job from `wanted` if it is missing, and checks its progress. `activity` tells users
     /// what the Job does.
     pub(crate) async fn run(
@@ -65,68 +79,61 @@ impl TaskJobs {
         let name = job_name(task);
         progress.message = format!("Job {name} waits for a pod");
         let Some(job) = self.own_job(task).await? else {
-            let job = StewardJob {
-                retries: RETRIES,
-                ..wanted.await?
-            };
-            let job = job.build(&name, component::TASK_JOB, task);
-            let job = Box::pin(self.admitted(task, job)).await?;
-            let namespace = task.namespace_any();
-            let Some(_slot) = self
-                .slots
-                .take(&self.operator, &namespace, component::TASK_JOB)
-                .await?
-            else {
-                progress.message = format!("waits for one of {} Jobs of other tasks", JobSlots::LIMIT);
-                return Ok(ControlFlow::Break(Execution::Waiting(JobSlots::RETRY_INTERVAL)));
-            };
-            if !create(&self.client, &job).await? {
-                let message = format!("Job {name} belongs to something else: waiting until it is deleted");
-                return Err(TaskError::transient(ERROR_CODE, "JobExists", message));
+            let wait = Box::pin(self.start(task, wanted.await?, progress)).await?;
+            return Ok(ControlFlow::Break(Execution::Waiting(wait)));
+        };
+        match self.runner.observe(&job).await? {
+            JobState::Starting => Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME))),
+            JobState::Blocked(why) => Err(TaskError::transient(ERROR_CODE, why.reason, why.message)),
+            JobState::Running => {
+                activity.clone_into(&mut progress.message);
+                Ok(ControlFlow::Break(Execution::Waiting(RUNNING_RESYNC)))
             }
-            return Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME)));
-        };
-        let pods = pods_of(&self.client, &job).await?;
-        let pod = deciding_pod(&job, &pods);
-        let transient = match end_of(&job, pod) {
-            Some(Err(error)) if error.retryable => Some(error),
+            JobState::PodFailed(result) => {
+                progress.message = format!("a pod of Job {name} has failed");
+                Err(TaskError {
+                    retryable: true,
+                    ..failure(result)
+                })
+            }
             // `cancel` stops what is left, once the result is safe in the status of the task.
-            Some(ended) => return ended.map(ControlFlow::Continue),
-            None => None,
-        };
-        if let Some(pod) = pod {
-            stop_sidecars(&self.client, &job, pod).await?;
-        }
-        if let Some(error) = transient {
-            return Err(error);
-        }
-        if is_ready(&job) {
-            activity.clone_into(&mut progress.message);
-            return Ok(ControlFlow::Break(Execution::Waiting(RUNNING_RESYNC)));
-        }
-        match blocked(&self.client, &job, pod).await? {
-            Some(blocked) => Err(TaskError::transient(ERROR_CODE, blocked.reason, blocked.message)),
-            None => Ok(ControlFlow::Break(Execution::Waiting(STARTUP_TIME))),
+            JobState::Ended(result) if result.succeeded => Ok(ControlFlow::Continue(result.report)),
+            JobState::Ended(result) => {
+                progress.message = format!("Job {name} has failed");
+                Err(failure(result))
+            }
         }
     }
 
-    /// Has the policy check a new Job. A copy has no Etcd whose condition would warn of violations, so it gets an Event.
-    async fn admitted(&self, task: &EtcdOpsTask, job: Job) -> Result<Job, TaskError> {
-        let copy = task.spec.config.etcd_copy_backups.as_ref();
+    /// Returns when to look at the Job again.
+    async fn start(
+        &self,
+        task: &EtcdOpsTask,
+        mut job: StewardJob,
+        progress: &mut TaskProgress,
+    ) -> Result<Duration, TaskError> {
+        let (name, copy) = (job_name(task), task.spec.config.etcd_copy_backups.as_ref());
         let account = copy.and_then(|copy| copy.service_account_name.as_deref());
-        let admitted = admit(&self.operator, job, &self.images.steward, account).await;
-        let admitted = admitted.map_err(|error| match error {
-            GateError::Request(error) => error.into(),
-            GateError::NoAccount(_) => TaskError::transient(ERROR_CODE, error.reason(), error.to_string()),
-            _ => TaskError::permanent(ERROR_CODE, error.reason(), error.to_string()),
-        })?;
-        if let Some(violations) = admitted.violations.filter(|_| copy.is_some()) {
-            let events = &self.operator.events;
-            events
-                .warning(task, "Copy", policy_met::WOULD_REFUSE, violations.warning())
-                .await;
+        job.retries = RETRIES;
+        let job = job.build(&name, component::TASK_JOB, task);
+        match self.runner.start(job, account, None).await? {
+            Start::Created(violations) => {
+                // A copy has no Etcd whose condition would warn of violations.
+                if let Some(violations) = violations.filter(|_| copy.is_some()) {
+                    let (events, note) = (&self.operator.events, violations.warning());
+                    events.warning(task, "Copy", policy_met::WOULD_REFUSE, note).await;
+                }
+                Ok(STARTUP_TIME)
+            }
+            Start::Queued => {
+                progress.message = format!("waits for one of {MAX_RUNNING_JOBS} Jobs of other tasks");
+                Ok(QUEUE_POLL_INTERVAL)
+            }
+            Start::NameTaken => {
+                let message = format!("Job {name} belongs to something else: waiting until it is deleted");
+                Err(TaskError::transient(ERROR_CODE, "JobExists", message))
+            }
         }
-        Ok(admitted.job)
     }
 
     /// Stops the task's Job. It stays, with its logs, for as long as the task does.
@@ -135,7 +142,7 @@ impl TaskJobs {
             if task.metadata.deletion_timestamp.is_some() {
                 delete(&self.client, &job).await?;
             } else {
-                stop(&self.client, &job, pods_of(&self.client, &job).await?.last()).await?;
+                self.runner.stop(&job).await?;
             }
         }
         Ok(())
@@ -160,32 +167,21 @@ fn is_taken_over(job: &Job, task: &EtcdOpsTask) -> bool {
     copies.any(|copy| task.owner_references().iter().any(|owner| owner.uid == copy.uid))
 }
 
-/// How the Job has ended, or its newest pod has failed.
-fn end_of(job: &Job, pod: Option<&Pod>) -> Option<Result<Option<JobReport>, TaskError>> {
-    match (
-        JobResult::of(job, pod, Timestamp::now()),
-        pod.and_then(|pod| report_of(job, pod)),
-    ) {
-        (Some(result), report) if result.succeeded => Some(Ok(report)),
-        (
-            result,
-            Some(JobReport::Failed {
-                reason,
-                message,
-                retryable,
-            }),
-        ) => Some(Err(TaskError {
-            code: ERROR_CODE,
-            reason,
-            message,
-            retryable: retryable && result.is_none(),
-        })),
-        (Some(result), _) => Some(Err(TaskError::permanent(
-            ERROR_CODE,
-            condition::EXECUTION_FAILED,
-            result.message,
-        ))),
-        (None, _) => None,
+fn failure(result: JobResult) -> TaskError {
+    match result.report {
+        Some(JobReport::Failed { reason, message, .. }) => TaskError::permanent(ERROR_CODE, &reason, message),
+        _ => TaskError::permanent(ERROR_CODE, condition::EXECUTION_FAILED, result.message),
+    }
+}
+
+impl From<JobError> for TaskError {
+    fn from(error: JobError) -> Self {
+        match error {
+            JobError::Request(error) => error.into(),
+            JobError::Store(error) => error.into(),
+            JobError::NoAccount(_) => Self::transient(ERROR_CODE, error.reason(), error.to_string()),
+            _ => Self::permanent(ERROR_CODE, error.reason(), error.to_string()),
+        }
     }
 }
 

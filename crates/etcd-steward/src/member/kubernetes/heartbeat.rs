@@ -18,9 +18,12 @@ use tokio::{
 use tracing::warn;
 
 use super::Kubernetes;
-use crate::member::{
-    status::Status,
-    stored_index::{StoredIndex, StoredIndexTracker},
+use crate::{
+    compat,
+    member::{
+        status::Status,
+        stored_index::{StoredIndex, StoredIndexTracker},
+    },
 };
 
 /// Limits how long the start of a member waits for its Lease.
@@ -92,11 +95,7 @@ impl Kubernetes {
         {
             Some(uid) != self.etcd.metadata.uid.as_ref()
         } else {
-            // Earlier stewards name no Etcd, but only a copy of a Lease is created after its last heartbeat.
-            let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
-            renewed
-                .zip(lease.creation_timestamp())
-                .is_some_and(|(renewed, created)| renewed.0 < created.0)
+            compat::is_copied_lease(&lease)
         };
         if is_restored {
             return None;

@@ -8,10 +8,10 @@ use std::{
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 #[derive(Debug, Default)]
-pub(crate) struct KeyedMutex(std::sync::Mutex<HashMap<String, Arc<Mutex<()>>>>);
+pub struct KeyedMutex(std::sync::Mutex<HashMap<String, Arc<Mutex<()>>>>);
 
 impl KeyedMutex {
-    pub(crate) async fn lock(&self, key: String) -> OwnedMutexGuard<()> {
+    pub async fn lock(&self, key: String) -> OwnedMutexGuard<()> {
         self.mutex(key).lock_owned().await
     }
 

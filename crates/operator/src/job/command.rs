@@ -1,0 +1,95 @@
+//! The commands that Jobs run on the backups of an Etcd, and their flags. Pure.
+
+use api::{
+    capability::Capability,
+    retention::Retention,
+    steward::{path::CLIENT_TLS, tls},
+    v1alpha1::Etcd,
+};
+use kube::ResourceExt as _;
+
+use super::{SCRATCH, image::StewardImage};
+
+/// A command of `etcd-steward`, with the inputs that aren't in the spec of the Etcd.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Command {
+    /// Compacts the newest chain, and reads the result back.
+    Compact,
+    /// Deletes the backups that retention doesn't keep.
+    Prune,
+    /// Restores the backups, has the etcd of `etcd_image` serve them, and hashes the keys at `revision`.
+    Prove {
+        revision: Option<i64>,
+        etcd_image: String,
+    },
+    /// Takes a full snapshot of a cluster that has no stewards.
+    Snapshot { endpoints: Vec<String>, tls: bool },
+}
+
+impl Command {
+    /// The name of the subcommand, and of its container.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Compact => "compact",
+            Self::Prune => "prune",
+            Self::Prove { .. } => "prove",
+            Self::Snapshot { .. } => "snapshot",
+        }
+    }
+
+    /// What a pinned image must be capable of. Otherwise the command runs in the default image.
+    pub(super) fn needs(&self) -> Option<Capability> {
+        match self {
+            Self::Compact | Self::Snapshot { .. } => None,
+            Self::Prune => Some(Capability::RetainByTime),
+            Self::Prove { .. } => Some(Capability::ProveBackups),
+        }
+    }
+
+    /// The flags besides those of the store. A steward exits on a flag that it doesn't know, so each one is either covered by
+    /// [`Self::needs`], or only given if the `image` knows it.
+    pub(super) fn flags(&self, etcd: &Etcd, image: &StewardImage<'_>) -> Vec<String> {
+        let backup = &etcd.spec.backup;
+        // The prefix may also hold backups of other clusters.
+        let own_backups = etcd.uid().map(|uid| format!("--etcd-uid={uid}"));
+        let mut flags = Vec::new();
+        match self {
+            Self::Compact => {
+                flags.push(format!("--temp-dir={SCRATCH}/compaction"));
+                if image.knows(Capability::JobsByEtcdUid) {
+                    flags.extend(own_backups);
+                    flags.push("--verify".to_owned());
+                }
+            }
+            Self::Prune => {
+                flags.extend(own_backups);
+                // Settings that can't be read must not fall back to defaults that keep less.
+                flags.extend(
+                    Retention::of(backup)
+                        .map_or_else(|_| vec!["--keep-all".to_owned()], |retention| retention.flags()),
+                );
+            }
+            Self::Prove { revision, .. } => {
+                flags.extend(own_backups);
+                flags.extend(revision.map(|revision| format!("--revision={revision}")));
+                if backup.restore_without_authentication == Some(true) {
+                    flags.push("--without-authentication".to_owned());
+                }
+            }
+            Self::Snapshot { endpoints, tls } => {
+                flags.extend([
+                    "--once".to_owned(),
+                    format!("--endpoints={}", endpoints.join(",")),
+                ]);
+                if *tls {
+                    flags.extend([
+                        format!("--cacert={CLIENT_TLS}/{}", tls::CLIENT_CA),
+                        format!("--cert={CLIENT_TLS}/{}", tls::CLIENT_CERT),
+                        format!("--key={CLIENT_TLS}/{}", tls::CLIENT_KEY),
+                    ]);
+                }
+            }
+        }
+        flags
+    }
+}
