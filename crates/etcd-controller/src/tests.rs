@@ -1,7 +1,7 @@
 //! Reconciles against an API server in memory.
 
 mod access;
-mod api_server;
+mod caches;
 mod certificates;
 mod deletion;
 mod faults;
@@ -32,7 +32,6 @@ use api::{
     labels::{self, annotation},
     v1alpha1::{Etcd, EtcdMember},
 };
-use api_server::Server;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     coordination::v1::Lease,
@@ -41,20 +40,16 @@ use k8s_openapi::api::{
 };
 use kube::{ResourceExt as _, runtime::controller::Action};
 use operator::{Context, Reconciler as _, apply::APPLIED_HASH};
-use rollouts::FakeStewards;
 use serde_json::{Value, json};
 use service::{Reason as _, metrics::Registry};
+use testkit::{fake_api::Server, fake_stewards::FakeStewards};
 
 use crate::{
     Config,
     controller::EtcdController,
     error::ReconcileError,
+    execute::Executor,
     observe::dereference::dereference,
-    plan::{
-        membership::MembershipChecks, snapshot::attempts::SnapshotAttempts,
-        version::raft_snapshots::RaftSnapshotProgress,
-    },
-    rollout::{Rollouts, limit::RolloutLimit},
     tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
 };
 
@@ -128,22 +123,14 @@ async fn reconcile_with(
 /// A controller with the caches as the API server is now.
 async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStewards>) -> EtcdController {
     let client = server.client();
+    let druid_ca = DruidCa::load_or_create(client.clone(), "druid").await.unwrap();
     EtcdController {
         metrics: CertificateMetrics::new(&Registry::default()),
-        rollouts: Rollouts::new(RolloutLimit::new(config.max_concurrent_rollouts)),
-        context: Context::new(
-            client.clone(),
-            "etcd-controller",
-            "etcd-controller-0",
-            "druid".to_owned(),
-        ),
+        executor: Executor::new(&config, druid_ca),
+        context: Context::new(client, "etcd-controller", "etcd-controller-0", "druid".to_owned()),
         config,
-        caches: server.caches(),
-        druid_ca: DruidCa::load_or_create(client, "druid").await.unwrap(),
+        caches: caches::of(server),
         stewards,
-        snapshot_attempts: SnapshotAttempts::default(),
-        membership: MembershipChecks::default(),
-        raft_snapshots: RaftSnapshotProgress::default(),
     }
 }
 
@@ -216,7 +203,7 @@ async fn an_etcd_is_created_with_one_request_for_each_object() {
     // The namespace and its quotas decide on defaults, and the pods of another operator aren't taken over.
     assert_eq!(read.len(), 3, "{read:?}");
     assert!(read[2].path.ends_with("/statefulsets/main"));
-    // Also the finalizer and the status.
+    // The writes include the finalizer and the status.
     assert_eq!((written(&server).len(), requests.len()), (16, 21), "{requests:?}");
 }
 
@@ -227,7 +214,7 @@ async fn secrets_are_read_once_for_reconciles_that_follow_each_other() {
     manifest["spec"]["etcd"]["clientUrlTls"] = tls();
     put_certificates(&server, "b2xk");
     let mut etcd: Etcd = serde_json::from_value(manifest).unwrap();
-    let (client, caches) = (server.client(), server.caches());
+    let (client, caches) = (server.client(), caches::of(&server));
     // The Secret that this controller writes is always read.
     for (generation, reads) in [(2, 3), (2, 1), (3, 3)] {
         etcd.metadata.generation = Some(generation);

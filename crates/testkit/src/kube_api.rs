@@ -1,36 +1,39 @@
-//! A stub of the Kubernetes API with what a steward needs: EtcdMembers and Leases can be read and patched,
-//! and Events created. Watches fail, and stewards work without them.
+//! Serves the API server in memory to the stewards of a rig. Their watches fail, and they work without them.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use api::{
     labels::annotation,
     v1alpha1::{EtcdMember, EtcdMemberStatus},
 };
+use axum::{
+    Router,
+    body::Bytes,
+    extract::State,
+    http::{Method, StatusCode, header, request::Parts},
+    response::{IntoResponse as _, Response},
+};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Resource;
 use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::{RwLock, RwLockWriteGuard},
     task::JoinHandle,
 };
 
-use crate::{machine::write_kubeconfig, rig::Rig};
-
-/// Objects by their paths, from the kind on: a server has one rig, whatever its namespace is.
-type Objects = Arc<Mutex<BTreeMap<String, Value>>>;
+use crate::{
+    fake_api::{Server, status},
+    machine::write_kubeconfig,
+    rig::Rig,
+};
 
 /// The server, which stops when it is dropped.
 #[derive(Debug)]
 pub struct KubeApi {
     url: String,
-    objects: Objects,
+    server: Arc<Server>,
     /// Held for writing while bootstrap decisions have to wait.
     decisions: Arc<RwLock<()>>,
     task: JoinHandle<()>,
@@ -41,24 +44,18 @@ impl KubeApi {
         Self::start_with(|_| {}).await
     }
 
-    /// `interfere` changes each object right after it was patched, which a client of a real server can't time.
+    /// See [`Server::interfering`].
     pub async fn start_with(interfere: fn(&mut Value)) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
-        let objects = Objects::default();
-        let decisions = Arc::new(RwLock::new(()));
-        let task = tokio::spawn({
-            let (objects, decisions) = (Arc::clone(&objects), Arc::clone(&decisions));
-            async move {
-                while let Ok((client, _)) = listener.accept().await {
-                    let (objects, decisions) = (Arc::clone(&objects), Arc::clone(&decisions));
-                    tokio::spawn(async move { serve(client, &objects, &decisions, interfere).await });
-                }
-            }
-        });
+        let (server, decisions) = (Server::interfering(interfere), Arc::new(RwLock::new(())));
+        let router = Router::new()
+            .fallback(serve)
+            .with_state((Arc::clone(&server), Arc::clone(&decisions)));
+        let task = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });
         Ok(Self {
             url,
-            objects,
+            server,
             decisions,
             task,
         })
@@ -82,20 +79,20 @@ impl KubeApi {
 
     /// The EtcdMember of a member, once its steward has written one.
     pub fn member(&self, name: &str) -> Option<EtcdMember> {
-        serde_json::from_value(self.object("etcdmembers", name)?).ok()
+        self.server.get(name)
     }
 
     /// Annotates the EtcdMember of a member, once its steward has written one.
     pub fn annotate(&self, member: &str, annotations: &Value) -> anyhow::Result<()> {
-        let (mut objects, path) = (self.objects(), format!("/etcdmembers/{member}"));
-        let object = objects.get_mut(&path).context("an EtcdMember")?;
-        merge(&mut object["metadata"]["annotations"], annotations);
+        self.member(member).context("an EtcdMember")?;
+        self.server
+            .patch::<EtcdMember>(member, &json!({"metadata": {"annotations": annotations}}));
         Ok(())
     }
 
     /// The raft index in the annotation of a member's Lease.
     pub fn raft_index(&self, member: &str) -> anyhow::Result<u64> {
-        let lease = self.object("leases", member).context("a Lease")?;
+        let lease = self.lease(member).context("a Lease")?;
         let text = &lease["metadata"]["annotations"]["druid.gardener.cloud/raft-index"];
         let index = text.as_str().and_then(|text| text.rsplit(':').next());
         Ok(index.context("an index")?.parse()?)
@@ -103,14 +100,14 @@ impl KubeApi {
 
     /// The status that a member reports in its Lease, if it does.
     pub fn status_in_lease(&self, member: &str) -> anyhow::Result<Option<EtcdMemberStatus>> {
-        let lease = self.object("leases", member).context("a Lease")?;
+        let lease = self.lease(member).context("a Lease")?;
         let status = lease["metadata"]["annotations"][annotation::MEMBER_STATUS].as_str();
         Ok(status.map(serde_json::from_str).transpose()?)
     }
 
     /// The holder of a Lease.
     pub fn holder(&self, lease: &str) -> Option<String> {
-        let lease = self.object("leases", lease)?;
+        let lease = self.lease(lease)?;
         lease["spec"]["holderIdentity"].as_str().map(str::to_owned)
     }
 
@@ -120,9 +117,7 @@ impl KubeApi {
 
     /// Creates an object with nothing but its name, or replaces one by that.
     pub fn create<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        let path = format!("/{}/{name}", K::plural(&()));
-        let metadata = json!({"name": name, "namespace": "lab", "uid": name});
-        self.objects().insert(path, json!({"metadata": metadata}));
+        self.server.put::<K>(named(name));
     }
 
     pub fn delete_lease(&self, name: &str) {
@@ -130,26 +125,24 @@ impl KubeApi {
     }
 
     pub fn delete<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        self.objects().remove(&format!("/{}/{name}", K::plural(&())));
+        self.server.remove::<K>(name);
     }
 
     /// Reasons of all Events about a member.
     pub fn events(&self, member: &str) -> Vec<String> {
-        let objects = self.objects();
-        let events = objects
-            .values()
+        let events = self
+            .server
+            .requests()
+            .into_iter()
+            .map(|request| request.body)
             .filter(|object| object["regarding"]["name"] == member);
         events
             .filter_map(|event| event["reason"].as_str().map(str::to_owned))
             .collect()
     }
 
-    fn object(&self, kind: &str, name: &str) -> Option<Value> {
-        self.objects().get(&format!("/{kind}/{name}")).cloned()
-    }
-
-    fn objects(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Value>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lease(&self, name: &str) -> Option<Value> {
+        self.server.get::<Lease>(name).map(|lease| json!(lease))
     }
 }
 
@@ -159,105 +152,35 @@ impl Drop for KubeApi {
     }
 }
 
+fn named(name: &str) -> Value {
+    json!({"metadata": {"name": name, "namespace": "ns", "uid": name}})
+}
+
 async fn serve(
-    client: TcpStream,
-    objects: &Objects,
-    decisions: &RwLock<()>,
-    interfere: fn(&mut Value),
-) -> Option<()> {
-    let mut client = BufReader::new(client);
-    let mut line = String::new();
-    client.read_line(&mut line).await.ok()?;
-    let mut parts = line.split_whitespace();
-    let (method, target) = (parts.next()?.to_owned(), parts.next()?.to_owned());
-    let mut length = 0;
-    loop {
-        let mut header = String::new();
-        client.read_line(&mut header).await.ok()?;
-        match header.trim().split_once(':') {
-            Some((name, value)) if name.eq_ignore_ascii_case("content-length") => {
-                length = value.trim().parse().ok()?;
-            }
-            Some(_) => {}
-            None => break,
-        }
-    }
-    let mut body = vec![0; length];
-    client.read_exact(&mut body).await.ok()?;
+    State((server, decisions)): State<(Arc<Server>, Arc<RwLock<()>>)>,
+    mut parts: Parts,
+    body: Bytes,
+) -> Response {
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     if body["status"]["bootstrap"].is_object() {
         drop(decisions.read().await);
     }
-    let path = target.split('?').next()?.to_owned();
-    let (status, answer) = {
-        let mut objects = objects.lock().unwrap_or_else(PoisonError::into_inner);
-        handle(&mut objects, &method, &path, &body, interfere)
-    };
-    let answer = answer.to_string();
-    let head = format!(
-        "HTTP/1.1 {status} -\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
-        answer.len()
+    // A server has one rig, whatever its namespace is.
+    let (group, rest) = parts.uri.path().split_once("/namespaces/").unwrap_or_default();
+    let path = format!(
+        "{group}/namespaces/ns/{}",
+        rest.split_once('/').unwrap_or_default().1
     );
-    client.write_all(format!("{head}{answer}").as_bytes()).await.ok()
-}
-
-fn handle(
-    objects: &mut BTreeMap<String, Value>,
-    method: &str,
-    path: &str,
-    body: &Value,
-    interfere: fn(&mut Value),
-) -> (u16, Value) {
-    let failed = |code: u16, reason: &str| {
-        let status =
-            json!({"kind": "Status", "status": "Failure", "reason": reason, "message": reason, "code": code});
-        (code, status)
-    };
-    let path = without_namespace(path.trim_end_matches("/status"));
-    let path = path.as_str();
-    let name = path.rsplit('/').next().unwrap_or_default().to_owned();
-    match method {
-        "GET" if ["etcdmembers", "leases"].contains(&name.as_str()) => failed(500, "InternalError"),
-        "GET" => match objects.get(path) {
-            Some(object) => (200, object.clone()),
-            None => failed(404, "NotFound"),
-        },
-        "PATCH" => {
-            let object = objects.entry(path.to_owned()).or_insert_with(
-                || json!({"metadata": {"name": name, "namespace": "lab", "uid": name}, "spec": {}}),
-            );
-            merge(object, body);
-            interfere(object);
-            (200, object.clone())
-        }
-        "POST" => {
-            objects.insert(format!("{path}/{}", objects.len()), body.clone());
-            (201, body.clone())
-        }
-        _ => failed(405, "MethodNotAllowed"),
+    parts.uri = path.parse().unwrap();
+    let object = path.trim_end_matches("/status");
+    let name = object.rsplit('/').next().unwrap_or_default();
+    if ["etcdmembers", "leases"].contains(&name) {
+        return (StatusCode::INTERNAL_SERVER_ERROR, status(500).1.to_string()).into_response();
     }
-}
-
-/// `/leases/t1-0` for `/apis/…/namespaces/lab/leases/t1-0`.
-fn without_namespace(path: &str) -> String {
-    let segments = path.split('/').skip_while(|segment| *segment != "namespaces");
-    segments.skip(2).flat_map(|segment| ["/", segment]).collect()
-}
-
-/// A JSON merge patch.
-fn merge(object: &mut Value, patch: &Value) {
-    let Value::Object(patch) = patch else {
-        *object = patch.clone();
-        return;
-    };
-    if !object.is_object() {
-        *object = json!({});
+    // No etcd-controller creates the records of the members.
+    if parts.method == Method::PATCH {
+        server.put_if_missing(object, named(name));
     }
-    for (key, value) in patch {
-        if value.is_null() {
-            object.as_object_mut().map(|object| object.remove(key));
-        } else {
-            merge(&mut object[key], value);
-        }
-    }
+    // An open connection would outlive the server.
+    ([(header::CONNECTION, "close")], server.answer(&parts, &body)).into_response()
 }

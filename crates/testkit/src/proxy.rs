@@ -1,4 +1,4 @@
-//! A TCP proxy that slows and cuts connections, and an object store that refuses every request.
+//! A TCP proxy that slows, stalls and cuts connections, and an object store that refuses every request.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -15,7 +15,7 @@ use tokio::{
         TcpListener, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::Mutex,
+    sync::{Mutex, watch},
     task::JoinHandle,
     time::sleep,
 };
@@ -23,6 +23,22 @@ use tokio::{
 use crate::{machine::free_port, member::Member};
 
 const CHUNK: usize = 16 << 10;
+
+/// How a proxy treats its connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkMode {
+    Open,
+    /// Every chunk of data is delayed.
+    Slow(Duration),
+    /// No data reaches the server, while its own data gets out.
+    StallInbound,
+    /// Turns into `StallInbound` when this number of bytes has reached the server.
+    StallInboundAfter(usize),
+    /// No data gets back from the server.
+    StallOutbound,
+    /// All connections are closed, and new ones too.
+    Cut,
+}
 
 /// Forwards connections to a server, until it is dropped.
 #[derive(Debug)]
@@ -44,6 +60,37 @@ struct Limits {
     /// Milliseconds until the server's first byte is passed on.
     delay: AtomicU64,
     shared: SharedLimit,
+    mode: watch::Sender<LinkMode>,
+}
+
+impl Limits {
+    async fn wait_for(&self, is_wanted: impl FnMut(&LinkMode) -> bool) -> LinkMode {
+        let mut modes = self.mode.subscribe();
+        *modes.wait_for(is_wanted).await.unwrap()
+    }
+
+    /// Holds a chunk back while the link is slow, or has the mode in which the chunk's direction is `stalled`.
+    async fn hold_back(&self, stalled: LinkMode) {
+        let mode = self
+            .wait_for(|mode| ![stalled, LinkMode::Cut].contains(mode))
+            .await;
+        if let LinkMode::Slow(delay) = mode {
+            sleep(delay).await;
+        }
+    }
+
+    fn count_inbound(&self, count: usize) {
+        self.mode.send_if_modified(|mode| {
+            *mode = match *mode {
+                LinkMode::StallInboundAfter(left) if left > count => {
+                    LinkMode::StallInboundAfter(left - count)
+                }
+                LinkMode::StallInboundAfter(_) => LinkMode::StallInbound,
+                _ => return false,
+            };
+            true
+        });
+    }
 }
 
 /// A limit for all connections together, in bytes a second from the clients to the server.
@@ -71,13 +118,19 @@ impl Proxy {
 
     /// Like [`Proxy::start`], to a server anywhere.
     pub async fn start_for(port: u16, target: SocketAddr) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind(("127.0.0.1", port)).await?;
+        Self::listen((Ipv4Addr::LOCALHOST, port).into(), target).await
+    }
+
+    /// Like [`Proxy::start_for`], for clients that can't reach this machine's loopback.
+    pub async fn listen(address: SocketAddr, target: SocketAddr) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
         let port = listener.local_addr()?.port();
         let limits = Arc::new(Limits {
             rate: AtomicU64::new(u64::MAX),
             rate_back: AtomicU64::new(u64::MAX),
             cut_after: AtomicU64::new(u64::MAX),
             delay: AtomicU64::new(0),
+            mode: watch::Sender::new(LinkMode::Open),
             shared: SharedLimit {
                 rate: AtomicU64::new(u64::MAX),
                 lock: Mutex::default(),
@@ -87,9 +140,7 @@ impl Proxy {
             let limits = Arc::clone(&limits);
             async move {
                 while let Ok((client, _)) = listener.accept().await {
-                    if let Ok(server) = TcpStream::connect(target).await {
-                        forward(client, server, Arc::clone(&limits));
-                    }
+                    tokio::spawn(forward(client, target, Arc::clone(&limits)));
                 }
             }
         });
@@ -103,6 +154,15 @@ impl Proxy {
         let proxy = Self::start(port, member.set_client_proxy(port)).await?;
         proxy.limits.delay.store(1500, Ordering::Relaxed);
         Ok(proxy)
+    }
+
+    pub fn set(&self, mode: LinkMode) {
+        self.limits.mode.send_replace(mode);
+    }
+
+    /// Waits until [`LinkMode::StallInboundAfter`] has let all its bytes pass.
+    pub async fn stalled(&self) {
+        self.limits.wait_for(|mode| *mode == LinkMode::StallInbound).await;
     }
 
     /// Limits each connection to so many bytes a second from the client to the server.
@@ -129,24 +189,29 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.task.abort();
+        self.set(LinkMode::Cut);
     }
 }
 
-fn forward(client: TcpStream, server: TcpStream, limits: Arc<Limits>) {
+async fn forward(client: TcpStream, target: SocketAddr, limits: Arc<Limits>) {
+    let Ok(server) = TcpStream::connect(target).await else {
+        return;
+    };
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
-    tokio::spawn(async move {
-        // Both connections close when one direction ends.
-        tokio::select! {
-            () = upload(from_client, to_server, &limits) => {}
-            () = download(from_server, to_client, &limits) => {}
-        }
-    });
+    // Both connections close when one direction ends.
+    tokio::select! {
+        () = upload(from_client, to_server, &limits) => {}
+        () = download(from_server, to_client, &limits) => {}
+        _ = limits.wait_for(|mode| *mode == LinkMode::Cut) => {}
+    }
 }
 
 async fn upload(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, limits: &Limits) {
     let mut buffer = vec![0; CHUNK];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        limits.hold_back(LinkMode::StallInbound).await;
+        limits.count_inbound(count);
         limits.shared.throttle(count).await;
         if to.write_all(&buffer[..count]).await.is_err() {
             return;
@@ -167,6 +232,7 @@ async fn download(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, limits: &Limi
     let (mut buffer, mut passed, mut last_limit) = (vec![0; 64 << 10], 0, 0);
     sleep(Duration::from_millis(limits.delay.load(Ordering::Relaxed))).await;
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        limits.hold_back(LinkMode::StallOutbound).await;
         let limit = limits.cut_after.load(Ordering::Relaxed);
         if limit != last_limit {
             (passed, last_limit) = (0, limit);

@@ -8,12 +8,13 @@ use api::v1alpha1::{
     TaskState::{Failed, InProgress, Pending},
 };
 use serde_json::Value;
+use testkit::proxy::LinkMode;
 
 use crate::{
     TestNamespace,
     namespace::run,
     store::Store,
-    store_gate::{Gate, State},
+    store_gate::Gate,
     tasks::{config_of, running_pod, snapshot},
 };
 
@@ -64,7 +65,7 @@ fn uploads(ns: &TestNamespace, target: Store) -> anyhow::Result<BTreeMap<OsStrin
 
 /// Two copies to one place. The first is killed midway, and its next pod finds the store down.
 async fn interrupt(ns: &TestNamespace, gate: &Gate, target: Store, config: &Value) -> anyhow::Result<()> {
-    gate.set(State::HangsAfter(200_000));
+    gate.set(LinkMode::StallInboundAfter(200_000));
     ns.start_task("first", config).await?;
     gate.wait_until_hanging().await?;
     ns.start_task("second", config).await?;
@@ -72,10 +73,10 @@ async fn interrupt(ns: &TestNamespace, gate: &Gate, target: Store, config: &Valu
         .await?;
     ns.signal(&running_pod(ns, "first-worker").await?, "copy", "KILL")
         .await?;
-    gate.set(State::Down);
+    gate.set(LinkMode::Cut);
     ns.wait_for_task("first", InProgress, "Unreachable").await?;
     let before = uploads(ns, target)?;
-    gate.set(State::Open);
+    gate.set(LinkMode::Open);
     let (first, second) = (result(ns, "first").await?, result(ns, "second").await?);
     ensure!(
         first.copied > 0 && first.skipped > 0,

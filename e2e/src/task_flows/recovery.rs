@@ -9,13 +9,14 @@ use api::v1alpha1::{
     find_condition,
 };
 use serde_json::json;
+use testkit::proxy::LinkMode;
 
 use crate::{
     TestNamespace,
     namespace::run,
     quorum_loss::{QuorumLoss, recovery},
     store::Store,
-    store_gate::{Gate, State},
+    store_gate::Gate,
     tasks::{config_of, task},
 };
 
@@ -39,14 +40,14 @@ async fn abort(ns: &TestNamespace, gate: &Gate, loss: &QuorumLoss) -> anyhow::Re
     hanging["spec"]["etcdName"] = json!("t1");
     ns.apply::<EtcdOpsTask>(&hanging).await?;
     loss.lose_others().await?;
-    gate.set(State::Down);
+    gate.set(LinkMode::Cut);
     ns.start_task("deleted", &recovery("Backup")).await?;
     ns.wait_for_task("deleted", InProgress, "StoreUnreachable")
         .await?;
     // This member can't mark its volume, so the recovery doesn't get beyond its first phase.
     let obstacle = ns.volume_folder("t1-2").await?.join("recovery");
     fs::create_dir(&obstacle)?;
-    gate.set(State::Open);
+    gate.set(LinkMode::Open);
     ns.wait_for_task("hanging", Failed, "Preempted").await?;
     wait_for_member(ns, "t1-0", "Recovering").await?;
     ns.signal("t1-0", "etcd-steward", "KILL").await?;

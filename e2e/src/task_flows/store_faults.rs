@@ -7,11 +7,12 @@ use api::v1alpha1::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
+use testkit::proxy::LinkMode;
 
 use crate::{
     namespace::run,
     store::Store,
-    store_gate::{Gate, State},
+    store_gate::Gate,
     tasks::{running_pod, snapshot, task},
 };
 
@@ -20,7 +21,7 @@ pub async fn disturb_snapshots(store: Store) -> anyhow::Result<()> {
         let gate = Gate::open(&ns, store).await?;
         ns.start_with_store(1, &gate.store).await?;
         ns.fill("/a/", 10, 10).await?;
-        gate.set(State::Down);
+        gate.set(LinkMode::Cut);
         ns.run_task(
             "needs-no-store",
             &json!({"onDemandMaintenance": {"etcdDefragmentation": true, "force": true}}),
@@ -41,7 +42,7 @@ pub async fn disturb_snapshots(store: Store) -> anyhow::Result<()> {
 
         ns.wait_for_task("patient", InProgress, "Unreachable").await?;
         ns.signal("t1-0", "etcd-steward", "KILL").await?;
-        gate.set(State::Open);
+        gate.set(LinkMode::Open);
         ns.task_result("patient").await?;
         ensure!(
             ns.restored_keys(store, None).await?.len() == 10,
@@ -59,7 +60,7 @@ pub async fn disturb_compactions(store: Store) -> anyhow::Result<()> {
             json!({"onDemandSnapshotCompaction": {}}),
         );
         ns.start_with_store(1, &gate.store).await?;
-        gate.set(State::HangsAfter(0));
+        gate.set(LinkMode::StallInbound);
         ns.start_task("deleted", &compaction).await?;
         let pod = running_pod(&ns, "deleted-worker").await?;
         ns.delete_task("deleted").await?;
@@ -68,9 +69,9 @@ pub async fn disturb_compactions(store: Store) -> anyhow::Result<()> {
         ns.start_task("patient", &compaction).await?;
         ns.signal(&running_pod(&ns, "patient-worker").await?, "compact", "KILL")
             .await?;
-        gate.set(State::Down);
+        gate.set(LinkMode::Cut);
         ns.wait_for_task("patient", InProgress, "Unreachable").await?;
-        gate.set(State::Open);
+        gate.set(LinkMode::Open);
         ns.task_result("patient").await.map(drop)
     })
     .await

@@ -43,9 +43,9 @@ async fn a_lost_volume_is_replaced() -> anyhow::Result<()> {
         ns.wait_until("t1-1", "be created again", move |pod: &Pod| pod.uid() != old_pod)
             .await?;
         ensure!(
-            controller.stewards.removed() == ["t1-1"],
+            controller.removed() == ["t1-1"],
             "removed {:?}",
-            controller.stewards.removed()
+            controller.removed()
         );
 
         ns.api::<Etcd>().delete("t1", &DeleteParams::default()).await?;

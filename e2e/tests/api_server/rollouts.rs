@@ -29,7 +29,7 @@ async fn pods_are_replaced_one_at_a_time() -> anyhow::Result<()> {
         for ordinal in 0..3 {
             kubelet.report(ordinal, true).await?;
         }
-        controller.stewards.lead(1);
+        controller.set_leader(1);
         let before = ns.pod_uids("t1").await?;
 
         // The first pod is broken when the template changes, and the next one as well: it is overtaken.
@@ -52,17 +52,14 @@ async fn pods_are_replaced_one_at_a_time() -> anyhow::Result<()> {
 
         // The leader comes last, although another one has a higher ordinal.
         for (replaced, next) in [(0, 2), (2, 1)] {
-            ensure!(
-                controller.stewards.moves() == 0,
-                "the leadership has moved too early"
-            );
+            ensure!(controller.moves() == 0, "the leadership has moved too early");
             kubelet.report(replaced, true).await?;
             let old = before[next].clone();
             let is_new = move |pod: &Pod| pod.uid() != old;
             ns.wait_until(&format!("t1-{next}"), "be replaced", is_new)
                 .await?;
         }
-        ensure!(controller.stewards.moves() == 1, "the leadership hasn't moved");
+        ensure!(controller.moves() == 1, "the leadership hasn't moved");
         let replaced = ns.wait_for_events("PodReplaced", "t1", 4).await?;
         ensure!(replaced == 4, "{replaced} pods were replaced");
 

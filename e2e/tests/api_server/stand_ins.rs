@@ -1,23 +1,18 @@
 //! What a cluster without nodes and without Druid lacks: the etcd-controller runs in the test's own process, and
 //! the test reports the state of pods and members.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use anyhow::Context as _;
 use api::v1alpha1::EtcdMember;
-use async_trait::async_trait;
 use e2e::{TestNamespace, api_server::GARBAGE_COLLECTOR};
-use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use operator::Context;
 use serde_json::{Value, json};
-use steward_client::{MembersApi, StewardApi, StewardCalls, StewardError, Target};
-use steward_proto::v1::{
-    CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse, Operation,
-};
+use steward_client::StewardCalls;
+use testkit::fake_stewards::FakeStewards;
 use tokio::task::JoinHandle;
-use tonic::Status;
 
 /// The controllers of Kubernetes that act on the StatefulSet of an Etcd, its pods and their claims.
 pub(crate) const CONTROLLERS: [&str; 4] = [
@@ -29,7 +24,7 @@ pub(crate) const CONTROLLERS: [&str; 4] = [
 
 /// The etcd-controller.
 pub(crate) struct Controller {
-    pub(crate) stewards: Arc<Stewards>,
+    stewards: Arc<FakeStewards>,
     context: Context,
     task: JoinHandle<anyhow::Result<()>>,
 }
@@ -37,7 +32,7 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn start(ns: &TestNamespace) -> Self {
         let context = Context::new(ns.client.clone(), "etcd-controller", "e2e", ns.name.clone());
-        let stewards = Arc::new(Stewards::default());
+        let stewards = Arc::new(FakeStewards::default());
         let task = tokio::spawn(etcd_controller::run_with(
             context.clone(),
             etcd_controller::Config::default(),
@@ -50,118 +45,35 @@ impl Controller {
         }
     }
 
+    pub(crate) fn set_leader(&self, ordinal: usize) {
+        *self
+            .stewards
+            .leader
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = ordinal;
+    }
+
+    /// How often the controller has moved the leadership.
+    pub(crate) fn moves(&self) -> usize {
+        self.stewards
+            .moves
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .len()
+    }
+
+    /// The member of each request for a removal.
+    pub(crate) fn removed(&self) -> Vec<String> {
+        let calls = self.stewards.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        calls
+            .iter()
+            .filter_map(|call| Some(call.split_once(": remove ")?.1.to_owned()))
+            .collect()
+    }
+
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
         self.context.shutdown.cancel();
         self.task.await?
-    }
-}
-
-/// The stewards of the Etcd `t1`, which has three members.
-#[derive(Debug, Default)]
-pub(crate) struct Stewards(Mutex<Leadership>);
-
-#[derive(Debug, Default)]
-struct Leadership {
-    leader: usize,
-    moves: usize,
-    removed: Vec<String>,
-}
-
-impl Stewards {
-    pub(crate) fn lead(&self, ordinal: usize) {
-        self.leadership().leader = ordinal;
-    }
-
-    /// How often the leadership was moved on request.
-    pub(crate) fn moves(&self) -> usize {
-        self.leadership().moves
-    }
-
-    /// The members that were removed from the cluster.
-    pub(crate) fn removed(&self) -> Vec<String> {
-        self.leadership().removed.clone()
-    }
-
-    fn leadership(&self) -> std::sync::MutexGuard<'_, Leadership> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[async_trait]
-impl MembersApi for Stewards {
-    async fn list_members(&self, _: &Target) -> Result<Vec<Member>, StewardError> {
-        let leader = self.leadership().leader;
-        let member = |ordinal| {
-            let role = if ordinal == leader {
-                MemberRole::Leader
-            } else {
-                MemberRole::Follower
-            };
-            Member {
-                name: format!("t1-{ordinal}"),
-                role: role.into(),
-                ..Member::default()
-            }
-        };
-        Ok((0..3).map(member).collect())
-    }
-
-    async fn move_leader(&self, _: &Target) -> Result<MoveLeaderResponse, StewardError> {
-        let mut leadership = self.leadership();
-        leadership.leader = (leadership.leader + 1) % 3;
-        leadership.moves += 1;
-        Ok(MoveLeaderResponse {
-            leader: format!("t1-{}", leadership.leader),
-            moved: true,
-        })
-    }
-
-    async fn remove_member(&self, _: &Target, member: &str) -> Result<bool, StewardError> {
-        self.leadership().removed.push(member.to_owned());
-        Ok(true)
-    }
-
-    async fn enable_downgrade(&self, target: &Target, _: &str) -> Result<Vec<String>, StewardError> {
-        Err(unimplemented(target))
-    }
-
-    async fn hold_etcd(&self, target: &Target, _: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
-        Err(unimplemented(target))
-    }
-
-    async fn cancel_downgrade(&self, target: &Target) -> Result<(), StewardError> {
-        Err(unimplemented(target))
-    }
-}
-
-fn unimplemented(target: &Target) -> StewardError {
-    StewardError::call(target, Status::unimplemented("no test needs it"))
-}
-
-#[async_trait]
-impl StewardApi for Stewards {
-    async fn create_snapshot(
-        &self,
-        target: &Target,
-        _: CreateSnapshotRequest,
-    ) -> Result<Operation, StewardError> {
-        Err(unimplemented(target))
-    }
-
-    async fn operation(&self, target: &Target, _: &str) -> Result<Operation, StewardError> {
-        Err(unimplemented(target))
-    }
-
-    async fn watch(
-        &self,
-        target: &Target,
-        _: &str,
-    ) -> Result<BoxStream<'static, Result<Operation, StewardError>>, StewardError> {
-        Err(unimplemented(target))
-    }
-
-    async fn cancel(&self, target: &Target, _: &str) -> Result<(), StewardError> {
-        Err(unimplemented(target))
     }
 }
 

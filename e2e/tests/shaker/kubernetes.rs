@@ -13,16 +13,17 @@ use e2e::{
 };
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{ResourceExt as _, api::DeleteParams};
-use testkit::rig::{Rig, member_objects};
-
-use crate::link::{Link, LinkMode};
+use testkit::{
+    proxy::{LinkMode, Proxy},
+    rig::{Rig, member_objects},
+};
 
 /// The Kubernetes objects of a run's members.
 pub(crate) struct KubernetesObjects {
     ns: TestNamespace,
     api: Arc<ApiServer>,
     /// Between the stewards and the API server.
-    link: Link,
+    link: Proxy,
 }
 
 impl KubernetesObjects {
@@ -32,7 +33,7 @@ impl KubernetesObjects {
         let objects = Self {
             ns: TestNamespace::create(&api.client().await?, format!("shaker-{seed}")).await?,
             api: Arc::clone(api),
-            link: Link::open(api.port).await?,
+            link: Proxy::start(0, api.port).await?,
         };
         objects.add_members(rig, 0, false).await?;
         Ok(objects)

@@ -14,7 +14,6 @@ mod checkers;
 mod disk;
 mod history;
 mod kubernetes;
-mod link;
 mod load;
 mod run;
 mod schedule;

@@ -15,6 +15,7 @@ use e2e::api_server::ApiServer;
 use serde_json::json;
 use testkit::{
     member::{Member, Paused},
+    proxy::{LinkMode, Proxy},
     rig::{Rig, Setup},
 };
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,6 @@ use crate::{
     disk::Disk,
     history::{History, Loss},
     kubernetes::KubernetesObjects,
-    link::{Link, LinkMode},
     load::Load,
     schedule::{Fault, FaultSchedule, StoreFault},
     store::BackupStore,
@@ -44,7 +44,7 @@ pub(crate) struct Run {
     /// Losses of all volumes.
     pub(crate) losses: Vec<Loss>,
     /// Between each member and its peers.
-    links: Vec<Link>,
+    links: Vec<Proxy>,
     pub(crate) store: BackupStore,
     /// Names of the snapshots in the store that another cluster has taken.
     pub(crate) other_snapshots: Vec<String>,
@@ -62,7 +62,7 @@ impl Run {
         })?;
         let mut links = Vec::new();
         for member in &mut rig.members {
-            let link = Link::open(member.peer_port()).await?;
+            let link = Proxy::start(0, member.peer_port()).await?;
             member.set_peer_proxy(link.port);
             links.push(link);
         }
@@ -349,7 +349,7 @@ impl Run {
         let (before, after) = (self.rig.members.len(), self.rig.members.len() + 2);
         self.rig.resize(after)?;
         for member in &mut self.rig.members[before..] {
-            let link = Link::open(member.peer_port()).await?;
+            let link = Proxy::start(0, member.peer_port()).await?;
             member.set_peer_proxy(link.port);
             self.store.configure_member(member);
             self.links.push(link);

@@ -3,9 +3,7 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-use testkit::s3_stub::S3Fault;
-
-use crate::link::LinkMode;
+use testkit::{proxy::LinkMode, s3_stub::S3Fault};
 
 #[derive(Debug, Clone)]
 pub(crate) struct FaultSchedule {

@@ -4,20 +4,18 @@
 use anyhow::ensure;
 use testkit::{
     member::Member,
+    proxy::{LinkMode, Proxy},
     rig::{Rig, Setup, revisions},
     s3_stub::{S3Fault, S3Stub},
 };
 
-use crate::{
-    link::{Link, LinkMode},
-    schedule::{StoreFault, StoreKind},
-};
+use crate::schedule::{StoreFault, StoreKind};
 
 pub(crate) enum BackupStore {
     Folder,
     Server {
         stub: S3Stub,
-        link: Link,
+        link: Proxy,
         /// Whether it has ever stored partial uploads, whose names don't show which revisions they have.
         had_partial_uploads: bool,
     },
@@ -29,7 +27,7 @@ impl BackupStore {
             return Ok(Self::Folder);
         }
         let stub = S3Stub::start(&rig.store()).await?;
-        let link = Link::open(stub.port).await?;
+        let link = Proxy::start(0, stub.port).await?;
         let mut backup = Setup::default().backup;
         backup["store"] = S3Stub::store_at(link.port);
         rig.change_backup(backup)?;

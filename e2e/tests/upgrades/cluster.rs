@@ -10,13 +10,14 @@ use e2e::{
     namespace::{WAIT_TIMEOUT, etcd, has, has_no_errors},
     probe::{client_address, connect_when_served},
     store::Store,
-    store_gate::{Gate, State},
-    tasks::snapshot,
+    store_gate::Gate,
+    tasks::{ABANDONED, snapshot},
     tls::tls,
 };
 use etcd_client::Client;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use serde_json::{Value, json};
+use testkit::{age, proxy::LinkMode};
 use tokio::time::sleep;
 
 /// How long pods are watched that must not restart.
@@ -33,6 +34,9 @@ pub(crate) enum Kind {
     WithTask,
     /// Has its backups in a folder that the restricted profile would refuse, and no TLS.
     LocalStore,
+    /// Was rewound by the release, so that its store has an abandoned history.
+    Rewound,
+    Encrypted,
 }
 
 pub(crate) struct Cluster {
@@ -73,10 +77,17 @@ impl Cluster {
         if kind == Kind::Pinned {
             spec["backup"]["image"] = json!(format!("localhost/released/etcd-steward:{release}"));
         }
+        if kind == Kind::Encrypted {
+            spec["backup"]["encryption"] = ns.set_keys(&[("first", &age::new_key()?)]).await?;
+        }
         ns.start_etcd(&cluster.manifest).await?;
         cluster.put_and_back_up("/before").await?;
         let newest = ns.list_store(kind.store()).await?.snapshots.pop();
         cluster.old_snapshot = newest.context("no snapshot")?.name.to_string();
+        if kind == Kind::Rewound {
+            cluster.wait_until_healthy(&["BackupReady"]).await?;
+            Box::pin(ns.abandon_a_write("rewind")).await?;
+        }
 
         if kind == Kind::Hibernated {
             cluster.manifest["spec"]["replicas"] = json!(0);
@@ -108,7 +119,7 @@ impl Cluster {
 
     pub(crate) async fn begin_task(&self) -> Result<()> {
         if self.kind == Kind::WithTask {
-            self.store.set(State::HangsAfter(0));
+            self.store.set(LinkMode::StallInbound);
             self.ns.start_task("under-way", &snapshot("full")).await?;
             self.ns
                 .wait_for_task("under-way", TaskState::InProgress, "")
@@ -119,7 +130,7 @@ impl Cluster {
 
     pub(crate) async fn finish_task(&self) -> Result<()> {
         if self.kind == Kind::WithTask {
-            self.store.set(State::Open);
+            self.store.set(LinkMode::Open);
             self.ns.task_result("under-way").await?;
         }
         Ok(())
@@ -134,7 +145,12 @@ impl Cluster {
                 .await?;
         }
         if self.kind == Kind::LocalStore {
-            self.ns.wait_for_reason("PolicyMet", "PolicyWouldRefuse").await?;
+            // Release 0.2.0 reported the folder in the default profile too.
+            let is_quiet = |etcd: &Etcd| {
+                etcd.condition("PolicyMet")
+                    .is_none_or(api::v1alpha1::Condition::is_true)
+            };
+            self.ns.wait_until("t1", "report no violation", is_quiet).await?;
         }
         sleep(QUIET).await;
         let now = self.processes().await?;
@@ -187,22 +203,43 @@ impl Cluster {
         Ok(())
     }
 
+    /// Has today's Druid prove the chain that the release has begun, and restore it after the loss of the volume.
+    pub(crate) async fn check_restore(&mut self) -> Result<()> {
+        if !matches!(self.kind, Kind::Rewound | Kind::Encrypted) {
+            return Ok(());
+        }
+        self.ns.run_task("proof", &json!({"verifyBackups": {}})).await?;
+        let acknowledged = self.probe.take().context("no writer")?.finish().await?;
+        self.put_and_back_up("/last").await?;
+        self.ns.delete_volume(0).await?;
+        self.check_writes(acknowledged).await?;
+        ensure!(
+            self.ns.count_keys("t1-0", ABANDONED).await? == 0,
+            "the abandoned history is back"
+        );
+        eprintln!(
+            "{:?} is proven, and restored with its {acknowledged} writes",
+            self.kind
+        );
+        Ok(())
+    }
+
+    async fn check_writes(&self, acknowledged: u32) -> Result<()> {
+        let found = self.client().await?.get("/probe", None).await?;
+        let kept = found.kvs().first().context("no writes")?.version();
+        ensure!(
+            kept >= i64::from(acknowledged),
+            "{kept} of {acknowledged} writes are left"
+        );
+        Ok(())
+    }
+
     /// Checks that no write is lost, that three members have kept their quorum, and that old and new backups restore.
     pub(crate) async fn check_data(mut self) -> Result<()> {
         let mut client = self.client().await?;
         match self.probe.take() {
             Some(probe) if self.kind.replicas() > 1 => probe.stop().await?,
-            Some(probe) => {
-                let acknowledged = i64::from(probe.finish().await?);
-                let kept = client
-                    .get("/probe", None)
-                    .await?
-                    .kvs()
-                    .first()
-                    .context("no writes")?
-                    .version();
-                ensure!(kept >= acknowledged, "{kept} of {acknowledged} writes are left");
-            }
+            Some(probe) => self.check_writes(probe.finish().await?).await?,
             None => {}
         }
         ensure!(

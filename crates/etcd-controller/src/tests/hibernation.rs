@@ -1,54 +1,14 @@
 //! Hibernation, and to which pods the client Service leads.
 
-use std::{collections::HashSet, sync::Mutex};
-
 use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
-use steward_client::{StewardError, Target};
-use steward_proto::{
-    error_info,
-    v1::{ClosedDatabase, HoldAction, HoldEtcdResponse, OperationState},
-};
-use tonic::Status;
+use steward_proto::{error_info, v1::OperationState};
+use testkit::fake_stewards::Holds;
 
 use super::{
     rollouts::{cluster, roll},
     scaling::{last_operation, replicas, report_members, step, want},
     *,
 };
-
-/// The etcds that fake stewards hold. Member 1 has the newest database.
-#[derive(Debug, Default)]
-pub(super) struct Holds {
-    held: Mutex<HashSet<String>>,
-    /// Whether the steward of member 1 is too old to hold its etcd.
-    has_old_steward: bool,
-}
-
-impl Holds {
-    pub(super) fn change(
-        &self,
-        target: &Target,
-        action: HoldAction,
-    ) -> Result<HoldEtcdResponse, StewardError> {
-        let is_second = target.address.starts_with("main-1");
-        if is_second && self.has_old_steward {
-            return Err(StewardError::call(target, Status::permission_denied("")));
-        }
-        let mut held = self.held.lock().unwrap();
-        match action {
-            HoldAction::Hold => held.insert(target.address.clone()),
-            HoldAction::Release => held.remove(&target.address),
-            HoldAction::Unspecified => false,
-        };
-        let stopped = held.contains(&target.address);
-        let database = stopped.then_some(ClosedDatabase {
-            cluster_id: 1,
-            applied_index: 8 + u64::from(is_second),
-            voters: 3,
-        });
-        Ok(HoldEtcdResponse { stopped, database })
-    }
-}
 
 /// Three members with pods of this revision, which are to hibernate.
 async fn hibernating(revision: &str) -> Arc<Server> {
@@ -200,6 +160,29 @@ async fn an_etcd_whose_store_can_not_be_used_keeps_its_clients() {
     }
     let status = server.get::<Etcd>("main").unwrap().status.unwrap();
     assert_eq!(status.last_errors[0].code, "FinalSnapshotFailed");
+}
+
+#[tokio::test]
+async fn a_key_that_is_replaced_during_the_final_snapshot_needs_another_one() {
+    let (server, stewards) = (hibernating("new").await, Arc::default());
+    want(&server, 0, |etcd| {
+        etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": "keys"}})
+    });
+    for (key, snapshot) in [
+        ("b25l", OperationState::Succeeded),
+        ("b25l", OperationState::Running),
+        ("dHdv", OperationState::Running),
+    ] {
+        server.put::<Secret>(json!({"metadata": {"name": "keys", "namespace": "ns"}, "data": {"k": key}}));
+        advance(&server, &stewards, snapshot).await;
+    }
+    let requests = stewards.snapshots.lock().unwrap();
+    let [_, first, second] = &requests[..] else {
+        panic!("{requests:?}")
+    };
+    assert!(first.r#final && second.r#final);
+    assert_ne!(first.secrets, second.secrets);
+    assert_ne!(first.request_id, second.request_id);
 }
 
 /// Somebody has deleted the StatefulSet without its pods, or it is about to be created again for larger volumes.

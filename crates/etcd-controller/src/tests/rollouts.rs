@@ -1,158 +1,9 @@
 //! Rollouts: the pods that are deleted, and what the stewards are asked before.
 
-use std::{collections::HashMap, sync::Mutex};
-
-use async_trait::async_trait;
-use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Pod;
-use steward_client::{MembersApi, StewardApi, StewardError, Target};
-use steward_proto::v1::{
-    CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse, Operation,
-    OperationState,
-};
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
 use crate::rollout::limit::Cause;
-
-/// The stewards of a cluster with three members.
-#[derive(Debug, Default)]
-pub(super) struct FakeStewards {
-    pub(super) leader: Mutex<usize>,
-    /// Ordinal of a member that doesn't answer.
-    pub(super) lost: Option<usize>,
-    /// Whether no steward can be reached.
-    pub(super) unreachable: bool,
-    /// Requests to move the leadership, by address.
-    pub(super) moves: Mutex<Vec<String>>,
-    /// Whether they are too old to move the leadership.
-    pub(super) refuses_moves: bool,
-    /// Members that were removed.
-    pub(super) removed: Mutex<Vec<String>>,
-    /// Whether members can be removed.
-    pub(super) keeps_members: bool,
-    /// The reason with which they take no snapshot.
-    pub(super) refusal: Option<&'static str>,
-    /// Requests for snapshots.
-    pub(super) snapshots: Mutex<Vec<CreateSnapshotRequest>>,
-    /// What becomes of snapshots.
-    pub(super) snapshot_state: Mutex<OperationState>,
-    pub(super) holds: super::hibernation::Holds,
-    /// Requests for downgrades: the version, or `cancel`.
-    pub(super) downgrades: Mutex<Vec<String>>,
-    /// Members whose data isn't converted yet.
-    pub(super) unconverted: Mutex<Vec<String>>,
-}
-
-#[async_trait]
-impl MembersApi for FakeStewards {
-    async fn list_members(&self, target: &Target) -> Result<Vec<Member>, StewardError> {
-        if self.unreachable {
-            return Err(StewardError::call(target, Status::unavailable("no route")));
-        }
-        let leader = *self.leader.lock().unwrap();
-        let member = |ordinal| {
-            let (role, error) = match ordinal {
-                _ if self.lost == Some(ordinal) => (MemberRole::Unspecified, "no answer"),
-                _ if ordinal == leader => (MemberRole::Leader, ""),
-                _ => (MemberRole::Follower, ""),
-            };
-            Member {
-                name: format!("main-{ordinal}"),
-                role: role.into(),
-                error: error.to_owned(),
-                ..Member::default()
-            }
-        };
-        Ok((0..3).map(member).collect())
-    }
-
-    async fn move_leader(&self, target: &Target) -> Result<MoveLeaderResponse, StewardError> {
-        if self.refuses_moves {
-            return Err(StewardError::call(target, Status::permission_denied("")));
-        }
-        self.moves.lock().unwrap().push(target.address.clone());
-        *self.leader.lock().unwrap() = 2;
-        Ok(MoveLeaderResponse {
-            leader: "main-2".to_owned(),
-            moved: true,
-        })
-    }
-
-    async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError> {
-        if self.keeps_members {
-            return Err(StewardError::call(
-                target,
-                Status::unavailable("no quorum without it"),
-            ));
-        }
-        let mut removed = self.removed.lock().unwrap();
-        let is_listed = !removed.iter().any(|before| before == member);
-        if is_listed {
-            removed.push(member.to_owned());
-        }
-        Ok(is_listed)
-    }
-
-    async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
-        self.holds.change(target, action)
-    }
-
-    async fn enable_downgrade(&self, _: &Target, version: &str) -> Result<Vec<String>, StewardError> {
-        self.downgrades.lock().unwrap().push(version.to_owned());
-        Ok(self.unconverted.lock().unwrap().clone())
-    }
-
-    async fn cancel_downgrade(&self, _: &Target) -> Result<(), StewardError> {
-        self.downgrades.lock().unwrap().push("cancel".to_owned());
-        Ok(())
-    }
-}
-
-#[async_trait]
-impl StewardApi for FakeStewards {
-    async fn create_snapshot(
-        &self,
-        target: &Target,
-        request: CreateSnapshotRequest,
-    ) -> Result<Operation, StewardError> {
-        if let Some(reason) = self.refusal {
-            let code = if reason == "PermissionDenied" {
-                Code::PermissionDenied
-            } else {
-                Code::Unavailable
-            };
-            let details = ErrorDetails::with_error_info(reason, "x", HashMap::<String, String>::new());
-            let status = Status::with_error_details(code, "refused", details);
-            return Err(StewardError::call(target, status));
-        }
-        let id = request.request_id.clone();
-        self.snapshots.lock().unwrap().push(request);
-        let state = *self.snapshot_state.lock().unwrap();
-        Ok(Operation {
-            id,
-            state: state.into(),
-            ..Operation::default()
-        })
-    }
-
-    async fn operation(&self, target: &Target, _: &str) -> Result<Operation, StewardError> {
-        Err(StewardError::call(target, Status::unimplemented("")))
-    }
-
-    async fn watch(
-        &self,
-        target: &Target,
-        _: &str,
-    ) -> Result<BoxStream<'static, Result<Operation, StewardError>>, StewardError> {
-        Err(StewardError::call(target, Status::unimplemented("")))
-    }
-
-    async fn cancel(&self, target: &Target, _: &str) -> Result<(), StewardError> {
-        Err(StewardError::call(target, Status::unimplemented("")))
-    }
-}
 
 fn container(name: &str, runs: bool) -> Value {
     let state = if runs {
@@ -351,7 +202,7 @@ async fn a_rollout_that_pauses_lets_that_of_another_cluster_begin() {
             ..Config::default()
         };
         let controller = controller(&server, config, stewards).await;
-        let limit = &controller.rollouts.limit;
+        let limit = &controller.executor.rollouts.limit;
         assert!(limit.start("u2", "u2", Cause::DruidUpdate, true));
         let etcd = server.get::<Etcd>("main").unwrap();
         let _ = controller.reconcile(Arc::new(etcd)).await;

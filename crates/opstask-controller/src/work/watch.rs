@@ -127,58 +127,24 @@ async fn trigger_on_progress(
 
 #[cfg(test)]
 mod tests {
-    use async_trait::async_trait;
-    use futures::stream::{self, BoxStream};
     use steward_client::Target;
-    use steward_proto::v1::{CreateSnapshotRequest, Operation};
-    use tonic::Status;
+    use steward_proto::v1::Operation;
+    use testkit::fake_stewards::{FakeStewards, Response};
+    use tonic::Code;
 
     use super::*;
 
-    /// A steward whose operation goes through these states: whether it is done, or an error. The stream stays
-    /// open.
-    #[derive(Debug)]
-    struct FakeSteward(Vec<Result<bool, ()>>);
-
-    #[async_trait]
-    impl StewardApi for FakeSteward {
-        async fn create_snapshot(
-            &self,
-            target: &Target,
-            _: CreateSnapshotRequest,
-        ) -> Result<Operation, StewardError> {
-            Err(StewardError::call(target, Status::unimplemented("")))
-        }
-
-        async fn operation(&self, target: &Target, _: &str) -> Result<Operation, StewardError> {
-            Err(StewardError::call(target, Status::unimplemented("")))
-        }
-
-        async fn watch(
-            &self,
-            target: &Target,
-            _: &str,
-        ) -> Result<BoxStream<'static, Result<Operation, StewardError>>, StewardError> {
-            let target = target.clone();
-            let states = self.0.clone().into_iter().map(move |state| match state {
-                Ok(done) => Ok(Operation {
-                    end_time: done.then(prost_types::Timestamp::default),
-                    ..Operation::default()
-                }),
-                Err(()) => Err(StewardError::call(&target, Status::unavailable("gone"))),
-            });
-            Ok(stream::iter(states).chain(stream::pending()).boxed())
-        }
-
-        async fn cancel(&self, target: &Target, _: &str) -> Result<(), StewardError> {
-            Err(StewardError::call(target, Status::unimplemented("")))
-        }
+    fn state(is_done: bool) -> Response {
+        Response::Operation(Box::new(Operation {
+            end_time: is_done.then(prost_types::Timestamp::default),
+            ..Operation::default()
+        }))
     }
 
     /// How many reconciles an operation with these states triggers within ten minutes.
-    async fn reconciles(states: Vec<Result<bool, ()>>) -> usize {
+    async fn reconciles(states: &[Response]) -> usize {
         let (trigger, triggered) = Trigger::new();
-        let watcher = OperationWatcher::new(Arc::new(FakeSteward(states)), trigger);
+        let watcher = OperationWatcher::new(Arc::new(FakeStewards::default().respond("x", states)), trigger);
         let operation = OperationRef {
             steward: Target {
                 address: "x:1".to_owned(),
@@ -193,21 +159,24 @@ mod tests {
         triggered.take_until(limit).count().await
     }
 
-    /// Also if it is done before the watch starts.
+    /// The operation may be done before the watch starts.
     #[tokio::test(start_paused = true)]
     async fn an_operation_that_is_done_triggers_a_reconcile() {
-        assert_eq!(reconciles(vec![Ok(true)]).await, 1);
-        assert_eq!(reconciles(vec![Ok(false), Ok(true)]).await, 1);
-        assert_eq!(reconciles(vec![Ok(false), Ok(false), Ok(true)]).await, 2);
+        assert_eq!(reconciles(&[state(true)]).await, 1);
+        assert_eq!(reconciles(&[state(false), state(true)]).await, 1);
+        assert_eq!(reconciles(&[state(false), state(false), state(true)]).await, 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_first_state_triggers_no_reconcile() {
-        assert_eq!(reconciles(vec![Ok(false)]).await, 0);
+        assert_eq!(reconciles(&[state(false)]).await, 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_broken_watch_triggers_a_reconcile() {
-        assert_eq!(reconciles(vec![Ok(false), Err(())]).await, 1);
+        assert_eq!(
+            reconciles(&[state(false), Response::Error(Code::Unavailable, "gone")]).await,
+            1
+        );
     }
 }

@@ -10,7 +10,7 @@ use e2e::{
     namespace::{etcd, run},
     quorum_loss::QuorumLoss,
     store::Store,
-    store_gate::{Gate, State},
+    store_gate::Gate,
     tasks::snapshot,
     tls::tls,
 };
@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use serde_json::json;
-use testkit::machine::execute;
+use testkit::{machine::execute, proxy::LinkMode};
 use tokio::{
     process::{Child, Command},
     time::sleep,
@@ -133,7 +133,7 @@ async fn the_store_is_down() -> Result<()> {
             OnCall::new(&ns, "task=stuck")?,
         );
 
-        gate.set(State::Down);
+        gate.set(LinkMode::Cut);
         ns.fill("/unsaved/", 1, 16).await?;
         ns.start_task("stuck", &snapshot("full")).await?;
         resolve(&prometheus, &on_call, "EtcdTaskStuck", r#"task="stuck""#).await?;
@@ -142,7 +142,7 @@ async fn the_store_is_down() -> Result<()> {
             prometheus.fires(alert, ETCD).await?;
             on_call.run(alert, "Look").await?;
         }
-        gate.set(State::Open);
+        gate.set(LinkMode::Open);
         for alert in alerts {
             on_call.run(alert, "Repair").await?;
             prometheus.clears(alert, ETCD).await?;

@@ -11,7 +11,7 @@ use e2e::{
     TestNamespace,
     namespace::{has_no_errors, run},
     store::Store,
-    store_gate::{Gate, State},
+    store_gate::Gate,
     tasks::{running_pod, snapshot},
 };
 use k8s_openapi::api::{
@@ -20,6 +20,7 @@ use k8s_openapi::api::{
 };
 use kube::api::{DeleteParams, EvictParams, Patch, PatchParams};
 use serde_json::{Value, json};
+use testkit::proxy::LinkMode;
 
 const JOB: &str = "t1-compactor";
 
@@ -87,8 +88,9 @@ async fn retention_goes_on_asleep(ns: &TestNamespace) -> anyhow::Result<()> {
     ns.wait_until("t1-retention", "end", |job: &Job| !operator::job::is_running(job))
         .await?;
     let left = ns.list_store(Store::Local).await?.snapshots;
+    // No scheduled snapshot has replaced the first one.
     ensure!(
-        left.len() == 1 && keys == ns.restored_keys(Store::Local, None).await?,
+        left.len() == 2 && keys == ns.restored_keys(Store::Local, None).await?,
         "{left:?}"
     );
     ns.run_task("asleep", &json!({"onDemandSnapshotCompaction": {}}))
@@ -143,7 +145,7 @@ async fn each_failure_of_a_job_has_its_reason() -> anyhow::Result<()> {
         let gate = Gate::open(&ns, Store::S3).await?;
         ns.start_with_store(1, &gate.store).await?;
         let delta = write(&ns, "keys", 500, 1).await?;
-        gate.set(State::HangsAfter(0));
+        gate.set(LinkMode::StallInbound);
         set_backup(&ns, json!({"snapshotCompaction": {"eventsThreshold": 5}})).await?;
         ns.api::<Pod>()
             .evict(&running_pod(&ns, JOB).await?, &EvictParams::default())
@@ -152,7 +154,7 @@ async fn each_failure_of_a_job_has_its_reason() -> anyhow::Result<()> {
 
         // Otherwise the steward may find the damage first, and mend it.
         ns.signal("t1-0", "etcd-steward", "STOP").await?;
-        gate.set(State::Open);
+        gate.set(LinkMode::Open);
         ns.flip_byte(Store::S3, &delta)?;
         start_again(&ns).await?;
         expect_reason(&ns, "ChainDamaged").await?;
@@ -160,13 +162,13 @@ async fn each_failure_of_a_job_has_its_reason() -> anyhow::Result<()> {
         ns.signal("t1-0", "etcd-steward", "CONT").await?;
         ns.wait_for_reason("BackupReady", "CompactionFailed").await?;
 
-        gate.set(State::HangsAfter(0));
+        gate.set(LinkMode::StallInbound);
         start_again(&ns).await?;
         // A deadline of one second would mean that Druid has stopped the Job.
         let soon = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 2}}));
         ns.api::<Job>().patch(JOB, &PatchParams::default(), &soon).await?;
         expect_reason(&ns, "DeadlineExceeded").await?;
-        gate.set(State::Open);
+        gate.set(LinkMode::Open);
         expect_reason(&ns, "FullSnapshotTakenSuccessfully").await
     })
     .await

@@ -1,12 +1,8 @@
-use std::{collections::HashMap, sync::Mutex};
-
 use api::v1alpha1::EtcdMember;
-use futures::stream::BoxStream;
 use serde_json::{Value, json};
-use steward_client::{StewardError, Target};
 use steward_proto::v1::{OperationError, OperationState, Progress, Snapshot, SnapshotResult, operation};
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, StatusExt as _};
+use testkit::fake_stewards::{FakeStewards, Response};
+use tonic::Code;
 
 use super::*;
 
@@ -88,7 +84,7 @@ fn lists_unmet_preconditions() {
             &[],
         ),
     ];
-    let handler = handler(FakeStewards::default());
+    let handler = handler(FakeStewards::unreachable());
     for (etcd, want) in cases {
         let context = TaskContext {
             etcd,
@@ -102,7 +98,7 @@ fn lists_unmet_preconditions() {
 
 #[test]
 fn the_timeout_depends_on_the_type_of_snapshot() {
-    let handler = handler(FakeStewards::default());
+    let handler = handler(FakeStewards::unreachable());
     for (config, seconds) in [
         (json!({"type": "full"}), 900),
         (json!({"type": "delta"}), 60),
@@ -113,88 +109,8 @@ fn the_timeout_depends_on_the_type_of_snapshot() {
     }
 }
 
-/// Stewards with prepared responses: for each pod, those to its next calls, in order. Other pods can't be
-/// reached.
-#[derive(Debug, Default)]
-struct FakeStewards {
-    responses: Mutex<HashMap<String, Vec<Response>>>,
-    calls: Mutex<Vec<String>>,
-}
-
-#[derive(Debug, Clone)]
-enum Response {
-    Operation(Box<Operation>),
-    /// Names the pod of the owner.
-    NotOwner(&'static str),
-    Code(Code),
-    /// With this reason.
-    FailedPrecondition(&'static str),
-}
-
-impl FakeStewards {
-    fn respond(self, pod: &str, responses: &[Response]) -> Self {
-        let reversed = responses.iter().rev().cloned().collect();
-        self.responses.lock().unwrap().insert(pod.to_owned(), reversed);
-        self
-    }
-
-    fn call(&self, target: &Target, call: &str) -> Result<Operation, StewardError> {
-        let pod = target.address.split('.').next().unwrap().to_owned();
-        let mut responses = self.responses.lock().unwrap();
-        let response = match responses.get_mut(&pod) {
-            Some(responses) => responses.pop().expect("a response for each call"),
-            None => Response::Code(Code::Unavailable),
-        };
-        self.calls.lock().unwrap().push(format!("{pod}: {call}"));
-        let detailed = |code, reason: &str, owner: Option<String>| {
-            let metadata: HashMap<_, _> = owner
-                .into_iter()
-                .map(|owner| ("owner".to_owned(), owner))
-                .collect();
-            let mut details = ErrorDetails::new();
-            details.set_error_info(reason, "x", metadata);
-            StewardError::call(target, Status::with_error_details(code, reason, details))
-        };
-        match response {
-            Response::Operation(operation) => Ok(*operation),
-            Response::NotOwner(owner) => {
-                let url = format!("https://{owner}.main-peer.ns.svc:8080");
-                Err(detailed(Code::FailedPrecondition, "NotOwner", Some(url)))
-            }
-            Response::Code(code) => Err(StewardError::call(target, Status::new(code, "x"))),
-            Response::FailedPrecondition(reason) => Err(detailed(Code::FailedPrecondition, reason, None)),
-        }
-    }
-}
-
-#[async_trait]
-impl StewardApi for FakeStewards {
-    async fn create_snapshot(
-        &self,
-        target: &Target,
-        request: CreateSnapshotRequest,
-    ) -> Result<Operation, StewardError> {
-        assert!(request.r#async);
-        self.call(target, &format!("create {}", request.request_id))
-    }
-
-    async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {
-        self.call(target, &format!("get {id}"))
-    }
-
-    async fn watch(
-        &self,
-        target: &Target,
-        id: &str,
-    ) -> Result<BoxStream<'static, Result<Operation, StewardError>>, StewardError> {
-        self.call(target, &format!("watch {id}"))?;
-        Ok(Box::pin(futures::stream::empty()))
-    }
-
-    async fn cancel(&self, target: &Target, id: &str) -> Result<(), StewardError> {
-        self.call(target, &format!("cancel {id}")).map(drop)
-    }
-}
+const DOWN: Response = Response::Error(Code::Unavailable, "no route");
+const UNKNOWN: Response = Response::Error(Code::NotFound, "no such operation");
 
 fn operation(id: &str, state: OperationState) -> Operation {
     Operation {
@@ -268,7 +184,8 @@ async fn execute(stewards: FakeStewards, owners: &[&str]) -> (Vec<String>, Vec<S
 
 #[tokio::test]
 async fn starts_one_snapshot_and_waits_for_its_end() {
-    let stewards = FakeStewards::default().respond("main-1", &[running("a"), running("a"), succeeded("a")]);
+    let stewards =
+        FakeStewards::unreachable().respond("main-1", &[running("a"), running("a"), succeeded("a")]);
     let (results, calls, progress) = execute(stewards, &["main-1", "main-1", "main-1"]).await;
     assert_eq!(
         results,
@@ -286,7 +203,7 @@ async fn starts_one_snapshot_and_waits_for_its_end() {
 /// The members' reports may be older than the last election.
 #[tokio::test]
 async fn asks_the_owner_that_a_steward_names() {
-    let stewards = FakeStewards::default()
+    let stewards = FakeStewards::unreachable()
         .respond("main-0", &[Response::NotOwner("main-2")])
         .respond("main-2", &[running("a")]);
     let (results, calls, progress) = execute(stewards, &["main-0"]).await;
@@ -300,7 +217,7 @@ async fn asks_the_owner_that_a_steward_names() {
 async fn retries_while_no_steward_of_the_etcd_is_the_owner() {
     let stewards = ["main-0", "main-1", "main-2"]
         .into_iter()
-        .fold(FakeStewards::default(), |stewards, pod| {
+        .fold(FakeStewards::unreachable(), |stewards, pod| {
             stewards.respond(pod, &[Response::NotOwner("evil")])
         });
     let (results, calls, _) = execute(stewards, &["main-0"]).await;
@@ -314,8 +231,7 @@ async fn retries_while_no_steward_of_the_etcd_is_the_owner() {
 /// If only the answer was lost, the same request id finds the snapshot that was started.
 #[tokio::test]
 async fn repeats_the_same_request_after_an_unreachable_steward() {
-    let stewards =
-        FakeStewards::default().respond("main-0", &[Response::Code(Code::Unavailable), running("a")]);
+    let stewards = FakeStewards::unreachable().respond("main-0", &[DOWN, running("a")]);
     let (results, calls, progress) = execute(stewards, &["main-0", "main-0"]).await;
     assert_eq!(results, ["StewardUnreachable retryable=true", "running a"]);
     let (first, second) = (calls.first().unwrap(), calls.last().unwrap());
@@ -328,10 +244,7 @@ async fn repeats_the_same_request_after_an_unreachable_steward() {
 
 #[tokio::test]
 async fn repeats_the_same_request_if_the_operation_is_unknown() {
-    let stewards = FakeStewards::default().respond(
-        "main-0",
-        &[running("a"), Response::Code(Code::NotFound), running("b")],
-    );
+    let stewards = FakeStewards::unreachable().respond("main-0", &[running("a"), UNKNOWN, running("b")]);
     let (results, calls, _) = execute(stewards, &["main-0", "main-0"]).await;
     assert_eq!(results, ["running a", "running b"]);
     assert_eq!(calls, ["main-0: create u1", "main-0: get a", "main-0: create u1"]);
@@ -340,7 +253,7 @@ async fn repeats_the_same_request_if_the_operation_is_unknown() {
 /// The controller was down for longer than stewards remember operations.
 #[tokio::test]
 async fn starts_no_other_snapshot_after_the_deadline() {
-    let stewards = Arc::new(FakeStewards::default().respond("main-0", &[Response::Code(Code::NotFound)]));
+    let stewards = Arc::new(FakeStewards::unreachable().respond("main-0", &[UNKNOWN]));
     let api: Arc<dyn StewardApi> = Arc::<FakeStewards>::clone(&stewards);
     let mut context = context("main-0");
     let status = json!({"state": "InProgress", "startedAt": "2026-01-01T00:00:00Z"});
@@ -361,15 +274,8 @@ async fn starts_no_other_snapshot_after_the_deadline() {
 
 #[tokio::test]
 async fn asks_the_new_owner_after_a_change() {
-    let stewards = FakeStewards::default()
-        .respond(
-            "main-0",
-            &[
-                running("a"),
-                Response::Code(Code::Unavailable),
-                Response::Code(Code::Unavailable),
-            ],
-        )
+    let stewards = FakeStewards::unreachable()
+        .respond("main-0", &[running("a"), DOWN, DOWN])
         .respond("main-1", &[running("b")]);
     let (results, _, progress) = execute(stewards, &["main-0", "main-0", "main-1"]).await;
     assert_eq!(
@@ -383,7 +289,7 @@ async fn asks_the_new_owner_after_a_change() {
 /// id.
 #[tokio::test]
 async fn starts_a_new_attempt_after_a_retryable_failure() {
-    let stewards = FakeStewards::default().respond(
+    let stewards = FakeStewards::unreachable().respond(
         "main-0",
         &[
             failed("a", "StoreUnreachable", true),
@@ -405,10 +311,10 @@ async fn starts_a_new_attempt_after_a_retryable_failure() {
 async fn errors_that_need_a_change_of_the_spec_are_permanent() {
     for response in [
         failed("a", "BucketNotFound", false),
-        Response::FailedPrecondition("NoStore"),
-        Response::Code(Code::InvalidArgument),
+        Response::Refused(Code::FailedPrecondition, "NoStore"),
+        Response::Error(Code::InvalidArgument, "x"),
     ] {
-        let stewards = FakeStewards::default().respond("main-0", std::slice::from_ref(&response));
+        let stewards = FakeStewards::unreachable().respond("main-0", std::slice::from_ref(&response));
         let (results, ..) = execute(stewards, &["main-0"]).await;
         assert!(
             results[0].ends_with("retryable=false"),
@@ -426,7 +332,11 @@ async fn a_delta_snapshot_without_changes_succeeds() {
         })),
         ..operation("a", OperationState::Succeeded)
     }));
-    let (results, ..) = execute(FakeStewards::default().respond("main-0", &[skipped]), &["main-0"]).await;
+    let (results, ..) = execute(
+        FakeStewards::unreachable().respond("main-0", &[skipped]),
+        &["main-0"],
+    )
+    .await;
     assert!(results[0].contains("nothing to save"), "{results:?}");
 }
 
@@ -436,11 +346,11 @@ async fn cancels_the_running_operation() {
         (None, vec![], true),
         (Some("main-0/a"), vec![running("a")], true),
         // The operation is done, or the steward was restarted.
-        (Some("main-0/a"), vec![Response::Code(Code::NotFound)], true),
-        (Some("main-0/a"), vec![Response::Code(Code::Unavailable)], false),
+        (Some("main-0/a"), vec![UNKNOWN], true),
+        (Some("main-0/a"), vec![DOWN], false),
     ];
     for (operation_id, responses, cancelled) in cases {
-        let handler = handler(FakeStewards::default().respond("main-0", &responses));
+        let handler = handler(FakeStewards::unreachable().respond("main-0", &responses));
         let progress = TaskProgress {
             operation_id: operation_id.map(str::to_owned),
             ..TaskProgress::default()

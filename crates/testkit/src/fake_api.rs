@@ -1,4 +1,4 @@
-//! An API server in memory, with the features that the tests of this controller need.
+//! A Kubernetes API server in memory. Its methods that take a name work on the namespace `ns`.
 
 use std::{
     collections::BTreeMap,
@@ -6,51 +6,62 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use api::labels;
-use http::{Method, Request, Response, header};
+use axum::http::{Method, Request, Response, header, request::Parts};
 use kube::{Client, Resource, client::Body};
-use operator::cache::{Cache, Cacheable};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::observe::{caches::Caches, recent_secrets::RecentSecrets};
-
 #[derive(Clone, Debug)]
-pub(super) struct ReceivedRequest {
-    pub(super) method: String,
-    pub(super) path: String,
-    pub(super) accept: String,
-    pub(super) body: Value,
+pub struct ReceivedRequest {
+    pub method: String,
+    pub path: String,
+    pub accept: String,
+    pub body: Value,
 }
 
-#[derive(Default)]
-pub(super) struct Server {
+#[derive(Debug, Default)]
+pub struct Server {
     /// By URL path.
     objects: Mutex<BTreeMap<String, Value>>,
     requests: Mutex<Vec<ReceivedRequest>>,
     /// What was last applied with server-side apply, by URL path.
     applied: Mutex<BTreeMap<String, Value>>,
     /// Why no object could be created.
-    pub(super) refusal: Mutex<Option<&'static str>>,
+    pub refusal: Mutex<Option<&'static str>>,
     /// How many more writes are carried out. All, if unset.
     writes_left: Mutex<Option<usize>>,
+    interfere: Option<fn(&mut Value)>,
 }
 
 impl Server {
-    pub(super) fn new() -> Arc<Self> {
+    pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    pub(super) fn client(self: &Arc<Self>) -> Client {
+    /// `interfere` changes each object right after it was written, which a client of a real server can't time.
+    pub fn interfering(interfere: fn(&mut Value)) -> Arc<Self> {
+        Arc::new(Self {
+            interfere: Some(interfere),
+            ..Self::default()
+        })
+    }
+
+    pub fn client(self: &Arc<Self>) -> Client {
         let server = Arc::clone(self);
         let service = tower::service_fn(move |request: Request<Body>| {
             let server = Arc::clone(&server);
-            async move { Ok::<_, Infallible>(server.answer(request).await) }
+            async move {
+                let (parts, body) = request.into_parts();
+                let body: Value =
+                    serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
+                let answer = server.answer(&parts, &body);
+                Ok::<_, Infallible>(answer.map(|text| Body::from(text.into_bytes())))
+            }
         });
         Client::new(service, "default")
     }
 
-    pub(super) fn put<K: Resource<DynamicType = ()>>(&self, mut object: Value) {
+    pub fn put<K: Resource<DynamicType = ()>>(&self, mut object: Value) {
         object["apiVersion"] = json!(K::api_version(&()));
         let path = format!(
             "{}/{}",
@@ -60,27 +71,27 @@ impl Server {
         self.objects.lock().unwrap().insert(path, object);
     }
 
-    pub(super) fn get<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, name: &str) -> Option<K> {
+    pub fn get<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, name: &str) -> Option<K> {
         let path = format!("{}/{name}", K::url_path(&(), Some("ns")));
         let object = self.objects.lock().unwrap().get(&path).cloned()?;
         Some(serde_json::from_value(object).unwrap())
     }
 
     /// Changes an object with a merge patch.
-    pub(super) fn patch<K: Resource<DynamicType = ()>>(&self, name: &str, patch: &Value) {
+    pub fn patch<K: Resource<DynamicType = ()>>(&self, name: &str, patch: &Value) {
         self.write(&format!("{}/{name}", K::url_path(&(), Some("ns"))), patch);
     }
 
-    pub(super) fn requests(&self) -> Vec<ReceivedRequest> {
+    pub fn requests(&self) -> Vec<ReceivedRequest> {
         self.requests.lock().unwrap().clone()
     }
 
-    pub(super) fn clear_requests(&self) {
+    pub fn clear_requests(&self) {
         self.requests.lock().unwrap().clear();
     }
 
     /// Refuses everything after this number of writes, as if the controller was killed.
-    pub(super) fn crash_after(&self, writes: Option<usize>) {
+    pub fn crash_after(&self, writes: Option<usize>) {
         *self.writes_left.lock().unwrap() = writes;
     }
 
@@ -91,41 +102,27 @@ impl Server {
         carries_out
     }
 
-    pub(super) fn caches(&self) -> Caches {
-        Caches {
-            etcds: kube::runtime::reflector::store().0,
-            service_accounts: self.cache(),
-            roles: self.cache(),
-            role_bindings: self.cache(),
-            config_maps: self.cache(),
-            services: self.cache(),
-            disruption_budgets: self.cache(),
-            network_policies: self.cache(),
-            leases: self.cache(),
-            members: self.cache(),
-            stateful_sets: self.cache(),
-            recent_secrets: RecentSecrets::default(),
-        }
+    /// All objects of a kind.
+    pub fn list<K: Resource<DynamicType = ()>>(&self) -> Vec<Value> {
+        self.objects_in(&K::url_path(&(), Some("ns")))
     }
 
-    /// Holds only objects with Druid's label, as the controller's caches do.
-    fn cache<K: Cacheable>(&self) -> Cache<K> {
-        let (folder, objects) = (
-            format!("{}/", K::url_path(&(), Some("ns"))),
-            self.objects.lock().unwrap(),
-        );
-        objects
-            .iter()
-            .filter(|(path, _)| path.starts_with(&folder))
-            .filter(|(_, object)| {
-                object["metadata"]["labels"][labels::MANAGED_BY] == labels::MANAGED_BY_VALUE
-            })
-            .map(|(_, object)| serde_json::from_value(object.clone()).unwrap())
-            .collect()
+    fn objects_in(&self, path: &str) -> Vec<Value> {
+        let (folder, objects) = (format!("{path}/"), self.objects.lock().unwrap());
+        let found = objects.iter().filter(|(path, _)| path.starts_with(&folder));
+        found.map(|(_, object)| object.clone()).collect()
     }
 
-    async fn answer(&self, request: Request<Body>) -> Response<Body> {
-        let (parts, body) = request.into_parts();
+    /// Stores an object under a URL path that has none yet.
+    pub(crate) fn put_if_missing(&self, path: &str, object: Value) {
+        self.objects
+            .lock()
+            .unwrap()
+            .entry(path.to_owned())
+            .or_insert(object);
+    }
+
+    pub(crate) fn answer(&self, parts: &Parts, body: &Value) -> Response<String> {
         let header = |name| {
             parts
                 .headers
@@ -133,8 +130,6 @@ impl Server {
                 .map_or("", |value| value.to_str().unwrap())
                 .to_owned()
         };
-        let body = body.collect_bytes().await.unwrap();
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path = parts.uri.path().to_owned();
         self.requests.lock().unwrap().push(ReceivedRequest {
             method: parts.method.to_string(),
@@ -155,16 +150,13 @@ impl Server {
                     .as_str()
                     .unwrap_or("generated")
                     .to_owned();
-                self.write(&format!("{path}/{name}"), &body)
+                self.write(&format!("{path}/{name}"), body)
             }
-            Method::PATCH if header(header::CONTENT_TYPE).contains("apply-patch") => self.apply(&path, &body),
-            Method::PATCH => self.write(path.trim_end_matches("/status"), &body),
+            Method::PATCH if header(header::CONTENT_TYPE).contains("apply-patch") => self.apply(&path, body),
+            Method::PATCH => self.write(path.trim_end_matches("/status"), body),
             _ => (405, json!({})),
         };
-        Response::builder()
-            .status(code)
-            .body(Body::from(answer.to_string().into_bytes()))
-            .unwrap()
+        Response::builder().status(code).body(answer.to_string()).unwrap()
     }
 
     /// Answers a dry run.
@@ -180,7 +172,6 @@ impl Server {
     }
 
     fn read(&self, path: &str) -> (u16, Value) {
-        let objects = self.objects.lock().unwrap();
         let kind = path.rsplit('/').next().unwrap();
         let lists = [
             "certificates",
@@ -194,26 +185,24 @@ impl Server {
             "resourcequotas",
         ];
         if lists.contains(&kind) {
-            let folder = format!("{path}/");
-            let found = objects.iter().filter(|(path, _)| path.starts_with(&folder));
-            let items: Vec<_> = found.map(|(_, object)| object).collect();
+            let items = self.objects_in(path);
             return (
                 200,
                 json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": items}),
             );
         }
-        let found = objects.get(path).cloned();
+        let found = self.objects.lock().unwrap().get(path).cloned();
         found.map_or_else(|| status(404), |object| (200, object))
     }
 
     /// Removes an object in spite of finalizers.
-    pub(super) fn remove<K: Resource<DynamicType = ()>>(&self, name: &str) {
+    pub fn remove<K: Resource<DynamicType = ()>>(&self, name: &str) {
         let path = format!("{}/{name}", K::url_path(&(), Some("ns")));
         self.objects.lock().unwrap().remove(&path);
     }
 
-    /// Also removes what was applied before, and isn't any more. The resource version only counts for an object that
-    /// exists.
+    /// Server-side apply, which removes what was applied before and isn't any more. The resource version only counts for
+    /// an object that exists.
     fn apply(&self, path: &str, wanted: &Value) -> (u16, Value) {
         let (mut wanted, object) = (wanted.clone(), path.trim_end_matches("/status"));
         let metadata = wanted["metadata"].as_object_mut().unwrap();
@@ -243,6 +232,9 @@ impl Server {
             .entry(path.to_owned())
             .or_insert_with(|| json!({"metadata": {"uid": made}}));
         merge(object, patch);
+        if let Some(interfere) = self.interfere {
+            interfere(object);
+        }
         (200, object.clone())
     }
 
@@ -283,10 +275,11 @@ impl Server {
     }
 }
 
-fn status(code: u16) -> (u16, Value) {
+pub(crate) fn status(code: u16) -> (u16, Value) {
     let reason = match code {
         403 => "Forbidden",
         404 => "NotFound",
+        500 => "InternalError",
         _ => "Conflict",
     };
     let status = json!({

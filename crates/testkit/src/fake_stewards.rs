@@ -1,0 +1,276 @@
+//! Stewards in memory, for the tests of controllers.
+
+use std::{
+    collections::{HashMap, HashSet, VecDeque},
+    sync::Mutex,
+};
+
+use async_trait::async_trait;
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use steward_client::{MembersApi, StewardApi, StewardError, Target};
+use steward_proto::{
+    error_info,
+    v1::{
+        ClosedDatabase, CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole,
+        MoveLeaderResponse, Operation, OperationState,
+    },
+};
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
+
+/// The stewards of a cluster with three members.
+#[derive(Debug, Default)]
+pub struct FakeStewards {
+    pub leader: Mutex<usize>,
+    /// Ordinal of a member that doesn't answer.
+    pub lost: Option<usize>,
+    /// Whether only the stewards with prepared responses can be reached.
+    pub unreachable: bool,
+    /// Requests to move the leadership, by address.
+    pub moves: Mutex<Vec<String>>,
+    /// Whether they are too old to move the leadership.
+    pub refuses_moves: bool,
+    /// Members that were removed.
+    pub removed: Mutex<Vec<String>>,
+    /// Whether the removal of members is refused.
+    pub keeps_members: bool,
+    /// The reason with which they take no snapshot.
+    pub refusal: Option<&'static str>,
+    /// Requests for snapshots.
+    pub snapshots: Mutex<Vec<CreateSnapshotRequest>>,
+    /// What becomes of snapshots.
+    pub snapshot_state: Mutex<OperationState>,
+    pub holds: Holds,
+    /// Requests for downgrades: the version, or `cancel`.
+    pub downgrades: Mutex<Vec<String>>,
+    /// Members whose data isn't converted yet.
+    pub unconverted: Mutex<Vec<String>>,
+    /// For each pod, the responses to its next calls about operations.
+    pub responses: Mutex<HashMap<String, VecDeque<Response>>>,
+    /// Calls about operations and removals, like `main-0: get ID`.
+    pub calls: Mutex<Vec<String>>,
+}
+
+#[derive(Debug, Clone)]
+pub enum Response {
+    Operation(Box<Operation>),
+    /// Names the pod of the backup owner.
+    NotOwner(&'static str),
+    /// An error with this message, and without details.
+    Error(Code, &'static str),
+    /// An error with this reason in its details.
+    Refused(Code, &'static str),
+}
+
+impl Response {
+    fn into_result(self, target: &Target) -> Result<Operation, StewardError> {
+        let detailed = |code, reason: &str, metadata: HashMap<String, String>| {
+            Status::with_error_details(code, reason, ErrorDetails::with_error_info(reason, "x", metadata))
+        };
+        let status = match self {
+            Self::Operation(operation) => return Ok(*operation),
+            Self::NotOwner(owner) => {
+                let url = format!("https://{}", target.address.replacen(pod(target), owner, 1));
+                let metadata = HashMap::from([(error_info::OWNER_URL.to_owned(), url)]);
+                detailed(Code::FailedPrecondition, error_info::NOT_OWNER, metadata)
+            }
+            Self::Error(code, message) => Status::new(code, message),
+            Self::Refused(code, reason) => detailed(code, reason, HashMap::new()),
+        };
+        Err(StewardError::call(target, status))
+    }
+}
+
+impl FakeStewards {
+    pub fn unreachable() -> Self {
+        Self {
+            unreachable: true,
+            ..Self::default()
+        }
+    }
+
+    /// Prepares one response for each call of a pod. A watch gets all of them, and stays open.
+    pub fn respond(self, pod: &str, responses: &[Response]) -> Self {
+        self.responses
+            .lock()
+            .unwrap()
+            .insert(pod.to_owned(), responses.to_vec().into());
+        self
+    }
+
+    fn record(&self, target: &Target, call: &str) {
+        self.calls
+            .lock()
+            .unwrap()
+            .push(format!("{}: {call}", pod(target)));
+    }
+
+    fn call(&self, target: &Target, call: &str, default: Response) -> Result<Operation, StewardError> {
+        self.record(target, call);
+        let response = match self.responses.lock().unwrap().get_mut(pod(target)) {
+            Some(prepared) => prepared
+                .pop_front()
+                .unwrap_or_else(|| panic!("no response for {call}")),
+            None if self.unreachable => Response::Error(Code::Unavailable, "no route"),
+            None => default,
+        };
+        response.into_result(target)
+    }
+}
+
+const UNKNOWN_OPERATION: Response = Response::Error(Code::NotFound, "no such operation");
+
+fn pod(target: &Target) -> &str {
+    target.address.split(['.', ':']).next().unwrap()
+}
+
+fn member_name(target: &Target, ordinal: usize) -> String {
+    let (etcd, _) = pod(target).rsplit_once('-').unwrap();
+    format!("{etcd}-{ordinal}")
+}
+
+#[async_trait]
+impl MembersApi for FakeStewards {
+    async fn list_members(&self, target: &Target) -> Result<Vec<Member>, StewardError> {
+        if self.unreachable {
+            return Err(StewardError::call(target, Status::unavailable("no route")));
+        }
+        let leader = *self.leader.lock().unwrap();
+        let member = |ordinal| {
+            let (role, error) = match ordinal {
+                _ if self.lost == Some(ordinal) => (MemberRole::Unspecified, "no answer"),
+                _ if ordinal == leader => (MemberRole::Leader, ""),
+                _ => (MemberRole::Follower, ""),
+            };
+            Member {
+                name: member_name(target, ordinal),
+                role: role.into(),
+                error: error.to_owned(),
+                ..Member::default()
+            }
+        };
+        Ok((0..3).map(member).collect())
+    }
+
+    async fn move_leader(&self, target: &Target) -> Result<MoveLeaderResponse, StewardError> {
+        if self.refuses_moves {
+            return Err(StewardError::call(target, Status::permission_denied("")));
+        }
+        self.moves.lock().unwrap().push(target.address.clone());
+        *self.leader.lock().unwrap() = 2;
+        Ok(MoveLeaderResponse {
+            leader: member_name(target, 2),
+            moved: true,
+        })
+    }
+
+    async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError> {
+        self.record(target, &format!("remove {member}"));
+        if self.keeps_members {
+            return Err(StewardError::call(
+                target,
+                Status::unavailable("no quorum without it"),
+            ));
+        }
+        let mut removed = self.removed.lock().unwrap();
+        let is_listed = !removed.iter().any(|before| before == member);
+        if is_listed {
+            removed.push(member.to_owned());
+        }
+        Ok(is_listed)
+    }
+
+    async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
+        self.holds.change(target, action)
+    }
+
+    async fn enable_downgrade(&self, _: &Target, version: &str) -> Result<Vec<String>, StewardError> {
+        self.downgrades.lock().unwrap().push(version.to_owned());
+        Ok(self.unconverted.lock().unwrap().clone())
+    }
+
+    async fn cancel_downgrade(&self, _: &Target) -> Result<(), StewardError> {
+        self.downgrades.lock().unwrap().push("cancel".to_owned());
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl StewardApi for FakeStewards {
+    async fn create_snapshot(
+        &self,
+        target: &Target,
+        request: CreateSnapshotRequest,
+    ) -> Result<Operation, StewardError> {
+        assert!(request.r#async, "a reconcile must not wait for a snapshot");
+        let default = match self.refusal {
+            Some(reason @ "PermissionDenied") => Response::Refused(Code::PermissionDenied, reason),
+            Some(reason) => Response::Refused(Code::Unavailable, reason),
+            None => Response::Operation(Box::new(Operation {
+                id: request.request_id.clone(),
+                state: (*self.snapshot_state.lock().unwrap()).into(),
+                ..Operation::default()
+            })),
+        };
+        let started = self.call(target, &format!("create {}", request.request_id), default)?;
+        self.snapshots.lock().unwrap().push(request);
+        Ok(started)
+    }
+
+    async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {
+        self.call(target, &format!("get {id}"), UNKNOWN_OPERATION)
+    }
+
+    async fn watch(
+        &self,
+        target: &Target,
+        id: &str,
+    ) -> Result<BoxStream<'static, Result<Operation, StewardError>>, StewardError> {
+        self.record(target, &format!("watch {id}"));
+        let prepared = self.responses.lock().unwrap().get(pod(target)).cloned();
+        let states: Vec<_> = prepared
+            .into_iter()
+            .flatten()
+            .map(|state| state.into_result(target))
+            .collect();
+        Ok(stream::iter(states).chain(stream::pending()).boxed())
+    }
+
+    async fn cancel(&self, target: &Target, id: &str) -> Result<(), StewardError> {
+        self.call(target, &format!("cancel {id}"), UNKNOWN_OPERATION)
+            .map(drop)
+    }
+}
+
+/// The etcds that fake stewards hold. Member 1 has the newest database.
+#[derive(Debug, Default)]
+pub struct Holds {
+    pub held: Mutex<HashSet<String>>,
+    /// Whether the steward of member 1 is too old to hold its etcd.
+    pub has_old_steward: bool,
+}
+
+impl Holds {
+    fn change(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
+        let is_second = pod(target).ends_with("-1");
+        if is_second && self.has_old_steward {
+            return Err(StewardError::call(target, Status::permission_denied("")));
+        }
+        let mut held = self.held.lock().unwrap();
+        match action {
+            HoldAction::Hold => held.insert(target.address.clone()),
+            HoldAction::Release => held.remove(&target.address),
+            HoldAction::Unspecified => false,
+        };
+        let stopped = held.contains(&target.address);
+        let database = stopped.then_some(ClosedDatabase {
+            cluster_id: 1,
+            applied_index: 8 + u64::from(is_second),
+            voters: 3,
+        });
+        Ok(HoldEtcdResponse { stopped, database })
+    }
+}
