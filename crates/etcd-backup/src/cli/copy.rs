@@ -22,7 +22,7 @@ use super::{
     progress::ProgressBar,
     store::{SourceArgs, StoreArgs},
 };
-use crate::catalog::{Catalog, RestorePoint};
+use crate::restore::{Backups, Purpose, Rules};
 
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
@@ -43,7 +43,7 @@ pub struct Args {
     #[arg(long)]
     wait_for_final_snapshot: bool,
     /// How long to wait for the final snapshot, for example 10m. 0 waits forever.
-    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = go_duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = time_flags::duration)]
     wait_for_final_snapshot_timeout: Duration,
     /// What to do if there is no final snapshot after that time.
     #[arg(long, value_enum, default_value_t = OnExpiryArg::Fail)]
@@ -155,12 +155,9 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 /// The revision that a restore from the target reaches. Each snapshot may be intact, and one be missing between them.
 async fn restorable_revision(target: &SnapshotStore) -> Result<i64, CliError> {
     let target = &Arc::new(target.accepting_unknown_keys());
-    let mut catalog = Catalog::new(target.list().await?);
-    let plan = catalog.find_plan(target, &RestorePoint::Latest, false).await;
-    plan.map(|plan| plan.chain.end).map_err(|error| {
-        CliError::plan(error, |_| {
-            "; take a full snapshot at the source, and copy again".to_owned()
-        })
+    let mut backups = Backups::open(target, Rules::newest(Purpose::Survey, None)).await?;
+    backups.plan().await.map(|plan| plan.revision).map_err(|refusal| {
+        CliError::from(refusal).advised(|_| "; take a full snapshot at the source, and copy again".to_owned())
     })
 }
 

@@ -1,0 +1,9 @@
+//! Durations and times as people type them, for the flags of druidctl and etcd-steward.
+//!
+//! Manifests are stricter, because programs in Go read them too: see `go_duration`.
+
+mod duration;
+mod time;
+
+pub use duration::{InvalidDuration, duration, seconds};
+pub use time::{InvalidTime, time};
