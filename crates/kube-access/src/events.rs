@@ -36,7 +36,7 @@ impl Events {
         }
     }
 
-    /// The same, for Events that also concern another object. Kubernetes counts Events that differ only in
+    /// A publisher of Events that also concern another object. Kubernetes counts Events that differ only in
     /// their notes as one, with the first note: the other object keeps them apart.
     pub fn related_to(&self, other: ObjectReference) -> Self {
         Self {

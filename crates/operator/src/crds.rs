@@ -11,9 +11,7 @@ pub(crate) const COMMAND: &str = "apply-crds";
 
 /// Applies the CRDs of this version, whoever has installed them before.
 pub(crate) async fn apply() -> anyhow::Result<()> {
-    let config = kube_access::config::infer()
-        .await
-        .context("find the Kubernetes API server")?;
+    let config = kube_access::config::infer().context("find the Kubernetes API server")?;
     let client = Client::try_from(config).context("make a Kubernetes client")?;
     let crds = Api::<CustomResourceDefinition>::all(client);
     let params = PatchParams::apply("druid").force();

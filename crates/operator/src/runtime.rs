@@ -167,7 +167,7 @@ where
     } else {
         Fence::open()
     };
-    let clients = Clients::infer(&fence).await?;
+    let clients = Clients::infer(&fence)?;
     let instance =
         std::env::var("POD_NAME").unwrap_or_else(|_| format!("{component}-{}", std::process::id()));
     let namespace = own_namespace(&clients.unfenced);
@@ -220,10 +220,8 @@ struct Clients {
 }
 
 impl Clients {
-    async fn infer(fence: &Fence) -> anyhow::Result<Self> {
-        let config = kube_access::config::infer()
-            .await
-            .context("find the Kubernetes API server")?;
+    fn infer(fence: &Fence) -> anyhow::Result<Self> {
+        let config = kube_access::config::infer().context("find the Kubernetes API server")?;
         Self::new(config, fence).context("make a Kubernetes client")
     }
 
@@ -333,7 +331,8 @@ mod tests {
         let _connection = connections.recv().await.unwrap();
         tokio::time::pause();
         let ended = tokio::time::timeout(CALL_TIMEOUT * 2, call).await;
-        assert!(ended.unwrap().unwrap().is_err());
+        let error = format!("{:?}", ended.unwrap().unwrap().unwrap_err());
+        assert!(error.contains("TimedOut"), "{error}");
     }
 
     #[tokio::test]
@@ -357,7 +356,7 @@ mod tests {
         let busy = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
         let (client, mut connections) = client_of(busy).await;
         let api = Api::<ConfigMap>::default_namespaced(client);
-        assert!(api.get("a").await.is_err());
+        assert!(matches!(api.get("a").await, Err(kube::Error::Api(status)) if status.code == 503));
         assert!(connections.recv().await.is_some());
         assert!(connections.is_empty());
     }

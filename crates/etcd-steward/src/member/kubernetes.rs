@@ -36,7 +36,7 @@ use crate::volume::contents::OwnVolumeContents;
 const MANAGER: &str = "etcd-steward";
 /// Limits how long the API server may send nothing during a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a watch. The API server ends each watch earlier than that.
+/// Limits how long the API server may send nothing during a watch. It ends each watch earlier than that.
 const WATCH_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// Access to the objects of this member and, for reading, to those of the other members.
@@ -87,16 +87,14 @@ impl fmt::Debug for Kubernetes {
 
 impl Kubernetes {
     /// Configures access for `member`, which runs in `pod`. Doesn't call the API server.
-    pub async fn connect(
+    pub fn connect(
         steward: &StewardConfig,
         member: &str,
         pod: &str,
         volume_contents: OwnVolumeContents,
-    ) -> kube::Result<Self> {
+    ) -> anyhow::Result<Self> {
         let cluster = &steward.cluster;
-        let mut config = kube_access::config::infer()
-            .await
-            .map_err(kube::Error::InferConfig)?;
+        let mut config = kube_access::config::infer()?;
         config.read_timeout = Some(WATCH_TIMEOUT);
         let watch_client = Client::try_from(config.clone())?;
         // Backups must not hang when the API server vanishes without closing its connections.

@@ -37,7 +37,6 @@ pub(super) async fn connect(
         (None, EtcdMemberStatus::default())
     } else {
         let kubernetes = Kubernetes::connect(config, &member.name, &args.pod_name, volume_contents.clone())
-            .await
             .context("make a Kubernetes client")?;
         let previous = previous_status(&kubernetes, shutdown).await?;
         (Some(kubernetes), previous)
