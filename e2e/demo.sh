@@ -123,6 +123,8 @@ retry 60 has_delta
 step "The result"
 k get etcd,etcdmember,eot
 echo
+"$BIN/druidctl" -n $namespace status $name || (($? == 1)) # 1 reports a finding, which the screen explains
+echo
 echo "the newest snapshots in the store, below $(k get etcd $name -o jsonpath='{.spec.backup.store.prefix}')/v2/:"
 snapshots | sed 's/^/  /'
 
@@ -138,7 +140,9 @@ cat <<TOUR
   kubectl delete service $name-client            it is created again at once
   kubectl exec $name-0 -c etcd -- etcdctl member list -w table
   kubectl apply -f examples/task-snapshot.yaml  another snapshot (name your Etcd in it)
-  druidctl status                               the same at a glance
+  druidctl status $name -w                       members, backups, and the next step for each problem
+  druidctl restart $name                         replaces the pods one at a time
+  druidctl rewind $name --time "1m ago"          goes back in time, after showing what would be lost
 
 TOUR
 if external_cluster; then

@@ -6,7 +6,7 @@ use api::labels::annotation;
 use serde_json::json;
 
 use crate::{
-    change::{parse_duration, settle, within},
+    change::{settle, within},
     cluster::{Connection, Selection},
     error::{Outcome, Result, refuse},
     output::{self, prompt::Consent},
@@ -28,11 +28,11 @@ pub(crate) struct ReconcileArgs {
     /// Wait until all members serve, and are up to date.
     #[arg(short, long, alias = "wait-till-ready")]
     wait: bool,
-    /// The same without a timeout.
+    /// Wait without a timeout.
     #[arg(short = 'W', long)]
     watch: bool,
     /// Longest wait.
-    #[arg(short, long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    #[arg(short, long, value_name = "DURATION", default_value = "5m", value_parser = time_flags::duration)]
     timeout: Duration,
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn reconcile(connection: &Connection, args: &ReconcileArgs) -> 
     };
     match (args.watch, args.wait) {
         (true, _) => all_settled.await,
-        (false, true) => within(args.timeout, all_settled).await,
+        (false, true) => within(args.timeout, &targets, all_settled).await,
         (false, false) => Ok(Outcome::Success),
     }
 }
@@ -100,7 +100,7 @@ async fn annotate(connection: &Connection, args: &Args, request: Request) -> Res
     if is_unfiltered && !selection.all_namespaces && connection.namespace.is_none() {
         return refuse("name an Etcd, or select several with -l, -n or -A");
     }
-    let targets = connection.select(&connection.open().await?, selection).await?;
+    let targets = connection.select(&connection.open()?, selection).await?;
     if targets.is_empty() {
         output::note("No Etcds found.");
     } else if is_unfiltered || selection.all_namespaces {
@@ -111,7 +111,12 @@ async fn annotate(connection: &Connection, args: &Args, request: Request) -> Res
     for target in &targets {
         match request.send(target).await {
             Err(error) if targets.len() > 1 => {
-                output::note(&format!("{}: {error}", target.path()));
+                output::note(
+                    &target
+                        .scope
+                        .invocation
+                        .qualify(&format!("{}: {error}", target.path())),
+                );
                 failures += 1;
             }
             result => result?,

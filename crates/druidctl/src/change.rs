@@ -24,35 +24,40 @@ pub(crate) struct ChangeArgs {
     #[arg(long)]
     no_wait: bool,
     /// Longest wait, like 90s. The change goes on after it.
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time_flags::duration)]
     timeout: Duration,
 }
 
 impl ChangeArgs {
-    pub(crate) async fn wait(self, end: impl Future<Output = Result<Outcome>>) -> Result<Outcome> {
+    pub(crate) async fn wait(
+        self,
+        target: &Target,
+        end: impl Future<Output = Result<Outcome>>,
+    ) -> Result<Outcome> {
         if self.no_wait {
             return Ok(Outcome::Success);
         }
-        within(self.timeout, end).await
+        within(self.timeout, std::slice::from_ref(target), end).await
     }
 }
 
-/// A duration as kubectl takes it, or seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, api::duration::InvalidDuration> {
-    text.parse()
-        .map(Duration::from_secs)
-        .or_else(|_| api::duration::GoDuration::new(text).parse())
-}
-
-pub(crate) async fn within(limit: Duration, end: impl Future<Output = Result<Outcome>>) -> Result<Outcome> {
-    tokio::time::timeout(limit, Box::pin(end))
-        .await
-        .unwrap_or_else(|_| {
-            let text =
-                format!("not done after {limit:?}. Druid goes on: `druidctl status` shows what it waits for");
-            Progress::start().record(Outcome::Failure, &text);
-            Ok(Outcome::Failure)
-        })
+/// Waits for the `end` of a change to these Etcds.
+pub(crate) async fn within(
+    limit: Duration,
+    targets: &[Target],
+    end: impl Future<Output = Result<Outcome>>,
+) -> Result<Outcome> {
+    if let Ok(result) = tokio::time::timeout(limit, Box::pin(end)).await {
+        return result;
+    }
+    if let Some(first) = targets.first() {
+        let names = targets.iter().map(Target::path).collect::<Vec<_>>().join(" ");
+        let text = format!(
+            "not done after {limit:?}. Druid goes on: `druidctl status {names}` shows what it waits for"
+        );
+        Progress::start().record(Outcome::Failure, &first.scope.invocation.qualify(&text));
+    }
+    Ok(Outcome::Failure)
 }
 
 /// Shows what the controllers do, until `end` returns how the change has ended.
@@ -72,7 +77,7 @@ pub(crate) async fn follow(
         Ok(ended)
     })
     .await?;
-    progress.record(outcome, &text);
+    progress.record(outcome, &target.scope.invocation.qualify(&text));
     Ok(outcome)
 }
 
@@ -80,7 +85,10 @@ pub(crate) async fn follow(
 pub(crate) async fn settle(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
         let text = match etcd.spec.replicas {
-            0 => format!("{0} hibernates. To start it: druidctl wake {0}", target.path()),
+            0 => format!(
+                "{0} hibernates. To start it, run `druidctl wake {0}`",
+                target.path()
+            ),
             _ => format!("all members of {} serve, and are up to date", target.path()),
         };
         is_settled(etcd).then_some((Outcome::Success, text))

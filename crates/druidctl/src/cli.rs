@@ -3,7 +3,9 @@
 #[cfg(test)]
 mod tests;
 
-use clap::{Parser, Subcommand};
+use std::ffi::OsString;
+
+use clap::{CommandFactory as _, Parser, Subcommand};
 use futures::{FutureExt as _, future::LocalBoxFuture};
 
 use crate::{
@@ -12,18 +14,18 @@ use crate::{
     cluster::Connection,
     completion,
     error::{Outcome, Result},
-    etcdctl, explain, lifecycle, logs, members,
+    etcdctl, explain, flags, lifecycle, logs, members,
     output::{self, Format},
     rescue, resources, status,
-    tasks::{copy, maintenance, recover, restore, snapshot},
+    tasks::{copy, maintenance, recover, rewind, snapshot},
 };
 
 /// Shows and operates etcd clusters that Druid manages.
 #[derive(Debug, Parser)]
-#[command(name = "druidctl", version, propagate_version = true, after_help = AFTER_HELP)]
+#[command(name = "druidctl", version, propagate_version = true, args_override_self = true, after_help = AFTER_HELP)]
 pub(crate) struct Cli {
     #[command(flatten)]
-    connection: Connection,
+    pub(crate) connection: Connection,
     /// Flags of etcd-druid's druidctl, which have no effect here.
     #[arg(short = 'v', long = "verbose", alias = "no-banner", global = true, hide = true, action = clap::ArgAction::Count)]
     _ignored: u8,
@@ -38,7 +40,7 @@ const AFTER_HELP: &str = "Start with `druidctl status -A`, and then `druidctl st
 enum Command {
     /// Show how Etcds are, and the next step for each problem.
     Status(status::Args),
-    /// Say what a reason means, and what to do about it.
+    /// Say what a reason, a condition or an alert means, and what to do about it.
     Explain(explain::Args),
     /// Print the logs of all members, merged by time.
     Logs(logs::Args),
@@ -57,8 +59,9 @@ enum Command {
     #[command(override_usage = "druidctl copy [OPTIONS] <NAME>")]
     Copy(copy::Args),
     /// Take a running cluster back to an earlier state. Shows the loss, and asks.
-    #[command(alias = "rewind")]
-    Restore(restore::Args),
+    Rewind(rewind::Args),
+    /// Another name for rewind.
+    Restore(rewind::Args),
     /// Recover from the loss of the quorum. Shows the choices, and asks.
     Recover(recover::Args),
     /// Shrink the members' databases, one at a time.
@@ -124,12 +127,42 @@ struct VersionArgs {
 }
 
 impl Cli {
+    /// Parses a command line in which, as for kubectl, the flags that choose the cluster may stand anywhere before `--`.
+    pub(crate) fn from_words(mut words: Vec<OsString>) -> Result<Self, clap::Error> {
+        let root = Self::command();
+        // Of a list that is given before and after the command, clap would keep only one part.
+        let lists: Vec<_> = root
+            .get_arguments()
+            .filter(|flag| matches!(flag.get_action(), clap::ArgAction::Append))
+            .collect();
+        let (found, rest) = flags::extract(words.split_off(words.len().min(1)), &lists);
+        words.extend(found.into_iter().chain(rest));
+
+        let cli = Self::try_parse_from(&words)?;
+        let Command::Etcdctl(args) = &cli.command else {
+            return Ok(cli);
+        };
+        let trailing = words.split_off(words.len() - args.arguments.len());
+        if words.iter().any(|word| word == "--") {
+            return Ok(cli);
+        }
+        let commands = root.find_subcommand("etcdctl").into_iter().chain([&root]);
+        let own: Vec<_> = commands
+            .flat_map(clap::Command::get_arguments)
+            .filter(|flag| !etcdctl::SHARED_FLAGS.contains(&flag.get_id().as_str()))
+            .collect();
+        let (found, rest) = flags::extract(trailing, &own);
+        // Without `--`, a flag that lacks its value would take the first argument of etcdctl.
+        words.extend(found.into_iter().chain(["--".into()]).chain(rest));
+        Self::try_parse_from(words)
+    }
+
     pub(crate) fn run(&self) -> LocalBoxFuture<'_, Result<Outcome>> {
         let connection = &self.connection;
         let annotate = |args, request| annotate::run(connection, args, request).boxed_local();
         match &self.command {
             Command::Status(args) => status::run(connection, args).boxed_local(),
-            Command::Explain(args) => async { explain::run(args) }.boxed_local(),
+            Command::Explain(args) => explain::run(connection, args).boxed_local(),
             Command::Logs(args) => logs::run(connection, args).boxed_local(),
             Command::Etcdctl(args) => etcdctl::run(connection, args).boxed_local(),
             Command::Report(args) => bundle::run(connection, args).boxed_local(),
@@ -137,7 +170,7 @@ impl Cli {
             Command::Snapshot(args) => snapshot::run(connection, args).boxed_local(),
             Command::Compact(args) => maintenance::compact(connection, args).boxed_local(),
             Command::Copy(args) => copy::run(connection, args).boxed_local(),
-            Command::Restore(args) => restore::run(connection, args).boxed_local(),
+            Command::Rewind(args) | Command::Restore(args) => rewind::run(connection, args).boxed_local(),
             Command::Recover(args) => recover::run(connection, args).boxed_local(),
             Command::Defrag(args) => maintenance::defrag(connection, args).boxed_local(),
             Command::Promote(args) => members::promote(connection, args).boxed_local(),

@@ -3,7 +3,7 @@
 use std::{env, ffi::OsString, path::Path, time::Duration};
 
 use api::v1alpha1::Etcd;
-use clap::{Arg, Command};
+use clap::{Arg, Args as _, Command, FromArgMatches as _};
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, engine, env::Shells};
 use kube::ResourceExt as _;
 
@@ -11,7 +11,7 @@ use crate::{
     block_on,
     cluster::Connection,
     error::{Outcome, Result, io_error},
-    output, reasons,
+    explain, flags, output,
     target::summaries,
 };
 
@@ -76,7 +76,7 @@ fn with_names(command: Command) -> Command {
                     .collect()
             },
             "namespace" => || etcds(true).iter().filter_map(Etcd::namespace).collect(),
-            "reason" => || reasons::names().into_iter().map(str::to_owned).collect(),
+            "reason" => || explain::topics().into_iter().map(str::to_owned).collect(),
             _ => return arg,
         };
         arg.add(ArgValueCandidates::new(move || {
@@ -97,15 +97,10 @@ fn with_names(command: Command) -> Command {
 }
 
 fn etcds(all_namespaces: bool) -> Vec<Etcd> {
-    let words: Vec<String> = env::args_os()
-        .filter_map(|word| word.into_string().ok())
-        .collect();
-    let connection = Connection {
-        kubeconfig: value_of(&words, "--kubeconfig").map(Into::into),
-        context: value_of(&words, "--context"),
-        namespace: value_of(&words, "--namespace").or_else(|| value_of(&words, "-n")),
+    let Some(connection) = connection(env::args_os()) else {
+        return Vec::new();
     };
-    let list = async { connection.open().await?.or_all(all_namespaces).list("").await };
+    let list = async { connection.open()?.or_all(all_namespaces).list("").await };
     block_on(async {
         tokio::time::timeout(LOOKUP_TIMEOUT, list)
             .await
@@ -114,12 +109,26 @@ fn etcds(all_namespaces: bool) -> Vec<Etcd> {
     .unwrap_or_default()
 }
 
-/// The value of a flag in an unfinished line, which the parser would refuse. bash makes `=` a word of its own.
-fn value_of(words: &[String], flag: &str) -> Option<String> {
-    let mut words = words
-        .iter()
-        .flat_map(|word| word.splitn(2, '='))
-        .filter(|word| !word.is_empty());
-    words.find(|word| *word == flag)?;
-    words.next().map(str::to_owned)
+/// The connection in an unfinished line, which the parser would refuse as a whole.
+fn connection(words: impl Iterator<Item = OsString>) -> Option<Connection> {
+    let command = Connection::augment_args(Command::new("druidctl"))
+        .no_binary_name(true)
+        .args_override_self(true);
+    // Shells pass the line after `--`, and bash makes `=` a word of its own.
+    let words = words.filter(|word| word != "--" && word != "=");
+    let (found, _) = flags::extract(words, &command.get_arguments().collect::<Vec<_>>());
+    Connection::from_arg_matches(&command.try_get_matches_from(found).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_looked_up_in_the_cluster_of_the_unfinished_line() {
+        let words = "druidctl -- druidctl --context = c logs -f --as u -nshop ma".split(' ');
+        let connection = connection(words.map(Into::into)).unwrap();
+        assert_eq!(connection.overrides.to_args(), ["--context", "c", "--as", "u"]);
+        assert_eq!(connection.namespace.unwrap(), "shop");
+    }
 }

@@ -69,7 +69,7 @@ pub(crate) fn request_error(action: impl Into<String>) -> impl FnOnce(kube::Erro
     }
 }
 
-/// The same for files, streams and encodings.
+/// For `map_err`: the error of a file, a stream or an encoding.
 pub(crate) fn io_error<E: Error + Send + Sync + 'static>(
     action: impl Into<String>,
 ) -> impl FnOnce(E) -> CtlError {
@@ -90,7 +90,7 @@ fn describe(error: &kube::Error) -> String {
             401 => "the API server doesn't accept your credentials: log in again".to_owned(),
             403 if status.message.contains(" cannot ") => {
                 format!(
-                    "{}\nAsk for this right. `kubectl auth can-i --list` shows yours.",
+                    "{}\nAsk for this right: docs/usage/druidctl.md#rights names the roles that have it.",
                     status.message
                 )
             }

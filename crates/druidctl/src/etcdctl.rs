@@ -22,6 +22,9 @@ use crate::{
 /// Commands of etcdctl that outlast the restart of a member, and need DNS to find it again.
 const LONG_RUNNING: [&str; 5] = ["watch", "lock", "elect", "keep-alive", "make-mirror"];
 
+/// IDs of the flags that etcdctl has too, with another meaning. Among its arguments, they are etcdctl's.
+pub(crate) const SHARED_FLAGS: [&str; 4] = ["user", "cluster", "insecure_skip_tls_verify", "stdin"];
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The Etcd.
@@ -32,9 +35,9 @@ pub(crate) struct Args {
     /// Pass standard input on, as for `put KEY` and `txn`.
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Arguments of etcdctl. Files that they name are in the pod.
+    /// Arguments of etcdctl. Files that they name are in the pod. Here, --user and --cluster are etcdctl's.
     #[arg(required = true, trailing_var_arg = true)]
-    arguments: Vec<String>,
+    pub(crate) arguments: Vec<String>,
 }
 
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {

@@ -3,6 +3,7 @@
 //! It only talks to the API server, with the rights of its user. Exit codes: 0 success, 1 an Etcd is unhealthy or a task
 //! has failed, 2 the command couldn't be carried out (wrong usage, the API server can't be reached, no such Etcd).
 
+mod alerts;
 mod annotate;
 mod backups;
 mod bundle;
@@ -14,6 +15,9 @@ mod error;
 mod etcdctl;
 mod exec;
 mod explain;
+mod flags;
+mod hint;
+mod invocation;
 mod lifecycle;
 mod logs;
 mod members;
@@ -34,7 +38,7 @@ mod toolbox;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 
 use crate::{
     cli::Cli,
@@ -48,12 +52,13 @@ pub fn complete() -> Option<ExitCode> {
 
 /// Runs the command in the arguments of this process, and prints its error to standard error.
 pub fn run() -> ExitCode {
-    match block_on(Cli::parse().run()) {
+    let cli = Cli::from_words(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
+    match block_on(cli.run()) {
         Ok(Outcome::Success) | Err(CtlError::PipeClosed) => ExitCode::SUCCESS,
         Ok(Outcome::Failure) => ExitCode::from(1),
         Ok(Outcome::Exited(code)) => ExitCode::from(code),
         Err(error) => {
-            output::note(&format!("druidctl: {error}"));
+            output::note(&cli.connection.invocation().qualify(&format!("druidctl: {error}")));
             ExitCode::from(2)
         }
     }

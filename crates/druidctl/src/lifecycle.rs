@@ -83,7 +83,7 @@ impl EditArgs {
         }
         target.patch(patch).await?;
         output::print(&format!("etcd/{} patched\n", target.name))?;
-        self.change.wait(end).await
+        self.change.wait(target, end).await
     }
 
     async fn apply_spec(&self, target: &Target, spec: Value, consequence: Option<String>) -> Result<Outcome> {
@@ -152,13 +152,13 @@ pub(crate) async fn wake(connection: &Connection, args: &WakeArgs) -> Result<Out
         (0, Some(wanted)) => wanted.get(),
         // The records of the members stay during hibernation.
         (0, None) => target.scope.records(Some(&target.name)).await?.len(),
-        (awake, wanted) if wanted.is_none_or(|wanted| wanted.get() == awake) => awake,
-        _ => {
+        (awake, Some(wanted)) if wanted.get() != awake => {
             return refuse(format!(
-                "Etcd {} doesn't hibernate: change its size with `kubectl scale`",
-                target.name
+                "Etcd {0} doesn't hibernate: run `kubectl -n {1} scale etcd {0} --replicas {wanted}`",
+                target.name, target.scope.namespace
             ));
         }
+        (awake, _) => awake,
     };
     if replicas == 0 {
         return refuse(format!(
@@ -194,7 +194,12 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
     } else {
         ("druid", taken_over::COMPLETE, taken_over::BLOCKED)
     };
-    let lifts_blockage = args.allow_etcd_upgrade && before.message.contains(ALLOW_UPGRADE);
+    let awaits_consent = target
+        .etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.takeover_awaits_upgrade_consent);
+    let lifts_blockage = args.allow_etcd_upgrade && awaits_consent == Some(true);
     if before.reason == blocked && !lifts_blockage {
         return Ok(Outcome::Failure);
     }

@@ -12,7 +12,6 @@ use kube::{ResourceExt as _, api::LogParams};
 use serde_json::{Map, Value};
 
 use crate::{
-    change::parse_duration,
     cluster::Connection,
     error::{CtlError, Outcome, Result, io_error, refuse, request_error},
     exec::containers,
@@ -28,7 +27,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, or one of its members.
     name: String,
     /// Only this member.
     #[arg(long)]
@@ -42,10 +41,13 @@ pub(crate) struct Args {
     /// The logs from before the last restart of each container.
     #[arg(short, long)]
     previous: bool,
-    /// Only lines that are newer than this, like 10m.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Only lines that are newer than this, like 10m or 1d.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::duration)]
     since: Option<Duration>,
-    /// Lines of each container, or -1 for all. Default: 50, or all with --since.
+    /// Only lines from this time on, like 2026-05-01T14:04:00Z.
+    #[arg(long, value_name = "TIME", conflicts_with = "since", value_parser = time_flags::time)]
+    since_time: Option<Timestamp>,
+    /// Lines of each container, or -1 for all. Default: 50, or all with --since or --since-time.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     tail: Option<i64>,
     /// Print the lines as they were written, for example for jq.
@@ -171,10 +173,20 @@ impl Source {
 }
 
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
-    let target = connection.etcd(&args.name).await?;
-    let mut pods = target.pods().await?;
+    let (target, mut member) = match connection.etcd(&args.name).await {
+        Ok(target) => (target, None),
+        Err(error @ CtlError::Request { .. }) if !error.is_denial() => return Err(error),
+        // `kubectl logs` takes the name of a pod.
+        Err(error) => {
+            let (target, member) = connection.member(&args.name).await.map_err(|_| error)?;
+            (target, Some(member))
+        }
+    };
     if let Some(name) = &args.member {
-        let member = target.member(name)?;
+        member = Some(target.member(name)?);
+    }
+    let mut pods = target.pods().await?;
+    if let Some(member) = member {
         pods.retain(|pod| pod.name_any() == member.pod);
     }
     let sources = sources(&pods, args);
@@ -190,9 +202,10 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         since_seconds: args
             .since
             .and_then(|since| since.as_secs().max(1).try_into().ok()),
+        since_time: args.since_time,
         tail_lines: args
             .tail
-            .or_else(|| args.since.is_none().then_some(50))
+            .or_else(|| (args.since.is_none() && args.since_time.is_none()).then_some(50))
             .filter(|lines| *lines >= 0),
         ..LogParams::default()
     };

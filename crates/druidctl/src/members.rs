@@ -3,6 +3,7 @@
 use api::{
     conditions::{cluster_id_mismatch, member as reason},
     quorum::majority,
+    startup::MemberData,
     v1alpha1::{Condition, Etcd, EtcdMember},
 };
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -21,15 +22,6 @@ use crate::{
     scope::Kind,
     target::{Member, Target, is_ready, summaries, voters},
 };
-
-/// A member with one of these reasons has data on its volume that the others lack.
-const UNIQUE_DATA: [&str; 5] = [
-    reason::WRONG_VOLUME,
-    reason::WRONG_CLUSTER,
-    reason::DATA_OF_OTHER_CLUSTER,
-    reason::DATA_AHEAD,
-    reason::NEWER_DATABASE,
-];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PromoteArgs {
@@ -81,8 +73,9 @@ pub(crate) async fn replace(connection: &Connection, args: &ReplaceArgs) -> Resu
     check_replaceable(&target, &member).await?;
     if target.scope.get::<Pod>(&member.rescue_pod()).await?.is_some() {
         return refuse(format!(
-            "pod {} holds the volume: delete it first",
-            member.rescue_pod()
+            "pod {0} holds the volume: run `kubectl -n {1} delete pod {0}` first",
+            member.rescue_pod(),
+            target.scope.namespace
         ));
     }
     let claim: Option<PersistentVolumeClaim> = target.scope.get(&member.claim).await?;
@@ -157,7 +150,7 @@ async fn renew_pod(target: &Target, member: &Member, old: &Pod, change: ChangeAr
         })
         .await
     };
-    change.wait(end).await
+    change.wait(target, end).await
 }
 
 /// Deletes this object, and no later one of its name. Returns the line that kubectl would print.
@@ -204,14 +197,16 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
         .and_then(|record| record.status.as_ref())
         .into_iter()
         .flat_map(|status| &status.conditions)
-        .any(|condition| UNIQUE_DATA.contains(&condition.reason.as_str()));
+        .any(|condition| MemberData::by_reason(&condition.reason).may_be_only_copy());
     let members_differ = etcd
         .condition(reason::DATA_CONSISTENT)
         .is_some_and(Condition::is_false);
     Some(
         match summaries(etcd).find(|summary| summary.name == member.name) {
             None => "it isn't a member now",
-            Some(summary) if has_reported_unique_data || UNIQUE_DATA.contains(&summary.reason.as_str()) => {
+            Some(summary)
+                if has_reported_unique_data || MemberData::by_reason(&summary.reason).may_be_only_copy() =>
+            {
                 "its volume has data that the others lack"
             }
             _ if members_differ => "the members' data differs, and Druid replaces the damaged ones itself",

@@ -41,11 +41,14 @@ impl Progress {
     }
 
     pub(crate) fn show_on_terminal(&self, text: &str) {
-        let percent = percent(text);
+        self.bar.set_message(escape_line(text));
+    }
+
+    /// Shows a bar while it is known how much is done.
+    pub(crate) fn set_percent(&self, percent: Option<i64>) {
         self.bar
             .set_style(style(if percent.is_some() { BAR } else { SPINNER }));
-        self.bar.set_position(percent.unwrap_or(0));
-        self.bar.set_message(escape_line(text));
+        self.bar.set_position(percent.map_or(0, i64::unsigned_abs));
     }
 
     /// Leaves a line above the bar.
@@ -65,21 +68,6 @@ impl Progress {
 
 fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner())
-}
-
-/// Controllers report progress in words: `40%`, or `2/3 members`.
-fn percent(text: &str) -> Option<u64> {
-    text.split_whitespace().find_map(|word| {
-        let (done, all) = word
-            .strip_suffix('%')
-            .map(|done| (done, "100"))
-            .or_else(|| word.split_once('/'))?;
-        done.parse::<u64>()
-            .ok()?
-            .checked_mul(100)?
-            .checked_div(all.parse().ok()?)
-            .filter(|percent| *percent <= 100)
-    })
 }
 
 /// Watches an object until `assess` returns a value. It gets `None` while the object doesn't exist.
@@ -117,18 +105,6 @@ pub(crate) async fn watch<K: Kind, T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn finds_the_share_in_a_message() {
-        let texts = [
-            "InProgress: 40% uploading",
-            "2/3 members",
-            "0/0 members",
-            "ns/main",
-            "7/3",
-        ];
-        assert_eq!(texts.map(percent), [Some(40), Some(66), None, None, None]);
-    }
 
     #[test]
     fn the_templates_are_valid() {

@@ -61,7 +61,8 @@ pub struct Entry {
     /// What comes with the reason: a condition's status, an Event's type, or a task's error code.
     pub with: Option<String>,
     pub meaning: Text,
-    /// The next step, if anything has to be done. `NAME` stands for the Etcd, and `MEMBER` for a member.
+    /// The next step, if anything has to be done. In its commands, `NAME` stands for the Etcd, and `MEMBER`, `POD` and
+    /// `CLAIM` for a member, its pod and its volume claim.
     pub next: Option<Text>,
 }
 
@@ -83,13 +84,15 @@ impl fmt::Display for Text {
     }
 }
 
+/// The sections of all pages.
+pub fn sections() -> impl Iterator<Item = &'static Section> {
+    PAGES.iter().flat_map(|page| &page.sections)
+}
+
 /// All reasons of the catalog.
 pub fn names() -> BTreeSet<&'static str> {
-    let entries = PAGES
-        .iter()
-        .flat_map(|page| &page.sections)
-        .flat_map(|section| &section.entries);
-    entries
+    sections()
+        .flat_map(|section| &section.entries)
         .flat_map(|entry| &entry.reasons)
         .map(String::as_str)
         .collect()
@@ -97,8 +100,7 @@ pub fn names() -> BTreeSet<&'static str> {
 
 /// Every explanation of a reason: those of conditions first, then of errors, then of Events.
 pub fn all(reason: &str) -> impl Iterator<Item = (&'static Section, &'static Entry)> {
-    let sections = PAGES.iter().flat_map(|page| &page.sections);
-    sections
+    sections()
         .flat_map(|section| section.entries.iter().map(move |entry| (section, entry)))
         .filter(move |(_, entry)| entry.reasons.iter().any(|name| name.eq_ignore_ascii_case(reason)))
 }

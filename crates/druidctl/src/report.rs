@@ -1,5 +1,6 @@
 //! The state of an Etcd, from its status and that of its members. Pure.
 
+mod planned;
 mod problems;
 #[cfg(test)]
 mod tests;
@@ -8,13 +9,11 @@ use std::collections::BTreeSet;
 
 use api::{
     Namespaced,
-    conditions::{
-        all_members_ready, all_members_updated, cluster_id_mismatch, member_fault, ready, tls_ready,
-    },
+    conditions::{all_members_ready, all_members_updated, backup_ready, member_fault, ready, tls_ready},
     labels, quantity,
     v1alpha1::{
-        BackupProof, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, LastOperationState, MemberRole,
-        MemberStatus, TaskState, find_condition,
+        BackupProof, Condition, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, LastOperationState,
+        MemberRole, MemberSnapshots, MemberStatus, find_condition,
     },
 };
 use jiff::Timestamp;
@@ -22,8 +21,12 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-pub(crate) use self::problems::Problem;
-use crate::{target::summaries, tasks};
+pub(crate) use self::{planned::PlannedChange, problems::Problem};
+use crate::{
+    invocation::Invocation,
+    target::{path_of, summaries, voters},
+    tasks,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -47,6 +50,10 @@ pub(crate) struct Report {
     pub(crate) db_size_in_use_bytes: Option<u64>,
     /// Everything written up to then is in a backup.
     pub(crate) last_backup_time: Option<Timestamp>,
+    /// Whether the backups work, and had every write when the leader last reported.
+    pub(crate) backups_current: bool,
+    /// What somebody has asked for, and is under way. It doesn't count for `healthy`.
+    pub(crate) planned_change: Option<PlannedChange>,
     pub(crate) problems: Vec<Problem>,
     /// Errors, members that don't serve, and advice. They don't count for `healthy`.
     pub(crate) warnings: Vec<Problem>,
@@ -56,6 +63,9 @@ pub(crate) struct Report {
     /// When the oldest full snapshot was taken.
     pub(crate) oldest_backup_time: Option<Timestamp>,
     pub(crate) backup_proof: Option<BackupProof>,
+    /// How to get a proof.
+    #[serde(skip)]
+    pub(crate) proof_hint: String,
     /// Reason of the condition `TLSReady`.
     pub(crate) tls: Option<String>,
     pub(crate) certificate_expiry_time: Option<Timestamp>,
@@ -77,6 +87,7 @@ pub(crate) enum Health {
     Unavailable,
     Unknown,
     Degraded,
+    Changing(PlannedChange),
     Healthy,
     Hibernated,
 }
@@ -87,6 +98,7 @@ impl Health {
             Self::Unavailable => "Unavailable",
             Self::Unknown => "Unknown",
             Self::Degraded => "Degraded",
+            Self::Changing(change) => change.as_str(),
             Self::Healthy => "Healthy",
             Self::Hibernated => "Hibernated",
         }
@@ -115,13 +127,14 @@ pub(crate) struct Member {
 }
 
 impl Report {
-    /// `members` may contain those of other Etcds too.
-    pub(crate) fn new(etcd: &Etcd, members: &[EtcdMember]) -> Self {
+    /// `members` and `tasks` may contain those of other Etcds too. `tasks` is `None` if they couldn't be listed.
+    pub(crate) fn new(etcd: &Etcd, members: &[EtcdMember], tasks: Option<&[EtcdOpsTask]>) -> Self {
         let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let members: Vec<_> = members
             .iter()
             .filter(|member| labels::is_member_of(*member, &namespace, &name))
             .collect();
+        let open = open_tasks(etcd, tasks.unwrap_or_default());
         let problems = problems::of_health(etcd, &members);
         let status = etcd.status.clone().unwrap_or_default();
         let quorate = find_condition(&status.conditions, ready::TYPE);
@@ -159,6 +172,10 @@ impl Report {
             db_size_bytes: largest(&members, |status| status.db_size.as_ref()),
             db_size_in_use_bytes: largest(&members, |status| status.db_size_in_use.as_ref()),
             last_backup_time: status.last_backup_time.map(|time| time.0),
+            backups_current: !asleep
+                && quorate == ConditionStatus::True
+                && are_backups_current(etcd, &members),
+            planned_change: PlannedChange::of(etcd, &members, &open),
             problems,
             warnings: problems::warnings(etcd, &members),
             members: rows,
@@ -167,54 +184,50 @@ impl Report {
             // During hibernation, Jobs delete old backups, and no member reports it.
             oldest_backup_time: oldest_backup(&members).filter(|_| !asleep),
             backup_proof: status.backup_proof,
+            proof_hint: format!("run `druidctl backups prove {}`", path_of(etcd)),
             tls: tls.map(|tls| tls.reason.clone()),
-            certificate_expiry_time: tls.and_then(|tls| first_expiry(&tls.message)),
+            certificate_expiry_time: status.certificates_expire_at.map(|time| time.0),
             operation: operation.map(|operation| operation.description),
-            tasks: None,
+            tasks: tasks.map(|_| open.iter().copied().map(Task::new).collect()),
             namespace,
             name,
         };
         let near_quota = problems::near_quota(etcd, report.quota_percent(), &report.problems);
         report.warnings.extend(near_quota);
+        report.mark_expected(etcd);
         report
     }
 
-    /// `all` may contain the tasks of other Etcds too.
-    pub(crate) fn with_tasks(mut self, all: &[EtcdOpsTask]) -> Self {
-        let is_own = |task: &&EtcdOpsTask| {
-            task.spec.etcd_name.as_ref() == Some(&self.name)
-                && task.metadata.namespace.as_ref() == Some(&self.namespace)
+    fn mark_expected(&mut self, etcd: &Etcd) {
+        let Some(change) = self.planned_change else {
+            return;
         };
-        let mut open: Vec<_> = all
-            .iter()
-            .filter(is_own)
-            .filter(|task| tasks::outcome(task).is_none())
-            .collect();
-        open.sort_by_key(|task| task.creation_timestamp());
-        // Until all members have joined the new cluster, it looks broken, and the usual remedies would do harm.
-        if let Some(task) = open.iter().find(|task| is_restoring(task)) {
-            let next = format!(
-                "Task {} is restoring the cluster. Wait while it makes progress.",
-                task.name_any()
-            );
-            for problem in &mut self.problems {
-                if problem.reason == ready::QUORUM_LOST || problem.about == cluster_id_mismatch::TYPE {
-                    problem.next_step = Some(next.clone());
-                }
-            }
+        let all = self.problems.iter_mut().chain(&mut self.warnings);
+        for problem in all.filter(|problem| change.explains(&problem.reason, etcd)) {
+            problem.expected = true;
+            problem.next_step = Some(format!("Wait: {}.", change.description()));
         }
-        self.tasks = Some(
-            open.iter()
-                .map(|task| Task {
-                    name: task.name_any(),
-                    progress: tasks::status_line(task),
-                })
-                .collect(),
-        );
+    }
+
+    /// Has the suggested commands reach the cluster that this report is about.
+    pub(crate) fn qualified(mut self, invocation: &Invocation) -> Self {
+        let all = self.problems.iter_mut().chain(&mut self.warnings);
+        for hint in all
+            .filter_map(|problem| problem.next_step.as_mut())
+            .chain([&mut self.proof_hint])
+        {
+            *hint = invocation.qualify(hint);
+        }
         self
     }
 
     pub(crate) fn health(&self) -> Health {
+        let is_fault = |finding: &&Problem| finding.certain || finding.about == ready::TYPE;
+        if let Some(change) = self.planned_change
+            && (self.healthy || !self.findings().iter().any(is_fault))
+        {
+            return Health::Changing(change);
+        }
         match self.quorate.as_str() {
             "True" if self.healthy => Health::Healthy,
             "Asleep" if self.healthy => Health::Hibernated,
@@ -230,6 +243,18 @@ impl Report {
             .checked_div(self.quota_bytes?)?
             .try_into()
             .ok()
+    }
+
+    /// All that a finding stands for: each member, error or alarm with its reason has a message of its own.
+    pub(crate) fn instances(&self, finding: &Problem) -> Vec<&Problem> {
+        let all = self.warnings.iter().chain(&self.problems);
+        all.filter(|other| other.reason == finding.reason)
+            .filter(|other| other.about == finding.about || self.is_of_member(other))
+            .collect()
+    }
+
+    pub(crate) fn is_of_member(&self, problem: &Problem) -> bool {
+        self.members.iter().any(|member| member.name == problem.about)
     }
 
     /// Where a finding comes from. It stands for all members with its reason.
@@ -248,8 +273,10 @@ impl Report {
     }
 
     /// Problems and warnings for people: first what clients notice, then causes before their effects, and each reason once.
+    /// What belongs to the planned change is left out.
     pub(crate) fn findings(&self) -> Vec<&Problem> {
         let mut all: Vec<_> = self.warnings.iter().chain(&self.problems).collect();
+        all.retain(|problem| !problem.expected);
         all.sort_by_key(|problem| {
             (
                 problem.about != ready::TYPE,
@@ -274,40 +301,46 @@ impl Report {
     }
 }
 
-/// Whether this is a running recovery or rewind that does more than look.
-fn is_restoring(task: &EtcdOpsTask) -> bool {
-    let (recovery, rewind) = (&task.spec.config.quorum_loss_recovery, &task.spec.config.rewind);
-    let has_consent = recovery.as_ref().is_some_and(|config| config.source.is_some())
-        || rewind.as_ref().is_some_and(|config| config.consent.is_some());
-    has_consent
-        && task
-            .status
-            .as_ref()
-            .is_some_and(|status| status.state == Some(TaskState::InProgress))
+impl Task {
+    fn new(task: &EtcdOpsTask) -> Self {
+        Self {
+            name: task.name_any(),
+            progress: tasks::status_line(task),
+        }
+    }
 }
 
-/// Only the last backup owner knows it. Former ones keep what they had reported.
-fn oldest_backup(members: &[&EtcdMember]) -> Option<Timestamp> {
+/// The tasks of this Etcd that haven't ended, oldest first.
+fn open_tasks<'a>(etcd: &Etcd, all: &'a [EtcdOpsTask]) -> Vec<&'a EtcdOpsTask> {
+    let mut open: Vec<_> = all
+        .iter()
+        .filter(|task| {
+            task.spec.etcd_name == etcd.metadata.name && task.metadata.namespace == etcd.metadata.namespace
+        })
+        .filter(|task| tasks::outcome(task).is_none())
+        .collect();
+    open.sort_by_key(|task| task.creation_timestamp());
+    open
+}
+
+/// What the last backup owner has reported. Former owners keep their outdated reports.
+fn newest_snapshots<'a>(members: &[&'a EtcdMember]) -> Option<&'a MemberSnapshots> {
     let reports = members
         .iter()
         .filter_map(|member| Some(&member.status.as_ref()?.snapshots));
-    Some(
-        reports
-            .max_by_key(|snapshots| snapshots.covered_until.clone())?
-            .oldest_full_time
-            .as_ref()?
-            .0,
-    )
+    reports.max_by_key(|snapshots| snapshots.covered_until.clone())
 }
 
-/// The earliest expiry in a message of `TLSReady`. The certificates themselves are in Secrets, which few may read.
-fn first_expiry(message: &str) -> Option<Timestamp> {
-    let times = ["expires at ", "expired at "]
-        .into_iter()
-        .flat_map(|words| message.split(words).skip(1));
-    times
-        .filter_map(|rest| rest.split([';', ' ']).next()?.parse().ok())
-        .min()
+fn oldest_backup(members: &[&EtcdMember]) -> Option<Timestamp> {
+    Some(newest_snapshots(members)?.oldest_full_time.as_ref()?.0)
+}
+
+/// An idle cluster seldom updates the time of its last backup, although nothing is missing.
+fn are_backups_current(etcd: &Etcd, members: &[&EtcdMember]) -> bool {
+    let leader = voters(etcd).find(|voter| voter.role == Some(MemberRole::Leader));
+    let record = leader.and_then(|leader| members.iter().find(|record| record.name_any() == leader.name));
+    let uncovered = record.and_then(|record| record.status.as_ref()?.snapshots.uncovered_revisions);
+    uncovered == Some(0) && etcd.condition(backup_ready::TYPE).is_some_and(Condition::is_true)
 }
 
 fn largest(

@@ -80,11 +80,12 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     } else {
         "/etcd-steward --help"
     };
-    output::note(&format!(
+    let advice = format!(
         "It has the volume at {} for {LIFETIME_HOURS} hours. Delete it soon: it can keep a new pod of the member\n\
-         from starting.\n  kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}\n  kubectl -n {namespace} delete pod {name}",
+         from starting.\n  `kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}`\n  `kubectl -n {namespace} delete pod {name}`",
         path::DATA,
         namespace = scope.namespace,
-    ));
+    );
+    output::note(&scope.invocation.qualify(&advice));
     Ok(Outcome::Success)
 }

@@ -81,10 +81,7 @@ fn filtered(filter: &[String]) -> Result<Vec<ApiResource>> {
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
     let (kinds, now) = (filtered(&args.filter)?, Timestamp::now());
     let (mut rows, mut etcds) = (Vec::new(), Vec::new());
-    for target in connection
-        .select(&connection.open().await?, &args.selection)
-        .await?
-    {
+    for target in connection.select(&connection.open()?, &args.selection).await? {
         let (namespace, mut items) = (&target.scope.namespace, Vec::new());
         for kind in &kinds {
             let listed = target

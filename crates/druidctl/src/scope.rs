@@ -11,7 +11,10 @@ use kube::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::error::{CtlError, Result, request_error};
+use crate::{
+    error::{CtlError, Result, request_error},
+    invocation::Invocation,
+};
 
 /// A kind of objects in namespaces.
 pub(crate) trait Kind:
@@ -32,12 +35,13 @@ impl<K> Kind for K where
 #[derive(Clone)]
 pub(crate) struct Scope {
     client: Client,
+    pub(crate) invocation: Invocation,
     /// Empty for all namespaces, as in Kubernetes.
     pub(crate) namespace: String,
 }
 
 impl Scope {
-    pub(crate) fn new(client: Client, namespace: &str) -> Self {
+    pub(crate) fn new(client: Client, invocation: Invocation, namespace: &str) -> Self {
         // `-n "$UNSET"` must not select all namespaces.
         let namespace = if namespace.is_empty() {
             client.default_namespace()
@@ -45,11 +49,15 @@ impl Scope {
             namespace
         }
         .to_owned();
-        Self { client, namespace }
+        Self {
+            client,
+            invocation,
+            namespace,
+        }
     }
 
     pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
-        Self::new(self.client.clone(), namespace)
+        Self::new(self.client.clone(), self.invocation.clone(), namespace)
     }
 
     pub(crate) fn or_all(&self, all_namespaces: bool) -> Self {

@@ -3,8 +3,10 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use api::{
-    conditions::policy_met,
+    conditions::{all_members_updated, policy_met},
     quantity,
     v1alpha1::{BackupProof, ProofVerdict},
 };
@@ -27,6 +29,7 @@ fn tone(health: Health) -> Tone {
     match health {
         Health::Unavailable => Tone::Bad,
         Health::Unknown | Health::Degraded => Tone::Warning,
+        Health::Changing(_) => Tone::Advice,
         Health::Healthy => Tone::Good,
         Health::Hibernated => Tone::Faint,
     }
@@ -70,7 +73,11 @@ pub(crate) fn fleet(
             version(report),
             report.db_size_bytes.map(size),
             report.db_size_in_use_bytes.map(size),
-            report.last_backup_time.map(since),
+            if report.backups_current && is_brief {
+                Some("current".to_owned())
+            } else {
+                report.last_backup_time.map(since)
+            },
         ];
         if is_wide {
             values.extend([
@@ -119,10 +126,14 @@ pub(crate) fn attention(report: &Report, is_brief: bool) -> String {
     let mut findings = report.findings();
     // Most Etcds of an installation may have this advice, which would bury the problems.
     findings.retain(|finding| finding.reason != policy_met::WOULD_REFUSE);
-    match &findings[..] {
+    let problems = match &findings[..] {
         [only] if is_brief => only.reason.clone(),
         [first, rest @ ..] if is_brief => format!("{} +{}", first.reason, rest.len()),
         all => all.iter().map(summary).collect::<Vec<_>>().join(", "),
+    };
+    match report.planned_change {
+        Some(change) => format!("({}) {problems}", change.as_str()).trim_end().to_owned(),
+        None => problems,
     }
 }
 
@@ -152,7 +163,10 @@ pub(crate) fn details(blank: &Page, report: &Report, is_wide: bool, now: Timesta
         let head = [
             "MEMBER", "ROLE", "STATUS", "VERSION", "DB", "IN USE", "BEHIND", "ALARMS",
         ];
-        top.line(&[]).table(&head, report.members.iter().map(member_row));
+        top.line(&[]).table(
+            &head,
+            report.members.iter().map(|member| member_row(report, member)),
+        );
     }
     add_facts(top.line(&[]), report, now);
     add_activity(&mut top, report);
@@ -170,12 +184,17 @@ pub(crate) fn details(blank: &Page, report: &Report, is_wide: bool, now: Timesta
     page
 }
 
-fn member_row(member: &Member) -> Vec<Span> {
+fn member_row(report: &Report, member: &Member) -> Vec<Span> {
+    let has_finding = report
+        .warnings
+        .iter()
+        .any(|warning| warning.about == member.name && !warning.expected);
     // A member that is down may have lost the data that it last reported.
     let may_serve = member.serves != Some(false);
     let behind = member.behind.filter(|_| may_serve);
     let (status, tone) = match member.serves {
         Some(true) => (Tone::Good, Tone::Plain),
+        _ if report.planned_change.is_some() && !has_finding => (Tone::Advice, Tone::Faint),
         Some(false) => (Tone::Bad, Tone::Faint),
         None => (Tone::Warning, Tone::Faint),
     };
@@ -234,21 +253,20 @@ fn add_facts(page: &mut Page, report: &Report, now: Timestamp) {
     let backups = match (report.oldest_backup_time, report.last_backup_time) {
         _ if !report.has_store => Tone::Warning.of("off: spec.backup.store isn't set"),
         (_, None) => Tone::Warning.of("none reported yet"),
-        (None, Some(last)) => Tone::Plain.of(format!("reach up to {} ago", age(last, now))),
-        (Some(oldest), Some(last)) => Tone::Plain.of(format!(
-            "reach from {} ago up to {} ago",
-            age(oldest, now),
-            age(last, now)
-        )),
+        (oldest, Some(last)) => {
+            let from = oldest
+                .map(|oldest| format!("from {} ago ", age(oldest, now)))
+                .unwrap_or_default();
+            Tone::Plain.of(if report.backups_current {
+                format!("reach {from}up to the latest write")
+            } else {
+                format!("reach {from}up to {} ago", age(last, now))
+            })
+        }
     };
     page.line(&[label("Backups"), backups]);
     if report.has_store {
-        let never = || {
-            Tone::Plain.of(format!(
-                "none yet: druidctl backups prove {}/{}",
-                report.namespace, report.name
-            ))
-        };
+        let never = || Tone::Plain.of(format!("none yet: {}", report.proof_hint));
         page.excerpt(
             &[label("Proof")],
             &report
@@ -293,7 +311,24 @@ fn proof(proof: &BackupProof, now: Timestamp) -> Span {
 }
 
 fn add_activity(page: &mut Page, report: &Report) {
-    let mut lines: Vec<_> = report.operation.iter().cloned().collect();
+    let mut lines = Vec::new();
+    if let Some(change) = report.planned_change {
+        let outage = if report.quorate == "False" {
+            "; clients aren't served now"
+        } else {
+            ""
+        };
+        lines.push(format!("{}{outage}", change.description()));
+    }
+    lines.extend(report.operation.clone());
+    if lines.len() == 1 {
+        // The etcd-controller reports no steps of a rollout.
+        let rollout = report
+            .problems
+            .iter()
+            .find(|problem| problem.expected && problem.about == all_members_updated::TYPE);
+        lines.extend(rollout.map(|problem| problem.message.clone()));
+    }
     match &report.tasks {
         Some(tasks) => {
             lines.extend(
@@ -325,15 +360,22 @@ fn add_problem(page: &mut Page, report: &Report, problem: &Problem, max_lines: u
         tone.of(format!("{mark} {}", problem.reason)),
         Tone::Faint.of(format!("  {}", report.origin(problem))),
     ]);
-    if !problem.message.is_empty() {
-        page.excerpt(
-            &[Tone::Plain.of("  ")],
-            &Tone::Plain.of(&problem.message),
-            max_lines,
-        );
+    let (instances, mut shown) = (report.instances(problem), BTreeSet::new());
+    let differ = instances.iter().any(|other| other.message != problem.message);
+    for one in instances.iter().filter(|one| !one.message.is_empty()) {
+        let message = if differ && report.is_of_member(one) {
+            format!("{}: {}", one.about, one.message)
+        } else {
+            one.message.clone()
+        };
+        if shown.insert(message.clone()) {
+            page.excerpt(&[Tone::Plain.of("  ")], &Tone::Plain.of(message), max_lines);
+        }
     }
-    if let Some(next) = &problem.next_step {
-        page.paragraph(&[Tone::Advice.of("  → ")], &Tone::Advice.of(next));
+    for next in instances.iter().filter_map(|one| one.next_step.as_ref()) {
+        if shown.insert(next.clone()) {
+            page.paragraph(&[Tone::Advice.of("  → ")], &Tone::Advice.of(next));
+        }
     }
 }
 

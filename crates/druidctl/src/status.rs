@@ -40,7 +40,7 @@ pub(crate) struct Args {
 
 /// Prints the state of Etcds. Succeeds if all are healthy.
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
-    let scope = connection.open().await?;
+    let scope = connection.open()?;
     let reports = read(connection, &scope, &args.selection).await?;
     if args.watch {
         return refresh(connection, &scope, args, reports).await;
@@ -132,12 +132,9 @@ async fn reports_of(scope: &Scope, name: Option<&str>, targets: &[Target]) -> Re
     }
     let report = |target: &Target| {
         let own = members.remove(&(target.etcd.namespace(), Some(target.name.clone())));
-        let report = Report::new(&target.etcd, &own.unwrap_or_default());
-        match &tasks {
-            Ok(tasks) => report.with_tasks(tasks),
-            // Roles for earlier releases needn't allow it.
-            Err(_) => report,
-        }
+        // Roles for earlier releases needn't allow listing tasks.
+        Report::new(&target.etcd, &own.unwrap_or_default(), tasks.as_deref().ok())
+            .qualified(&scope.invocation)
     };
     Ok(targets.iter().map(report).collect())
 }

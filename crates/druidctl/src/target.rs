@@ -22,6 +22,18 @@ use crate::{
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const STEWARD: &str = "etcd-steward";
 
+/// What kubectl accepts before the slash in `TYPE/NAME`.
+pub(crate) const ETCD_TYPES: &[&str] = &["etcd", "etcds"];
+pub(crate) const MEMBER_TYPES: &[&str] = &["etcdmember", "etcdmembers", "etcdm", "pod", "pods", "po"];
+
+/// The name in `TYPE/NAME` or `TYPE.GROUP/NAME`, if the type is one of these.
+pub(crate) fn strip_type<'a>(text: &'a str, types: &[&str]) -> Option<&'a str> {
+    let (prefix, name) = text.split_once('/')?;
+    types
+        .contains(&prefix.split('.').next()?.to_lowercase().as_str())
+        .then_some(name)
+}
+
 pub(crate) struct Target {
     pub(crate) scope: Scope,
     pub(crate) name: String,
@@ -50,7 +62,7 @@ impl Target {
     }
 
     pub(crate) fn member(&self, name: &str) -> Result<Member> {
-        Member::find(&self.etcd, name)
+        Member::find(&self.etcd, strip_type(name, MEMBER_TYPES).unwrap_or(name))
             .map_or_else(|| refuse(format!("Etcd {} has no member {name}", self.name)), Ok)
     }
 

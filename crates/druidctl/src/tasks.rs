@@ -3,7 +3,7 @@
 pub(crate) mod copy;
 pub(crate) mod maintenance;
 pub(crate) mod recover;
-pub(crate) mod restore;
+pub(crate) mod rewind;
 pub(crate) mod snapshot;
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::{
     error::{Outcome, Result, io_error, refuse, request_error},
-    explain,
+    hint,
     output::{
         self, Format,
         page::{Page, Tone},
@@ -57,8 +57,8 @@ pub(crate) struct Mode {
 pub(crate) struct TaskArgs {
     /// The Etcd.
     pub(crate) name: String,
-    /// Time after which the task fails. Default: by its type.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(1..))]
+    /// Time after which the task fails, like 10m. Default: by its type.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i32, 1>)]
     timeout: Option<i32>,
     #[command(flatten)]
     mode: Mode,
@@ -158,6 +158,7 @@ async fn follow(target: &Target, name: &str) -> Result<EtcdOpsTask> {
             // The status repeats the error, and needs no line of its own.
             progress.show_on_terminal(&status_line(&task));
         }
+        progress.set_percent(task.status.as_ref().and_then(|status| status.percent));
         progress.show(&status_line(&task));
         Ok(None)
     })
@@ -178,17 +179,20 @@ fn show_end(target: &Target, task: &EtcdOpsTask) {
             .and_then(|rewind| rewind.undo_snapshot.as_ref());
         undo.map(|snapshot| {
             format!(
-                "To undo it: druidctl restore {} --snapshot {snapshot}",
-                target.path()
+                "To undo it, run `druidctl rewind {} --snapshot {}`",
+                target.path(),
+                shlex::try_quote(snapshot).unwrap_or_default()
             )
         })
     } else {
         let ended = find_condition(&status.conditions, condition::SUCCEEDED);
-        ended.and_then(|ended| explain::next_step(Subject::Task, None, &ended.reason, &target.etcd))
+        ended.and_then(|ended| {
+            hint::next_step(Subject::Task, None, &ended.reason, &target.etcd, &ended.message)
+        })
     };
     if let Some(advice) = advice {
         Page::for_stderr()
-            .line(&[Tone::Advice.of(format!("→ {advice}"))])
+            .line(&[Tone::Advice.of(format!("→ {}", target.scope.invocation.qualify(&advice)))])
             .note();
     }
 }

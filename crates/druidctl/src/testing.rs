@@ -1,6 +1,9 @@
 //! Sample clusters for the tests of the screens. Each is JSON with its `etcd`, `members` and `tasks`.
 
-use api::v1alpha1::{EtcdMember, EtcdOpsTask};
+use api::{
+    labels::annotation,
+    v1alpha1::{EtcdMember, EtcdOpsTask},
+};
 use jiff::Timestamp;
 use serde_json::{Value, from_value, json};
 
@@ -17,19 +20,24 @@ pub(crate) fn terminal() -> Page {
 pub(crate) fn report_of(cluster: &Value) -> Report {
     let members: Vec<EtcdMember> = from_value(cluster["members"].clone()).unwrap();
     let tasks: Vec<EtcdOpsTask> = from_value(cluster["tasks"].clone()).unwrap();
-    Report::new(&from_value(cluster["etcd"].clone()).unwrap(), &members).with_tasks(&tasks)
+    Report::new(
+        &from_value(cluster["etcd"].clone()).unwrap(),
+        &members,
+        Some(&tasks),
+    )
 }
 
 pub(crate) fn screen_of(cluster: &Value) -> String {
     screen::details(&terminal(), &report_of(cluster), false, now()).text()
 }
 
-pub(crate) fn examples() -> [(&'static str, Value); 4] {
+pub(crate) fn examples() -> [(&'static str, Value); 5] {
     [
         ("Healthy", healthy()),
         ("A member is down", member_down()),
         ("The quota is reached", full()),
         ("The quorum is lost", quorum_lost()),
+        ("Pods are replaced", rollout()),
     ]
 }
 
@@ -49,14 +57,14 @@ pub(crate) fn healthy() -> Value {
         roles.map(|(name, role)| json!({"name": name, "role": role, "status": "Ready", "reason": "Serving"}));
     let status = json!({
         "membersReady": "3/3", "version": "3.6.6", "lastBackupTime": "2026-01-01T11:59:48Z", "members": summaries,
+        "certificatesExpireAt": "2026-01-31T12:00:00Z",
         "backupProof": {
             "verdict": "Proven", "message": "", "restoreSeconds": 12,
             "lastAttemptTime": "2026-01-01T09:00:00Z", "lastProvenTime": "2026-01-01T09:00:00Z",
         },
         "conditions": [
             {"type": "Ready", "status": "True", "reason": "Quorate"},
-            {"type": "TLSReady", "status": "True", "reason": "CertificatesValid",
-             "message": "all certificates fit, and the first one expires at 2026-01-31T12:00:00Z"},
+            {"type": "TLSReady", "status": "True", "reason": "CertificatesValid"},
         ],
     });
     json!({"members": members, "tasks": [], "etcd": {
@@ -71,7 +79,7 @@ pub(crate) fn set_false(cluster: &mut Value, type_: &str, reason: &str, message:
     conditions.push(json!({"type": type_, "status": "False", "reason": reason, "message": message}));
 }
 
-fn with_members_down(reasons: &[&str]) -> Value {
+pub(crate) fn with_members_down(reasons: &[&str]) -> Value {
     let mut cluster = healthy();
     let status = &mut cluster["etcd"]["status"];
     status["membersReady"] = json!(format!("{}/3", 3 - reasons.len()));
@@ -117,5 +125,19 @@ fn full() -> Value {
 pub(crate) fn quorum_lost() -> Value {
     let mut cluster = with_members_down(&["PeersUnreachable", "PeersUnreachable", "NoLeader"]);
     set_false(&mut cluster, "Ready", "QuorumLost", "0 of 3 members serve");
+    cluster
+}
+
+pub(crate) fn rollout() -> Value {
+    let mut cluster = with_members_down(&["PodTerminating"]);
+    set_false(
+        &mut cluster,
+        "AllMembersUpdated",
+        "NotAllMembersUpdated",
+        "0 of 3 pods have the newest template",
+    );
+    cluster["members"][2]["metadata"]["annotations"] =
+        json!({annotation::POD_REPLACED_AT: "2026-01-01T11:59:50Z"});
+    cluster["etcd"]["status"]["members"][2]["lastTransitionTime"] = json!("2026-01-01T11:59:51Z");
     cluster
 }

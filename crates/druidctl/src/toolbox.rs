@@ -216,7 +216,7 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
             .is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded")))
         {
             return refuse(format!(
-                "pod {name} has ended: {state}\nIf Druid was updated and this Etcd wasn't, run `druidctl reconcile` first."
+                "pod {name} has ended: {state}\nIf Druid was updated and this Etcd wasn't, reconcile the Etcd first."
             ));
         }
         progress.show_on_terminal(&format!("pod {name}: {state}"));

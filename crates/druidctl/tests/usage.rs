@@ -1,5 +1,10 @@
 //! What needs no cluster: usage errors, and an unreachable API server.
 
+use std::{
+    io::{BufRead as _, BufReader},
+    net::TcpListener,
+};
+
 use assert_cmd::Command;
 
 fn druidctl() -> Command {
@@ -105,6 +110,44 @@ fn the_error_names_a_missing_kubeconfig() {
     assert_eq!(output.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(stderr.contains("/nonexistent/config"), "{stderr}");
+}
+
+#[test]
+fn the_request_goes_where_the_list_of_kubeconfigs_and_the_flags_say() {
+    let (folder, server) = (
+        tempfile::tempdir().unwrap(),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let text = format!(
+        "contexts: [{{name: x, context: {{cluster: x}}}}]\nclusters: [{{name: x, cluster: {{server: 'http://{}'}}}}]",
+        server.local_addr().unwrap()
+    );
+    std::fs::write(folder.path().join("config"), text).unwrap();
+    let request = std::thread::spawn(move || {
+        let lines = BufReader::new(server.accept().unwrap().0)
+            .lines()
+            .map(Result::unwrap);
+        lines
+            .take_while(|line| !line.is_empty())
+            .collect::<Vec<_>>()
+            .join("\n")
+    });
+    let output = druidctl()
+        .current_dir(&folder)
+        .env("KUBECONFIG", ":missing:config:")
+        .args("etcdctl etcd/main get / --context x -n shop --as ann --as-group dev".split(' '))
+        .output()
+        .unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.starts_with("druidctl: read Etcd main: "), "{stderr}");
+    let request = request.join().unwrap();
+    for part in [
+        "/namespaces/shop/etcds/main",
+        "impersonate-user: ann",
+        "impersonate-group: dev",
+    ] {
+        assert!(request.contains(part), "{request}");
+    }
 }
 
 #[test]

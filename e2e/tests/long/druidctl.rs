@@ -89,6 +89,21 @@ async fn wait_for_line(child: &mut Child, text: &str) -> Result<()> {
 async fn check_views(ns: &TestNamespace) -> Result<()> {
     let ctl = Druidctl(ns);
     ctl.prints("status t1", "the first expires in").await?;
+    ctl.prints("status etcd/t1 --request-timeout 1m", "Healthy")
+        .await?;
+    ctl.converse(
+        "etcdctl t1 get /key --as nobody",
+        "",
+        2,
+        r#"User "nobody" cannot"#,
+    )
+    .await?;
+    ctl.prints(
+        "explain QuorumLost t1",
+        &format!("`druidctl recover {}/t1`", ns.name),
+    )
+    .await?;
+    ctl.prints("logs pod/t1-0 --since 1d", "t1-0 steward").await?;
     ctl.prints("status -l no=match", "No Etcds found").await?;
     ctl.prints("list-resources t1 -f svc", "t1-client").await?;
     ctl.prints("logs t1", "t1-0 steward").await?;
@@ -132,7 +147,7 @@ async fn check_tasks(ns: &TestNamespace, revision: &Value) -> Result<()> {
     let copy = format!("copy t1 --to-prefix {}/copy", ns.name);
     for line in [
         "snapshot t1 --delta --wait",
-        "compact t1",
+        "compact t1 --timeout 10m",
         "defrag t1 --force",
         "backups prove t1",
         &copy,
@@ -145,7 +160,14 @@ async fn check_tasks(ns: &TestNamespace, revision: &Value) -> Result<()> {
     ctl.prints("etcdctl t1 del /key", "1").await?;
     let restore = format!("restore t1 --revision {revision}");
     ctl.converse(&restore, "y\n", 2, "not confirmed").await?;
-    ctl.converse(&restore, "t1\n", 0, "To undo it").await.map(drop)
+    ctl.converse(
+        &format!("rewind t1 --revision {revision}"),
+        "t1\n",
+        0,
+        "To undo it",
+    )
+    .await
+    .map(drop)
 }
 
 #[tokio::test]
@@ -175,7 +197,10 @@ async fn a_cluster_with_tls_is_inspected_restored_and_hibernated() -> Result<()>
             .await?;
         let before = ns.pod_uids("t1").await?;
         ctl.converse("restart t1", "", 2, "pass --yes").await?;
+        let mut watch = ctl.start("status t1 -w")?;
         ctl.prints("restart t1 --yes", "up to date").await?;
+        wait_for_line(&mut watch, "t1  Updating").await?;
+        drop(watch);
         ensure!(ns.pod_uids("t1").await? != before, "the pod wasn't replaced");
         ctl.converse("rescue t1-0 --write --yes", "", 2, "serves from this volume")
             .await?;

@@ -1,11 +1,22 @@
 use std::{env, fmt::Write as _, fs};
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 
-use super::Cli;
+use super::{Cli, Command};
 use crate::testing::{examples, screen_of};
 
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/usage/druidctl.md");
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/druidctl.md");
+
+fn parse(line: &str) -> Result<Cli, clap::Error> {
+    Cli::from_words(
+        ["druidctl"]
+            .into_iter()
+            .chain(line.split(' '))
+            .map(Into::into)
+            .collect(),
+    )
+}
 
 fn describe(parent: &clap::Command, path: &str, page: &mut String) {
     for command in parent
@@ -46,6 +57,24 @@ fn reference_is_up_to_date() {
 }
 
 #[test]
+fn the_guide_shows_real_screens() {
+    let guide = fs::read_to_string(GUIDE).unwrap().replace("\n   ", "\n");
+    let real = examples().map(|(_, cluster)| screen_of(&cluster));
+    let blocks = guide
+        .split("```")
+        .filter_map(|block| block.strip_prefix("text\n"));
+    let shown: Vec<_> = blocks.filter(|block| block.starts_with('●')).collect();
+    assert!(!shown.is_empty());
+    for screen in shown {
+        assert!(
+            real.iter().any(|real| real == screen),
+            "{screen}\nis none of\n\n{}",
+            real.join("\n")
+        );
+    }
+}
+
+#[test]
 fn accepts_the_commands_of_etcd_druid_and_the_habits_of_kubectl() {
     Cli::command().debug_assert();
     for line in [
@@ -55,13 +84,62 @@ fn accepts_the_commands_of_etcd_druid_and_the_habits_of_kubectl() {
         "component-protection remove a",
         "list-resources a --filter=po,svc -o json-raw",
         "version --short",
+        "status -n a -n b --request-timeout 5s -s https://api.test --token t",
+        "logs a --since 1d",
+        "logs a --since-time 1700000000",
+        "snapshot a --timeout 5m",
+        "defrag a --timeout 300",
+        "rewind a --time 1700000000 --timeout 1h",
+        "restore a --revision 1",
         "status -Aw -l a=b -owide --context c",
         "logs a -f --tail -1 --since 1h30m",
         "etcdctl a get / --prefix -w json",
         "etcdctl a -n ns --member a-1 -- --user=root get /",
         "rescue a-0 --image busybox -- ls -l",
     ] {
-        let parsed = Cli::try_parse_from(["druidctl"].into_iter().chain(line.split(' ')));
+        let parsed = parse(line);
         assert!(parsed.is_ok(), "{line}: {parsed:?}");
     }
+}
+
+#[test]
+fn flags_for_the_cluster_count_wherever_they_stand() {
+    for (line, own, passed_on) in [
+        (
+            "etcdctl a get / --context c --prefix",
+            "--context c",
+            "get / --prefix",
+        ),
+        (
+            "--context b etcdctl a get --context=c -nns --member a-1 /",
+            "--context c",
+            "get /",
+        ),
+        (
+            "--as-group g etcdctl --as u a get / --as-group h",
+            "--as u --as-group g --as-group h",
+            "get /",
+        ),
+        (
+            "etcdctl a --user u defrag --user root --cluster",
+            "--user u",
+            "defrag --user root --cluster",
+        ),
+        (
+            "etcdctl a put --as u -- k --context",
+            "--as u",
+            "put -- k --context",
+        ),
+        ("etcdctl a -- put k --context c", "", "put k --context c"),
+        ("etcdctl a txn -i", "", "txn -i"),
+    ] {
+        let cli = parse(line).unwrap();
+        let Command::Etcdctl(args) = cli.command else {
+            panic!("{line}")
+        };
+        assert_eq!(cli.connection.overrides.to_args().join(" "), own, "{line}");
+        assert_eq!(args.arguments.join(" "), passed_on, "{line}");
+    }
+    let error = parse("etcdctl a del / --context").unwrap_err().to_string();
+    assert!(error.contains("a value is required for '--context"), "{error}");
 }

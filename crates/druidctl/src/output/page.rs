@@ -173,21 +173,24 @@ impl Page {
     }
 }
 
-/// Splits at spaces, but not within backticks that fit on a line, so that commands stay whole for copying.
-fn words(text: &str, width: usize) -> impl Iterator<Item = &str> {
+/// Splits at spaces, but not within a pair of backticks: a command that the terminal wraps can still be pasted.
+fn words(text: &str) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let parts = text.split(move |char: char| {
         is_quoted ^= char == '`';
         char == ' ' && !is_quoted
     });
     parts
-        .flat_map(move |part| part.split(move |char: char| char == ' ' && part.len() > width))
+        .flat_map(|part| {
+            let is_unclosed = part.matches('`').count() % 2 == 1;
+            part.split(move |char: char| char == ' ' && is_unclosed)
+        })
         .filter(|word| !word.is_empty())
 }
 
 fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
-    for word in words(text, width) {
+    for word in words(text) {
         if line.is_empty() {
             line.push_str(word);
         } else if measure_text_width(&line) + measure_text_width(word) < width {
@@ -227,6 +230,7 @@ mod tests {
     #[test]
     fn keeps_commands_whole() {
         assert_eq!(wrap("run `a b` now", 7, 9), ["run", "`a b`", "now"]);
+        assert_eq!(wrap("run `one two three`", 8, 9), ["run", "`one two three`"]);
         assert_eq!(wrap("`one two three", 8, 9), ["`one two", "three"]);
     }
 

@@ -22,7 +22,7 @@ impl Consent {
         self.require(consequence, "Go on? [y/N]", &["y", "yes"])
     }
 
-    /// The same for a loss of data. Typing the name takes more thought than `y`.
+    /// Fails unless the user agrees to a loss of data. Typing the name takes more thought than `y`.
     pub(crate) fn confirm_loss(self, consequence: &str, name: &str) -> Result<()> {
         self.require(consequence, &format!("Type {name} to go on:"), &[name])
     }

@@ -49,7 +49,7 @@ sections:
     next: Check the stewards and the API server. etcd itself may be healthy.
   - reasons: [NotChecked]
     with: "False"
-    meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too.
+    meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too. Those on backups do so only while the store and the keys stay the same.
     next: To start the cluster, run `druidctl wake NAME`.
 
 - title: AllMembersReady
@@ -89,23 +89,31 @@ sections:
 - title: BackupReady
   subject: Etcd
   conditions: [BackupReady, FullBackupReady, DeltaBackupReady]
-  about: Whether the backups of an Etcd with a store are up to date. The reason can also be that of the [backup owner](../reference/conditions.md#backupready-of-an-etcdmember). A full snapshot is overdue when it is late by more than `etcdSnapshotTimeout`, and changes after three delta periods plus 12 minutes. FullBackupReady and DeltaBackupReady say the same for one kind of snapshot. The latter is absent if delta snapshots are off.
+  about: Whether the store that the spec names has up-to-date backups, which the keys in today's Secrets open. The reason can also be that of the [backup owner](../reference/conditions.md#backupready-of-an-etcdmember). A full snapshot is overdue when it is late by more than `etcdSnapshotTimeout`, and changes after three delta periods plus 12 minutes. FullBackupReady and DeltaBackupReady say the same for one kind of snapshot. The latter is absent if delta snapshots are off.
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
     meaning: All backups that are due are stored. The message names the newest ones, and the time of the next full snapshot.
   - reasons: [BackupPending]
     with: Unknown
-    meaning: The first full snapshot isn't stored yet, or the first one after the Etcd was scaled up from 0.
+    meaning: The first full snapshot isn't stored yet, or the first one after the Etcd was scaled up from 0. Or the etcd-controller hasn't read the Secrets with the keys yet.
     next: Wait until the time in the message.
   - reasons: [NotEncrypted]
     with: "False"
-    meaning: The backup owner's pod is older than `spec.backup.encryption`. It stores plain text, or nothing.
-    next: Wait until its pod is replaced. `druidctl status NAME` shows what holds that up, such as a missing Secret.
+    meaning: The newest backups are plain text, because they or the backup owner's pod are older than `spec.backup.encryption`.
+    next: Wake the Etcd up if it hibernates, and wait until its pods are replaced. `druidctl status NAME` shows what holds that up, such as a missing Secret.
+  - reasons: [OtherStore]
+    with: "False"
+    meaning: The newest backups are in another store than the one that the spec and its Secret name. A restore wouldn't find them.
+    next: Keep the volumes. A running cluster stores a full snapshot when the change reaches its pods. If it hibernates, take the change back, or run `druidctl wake NAME`.
+  - reasons: [EncryptionKeyMissing, NotSigned]
+    with: "False"
+    meaning: The newest backups need a key that the Secret of `spec.backup.encryption` or `spec.backup.signing` doesn't have, or they lack a required signature. A restore would refuse them.
+    next: Keep the volumes. A running cluster stores a full snapshot when a new key reaches its pods. If it hibernates, put the old key back, or run `druidctl wake NAME`.
   - reasons: [StewardDown]
     with: "False"
     meaning: The leader's etcd serves, but its steward doesn't run.
-    next: See `status.lastErrors`, and `kubectl logs --previous -c etcd-steward`.
+    next: See `status.lastErrors`, and `druidctl logs NAME --previous -c etcd-steward`.
   - reasons: [BackupOverdue]
     with: "False"
     meaning: There is no full snapshot, a full snapshot is overdue, or recent changes aren't known to be stored.
@@ -171,15 +179,15 @@ sections:
   - reasons: [VolumePending]
     with: "False"
     meaning: A claim isn't bound to a volume yet.
-    next: Wait. If this persists, run `kubectl describe pvc`; check the storage class and its provisioner.
+    next: Wait. If this persists, run `kubectl describe pvc CLAIM`; check the storage class and its provisioner.
   - reasons: [VolumeResizeStalled]
     with: "False"
     meaning: A volume hasn't grown for five minutes.
-    next: Run `kubectl describe pvc`. Take the size back, or hibernate the Etcd if the storage only enlarges detached volumes.
+    next: Run `kubectl describe pvc CLAIM`. Take the size back, or hibernate the Etcd if the storage only enlarges detached volumes.
   - reasons: [VolumeResizeFailed]
     with: "False"
     meaning: A volume can't be enlarged. The message has the error of the provisioner.
-    next: Run `kubectl describe pvc`, and correct the cause.
+    next: Run `kubectl describe pvc CLAIM`, and correct the cause.
   - reasons: [VolumeTerminating]
     with: "False"
     meaning: Somebody has deleted a claim. The volume is deleted as soon as the pod stops.
@@ -191,19 +199,19 @@ sections:
   - reasons: [VolumeLost]
     with: "False"
     meaning: A volume doesn't exist any more, is read-only, or no node exists that can mount it. The last one is only found if the Etcd has `maintenance.replaceLostVolumesAfter`.
-    next: If the other members have a quorum, run `druidctl replace MEMBER`. Otherwise, [recover the cluster](../usage/recovery.md).
+    next: If the other members have a quorum, replace the member whose volume is lost with `druidctl replace MEMBER`. Otherwise, [recover the cluster](../usage/recovery.md).
 
 - title: PolicyMet
   subject: Etcd
   conditions: [PolicyMet]
-  about: Whether the [policy](../security.md#the-policy) allows the spec. Absent until there is a violation.
+  about: Whether the [policy](../security.md#the-policy) allows the spec. Absent until the profile `warn` or `restricted` finds a violation.
   entries:
   - reasons: [PolicyAllows]
     with: "True"
-    meaning: No violation is left.
+    meaning: No violation is left, or the installation has the default profile.
   - reasons: [PolicyWouldRefuse]
     with: "False"
-    meaning: The spec is applied, but the restricted profile would refuse the fields in the message.
+    meaning: The spec is applied, but the restricted profile would refuse the fields in the message. Only the profile `warn` reports this.
     next: Before that profile is set, change these fields, or allow them in the policy.
   - reasons: [PolicyRefused]
     with: "False"
@@ -278,7 +286,7 @@ sections:
   - reasons: [MultipleClusterIDsDetected]
     with: "True"
     meaning: Members belong to different clusters, and clients may write to either.
-    next: Find out with `druidctl etcdctl NAME --member MEMBER` which cluster has your data, and scale the Etcd to 0 before clients write more. Keep all volumes.
+    next: Find out with `druidctl etcdctl NAME --member MEMBER get '' --prefix --keys-only --limit 20` which cluster has your data, and scale the Etcd to 0 before clients write more. Keep all volumes.
 
 - title: RestoredFromSource
   subject: Etcd
@@ -373,7 +381,7 @@ sections:
   about: This condition is absent unless the spec names an image of etcd-druid.
   entries:
   - reasons: [DefaultImagesUsed]
-    with: "False"
+    with: "True"
     meaning: The spec names an image of etcd-druid, in whose place Druid runs its default.
 
 - title: LastSnapshotCompactionSucceeded
@@ -434,7 +442,7 @@ sections:
   - reasons: [PodMissing]
     with: NotReady
     meaning: There is no pod.
-    next: Run `kubectl describe statefulset`; check quotas, scheduling and the claim.
+    next: Run `kubectl describe statefulset <etcd>`; check quotas, scheduling and the claim.
   - reasons: [PodTerminating]
     with: NotReady
     meaning: The pod is being deleted.
@@ -442,11 +450,11 @@ sections:
   - reasons: [ContainersNotReady]
     with: NotReady
     meaning: The member reports that it serves, but its pod isn't ready.
-    next: Run `kubectl describe pod`.
+    next: Run `kubectl describe pod POD`.
   - reasons: [NotReported]
     with: NotReady
     meaning: The member has never reported its state.
-    next: Run `kubectl describe pod`; check images, volumes and the log of the steward.
+    next: Run `kubectl describe pod POD`; check images, volumes and the log of the steward.
   - reasons: [UnknownGracePeriodExceeded]
     with: NotReady
     meaning: There has been no heartbeat for a long time.
@@ -641,6 +649,14 @@ sections:
     with: "False"
     meaning: Authentication is off in the newest usable full snapshot, but the cluster enabled it later, or may have.
     next: Keep clients away, set `spec.backup.restoreWithoutAuthentication`, set up authentication again, and unset the field.
+  - reasons: [CredentialsMissing]
+    with: "False"
+    meaning: Authentication is on in the backups, and the steward has nothing to log in with.
+    next: Set `spec.etcd.authSecretRef` to a Secret with the name and the password that a user with the role `root` had then.
+  - reasons: [VolumeTooSmall]
+    with: "False"
+    meaning: The volume has no room for the restored data.
+    next: Raise `spec.storageCapacity`, or free space on the volume.
   - reasons: [RestorationFailed]
     with: "False"
     meaning: An object is damaged, or the result can't be written.
@@ -655,7 +671,7 @@ sections:
     next: "Wait: the steward tries again."
   - reasons: [RecoverySourceUnusable]
     with: "False"
-    meaning: The data that a recovery was to use is gone, is damaged, or ends too early.
+    meaning: The data that a recovery was to use is gone, is damaged, isn't what was checked, or doesn't fit the Etcd's keys, credentials, quota or volume.
     next: "The task fails: choose another source."
   - reasons: [NoStore]
     with: "False"
@@ -700,6 +716,10 @@ sections:
     with: Unknown
     meaning: A snapshot of the newest chain inflates beyond [the limit](../reference/limits.md). A full snapshot begins a new chain.
     next: Raise `spec.etcd.quota`, to keep the earlier backups usable.
+  - reasons: [AuthenticationLost, CredentialsMissing]
+    with: "False"
+    meaning: The newest chain is intact, but a restore would refuse it, because its authentication and `spec.etcd.authSecretRef` don't agree. That is expected while you set up authentication.
+    next: Enable authentication and set `spec.etcd.authSecretRef`, or do neither.
   - reasons: [ChainUnreadable]
     with: Unknown
     meaning: The newest objects couldn't be read back for more than an hour. The message shows why. New snapshots may still be stored.
@@ -757,7 +777,7 @@ sections:
   - reasons: [SnapshotDamaged]
     with: "False"
     meaning: The database that etcd sent is damaged.
-    next: Check the disk of the member; run `etcdctl endpoint hashkv` for all members.
+    next: Check the disk of the member; run `druidctl etcdctl NAME endpoint hashkv --cluster`.
   - reasons: [ScratchSpace]
     with: "False"
     meaning: The scratch volume can't be used, or a full snapshot doesn't fit.
@@ -826,7 +846,7 @@ sections:
     next: "Wait a moment: the steward frees space, and clears the alarm. If the data itself is too large (Event `NoSpace`), raise `spec.etcd.quota`, or delete data."
   - reasons: [CORRUPT]
     meaning: The data of the member differs from that of the others.
-    next: "The member is [replaced automatically](../usage/maintenance.md) if the others have a quorum without it. The alarm is cleared when all have the same data. A single member can't be compared: restore it, or clear the alarm with `etcdctl alarm disarm`. If the alarm persists, the Event `MemberNotReplaced` shows why, and the condition `DataConsistent` shows which members differ."
+    next: "The member is [replaced automatically](../usage/maintenance.md) if the others have a quorum without it. The alarm is cleared when all have the same data. A single member can't be compared: restore it, or clear the alarm with `druidctl etcdctl NAME alarm disarm`. If the alarm persists, the Event `MemberNotReplaced` shows why, and the condition `DataConsistent` shows which members differ."
 
 - title: Warnings of druidctl
   subject: Etcd

@@ -33,7 +33,7 @@ sections:
     next: Read the error in the message, and run `druidctl logs NAME --member MEMBER -c etcd`.
   - reasons: [MemberNotServing]
     meaning: The steward reports why the member waits, or doesn't report.
-    next: Run `druidctl explain REASON` with the reason in the message.
+    next: Look up the reason in the message among [those of members](../reference/conditions.md#members-in-the-status-of-an-etcd), and run `druidctl logs NAME --member MEMBER -c etcd-steward`.
 
 - title: Errors of the controllers
   subject: Etcd
@@ -161,6 +161,10 @@ sections:
     with: ERR_API_SERVER
     meaning: A request was refused, or wasn't answered.
     next: It is repeated. The message may name a Secret that is missing.
+  - reasons: [NoSpace]
+    with: ERR_MAINTENANCE
+    meaning: The database is still at its quota after the defragmentation, so etcd goes on refusing writes.
+    next: Delete keys, or raise `spec.etcd.quota`. The steward then frees the space by itself.
   - reasons: [OutageNotAccepted]
     with: ERR_MAINTENANCE
     meaning: The only member wouldn't serve for a moment.
@@ -189,6 +193,10 @@ sections:
     with: ERR_VERIFY_BACKUPS
     meaning: The backups restore, but the cluster gave no hash to compare them with.
     next: Mend the cause in the message, and create the task again.
+  - reasons: [AuthenticationLost, CredentialsMissing, QuotaTooSmall, VolumeTooSmall]
+    with: ERR_JOB
+    meaning: A proof has found that a cluster wouldn't serve the restored data with the Etcd's settings.
+    next: Change the field that the message names, and prove the backups again.
   - reasons: [EtcdNotStarted]
     with: ERR_JOB
     meaning: The etcd of a proof doesn't start on the restored data.
@@ -209,7 +217,7 @@ sections:
     with: ERR_RECOVERY
     meaning: Too many members don't answer.
     next: "[Start them without their data](../usage/recovery.md)."
-  - reasons: [RecoverySourceMissing, RevisionNotReached, RecoverySourceUnusable, ChainDamaged]
+  - reasons: [RecoverySourceMissing, RevisionNotReached, RecoverySourceUnusable, ChainDamaged, ConsentMismatch]
     with: ERR_RECOVERY
     meaning: The chosen source can't be used.
     next: Choose another one from `status.result`, or accept a gap with `minRevision`.
@@ -235,11 +243,11 @@ sections:
     next: See the conditions of that member. No further recovery is needed.
   - reasons: [PointNotRestorable]
     with: ERR_REWIND
-    meaning: The backups lack that state, its authentication doesn't fit, or the volume is too small.
+    meaning: The backups lack that state, a key for it is missing, its authentication doesn't fit, or the quota or the volume is too small.
     next: See the message.
   - reasons: [ConsentMismatch]
     with: ERR_REWIND
-    meaning: The consent is for another Etcd, cluster or revision, or the users have changed.
+    meaning: The consent is for another Etcd, cluster or revision, or the users or the snapshots have changed.
     next: "[Look again](../usage/rewind.md)."
   - reasons: [NewerDataFound]
     with: ERR_REWIND
@@ -421,7 +429,7 @@ sections:
 
 - title: Commands for backups
   subject: Steward
-  about: "With `-o json`, a failed command of `etcd-steward` prints `{\"error\": {\"reason\", \"message\", \"damage\"}}`. The reason is one of these, `AuthenticationLost`, or [that of the store](../reference/errors.md#reasons-of-stores)."
+  about: "With `-o json`, a failed command of `etcd-steward` prints `{\"error\": {\"reason\", \"message\", \"damage\"}}`. The reason is one of these, `AuthenticationLost`, `CredentialsMissing`, `QuotaTooSmall`, `VolumeTooSmall`, or [that of the store](../reference/errors.md#reasons-of-stores)."
   entries:
   - reasons: [NotInBackups]
     meaning: The backups don't have the requested state.

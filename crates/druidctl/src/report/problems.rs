@@ -13,9 +13,9 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 
 use crate::{
-    explain::next_step,
+    hint::next_step,
     reasons::Subject,
-    target::{Member, is_suspended, path_of, summaries},
+    target::{is_suspended, path_of, summaries},
 };
 
 /// Conditions that concern the health of an Etcd, with the status of a healthy one.
@@ -55,6 +55,8 @@ pub(crate) struct Problem {
     pub(crate) about: String,
     /// False when the condition is `Unknown`, or nothing has to be done.
     pub(crate) certain: bool,
+    /// Whether it is a normal part of the planned change.
+    pub(crate) expected: bool,
     pub(crate) reason: String,
     pub(crate) message: String,
     pub(crate) next_step: Option<String>,
@@ -65,6 +67,7 @@ impl Problem {
         Self {
             about: about.to_owned(),
             certain: true,
+            expected: false,
             reason: reason.to_owned(),
             message: message.to_owned(),
             next_step,
@@ -78,7 +81,7 @@ impl Problem {
                 SPEC,
                 reason,
                 message,
-                next_step(Subject::Etcd, None, reason, etcd),
+                next_step(Subject::Etcd, None, reason, etcd, message),
             )
         }
     }
@@ -90,7 +93,7 @@ impl Problem {
             message,
             ..
         } = condition;
-        let next = next_step(Subject::Etcd, Some(type_), reason, etcd);
+        let next = next_step(Subject::Etcd, Some(type_), reason, etcd, message);
         Self {
             certain,
             ..Self::new(type_, reason, message, next)
@@ -103,14 +106,7 @@ impl Problem {
             .flat_map(|record| &record.status)
             .flat_map(|status| &status.conditions);
         let cause = conditions.find(|condition| condition.reason == summary.reason);
-        let next = next_step(Subject::Member, None, &summary.reason, etcd);
-        let pod = Member::find(etcd, &summary.name)
-            .map(|member| member.pod)
-            .unwrap_or_default();
-        let next = next.map(|next| {
-            next.replace("MEMBER", &summary.name)
-                .replace("describe pod`", &format!("describe pod {pod}`"))
-        });
+        let next = next_step(Subject::Member, None, &summary.reason, etcd, &summary.name);
         Self {
             certain: summary.status == MemberStatus::NotReady,
             ..Self::new(
@@ -150,7 +146,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
                 ALARM,
                 alarm.as_str(),
                 &message,
-                next_step(Subject::Alarm, None, alarm.as_str(), etcd),
+                next_step(Subject::Alarm, None, alarm.as_str(), etcd, &message),
             ));
         }
     }
@@ -178,7 +174,7 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
             ERROR,
             &error.code,
             &error.description,
-            next_step(Subject::Etcd, None, &error.code, etcd),
+            next_step(Subject::Etcd, None, &error.code, etcd, &error.description),
         ));
     }
     if etcd.spec.replicas > 0 {

@@ -73,13 +73,13 @@ fn now() -> Timestamp {
 fn shows_the_version_that_the_members_change_to() {
     let mut updating = healthy();
     updating.status.as_mut().unwrap().target_version = Some("3.7.1".to_owned());
-    let report = Report::new(&updating, &members());
+    let report = Report::new(&updating, &members(), None);
     assert!(table(&[report], false, now()).contains("  3.6.6→3.7.1  "));
 }
 
 #[test]
 fn shows_a_healthy_etcd_in_columns() {
-    let report = Report::new(&healthy(), &members());
+    let report = Report::new(&healthy(), &members(), None);
     assert!(report.healthy);
     assert_eq!(
         table(std::slice::from_ref(&report), false, now()),
@@ -129,7 +129,7 @@ fn judges_health_by_conditions() {
         (0, with(condition("Ready", "False", "NotChecked")), true, ""),
     ];
     for (replicas, status, healthy, attention) in rows {
-        let report = Report::new(&etcd(replicas, &status), &[]);
+        let report = Report::new(&etcd(replicas, &status), &[], None);
         assert_eq!(
             (report.healthy, screen::attention(&report, false).as_str()),
             (healthy, attention),
@@ -141,7 +141,7 @@ fn judges_health_by_conditions() {
 #[test]
 fn an_alarm_is_a_problem() {
     let full = [member("main-0", "main", &json!({"alarms": ["NOSPACE"]}))];
-    let report = Report::new(&healthy(), &full);
+    let report = Report::new(&healthy(), &full, None);
     assert!(!report.healthy);
     assert_eq!(screen::attention(&report, false), "Alarm (NOSPACE)");
 }
@@ -154,7 +154,7 @@ fn details_contain_members_and_messages() {
     );
     let text = details(
         &Page::default(),
-        &Report::new(&unhealthy, &members()),
+        &Report::new(&unhealthy, &members(), None),
         false,
         now(),
     )
@@ -173,7 +173,7 @@ fn details_contain_members_and_messages() {
 /// Programs rely on the names.
 #[test]
 fn the_json_output_keeps_its_fields() {
-    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1])).unwrap();
+    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1], None)).unwrap();
     assert_eq!(
         report,
         json!({
@@ -182,6 +182,7 @@ fn the_json_output_keeps_its_fields() {
             "lastBackupTime": "2026-01-01T00:00:00Z", "problems": [], "warnings": [],
             "quotaBytes": 8_u64 << 30, "hasStore": false, "oldestBackupTime": null, "backupProof": null, "tls": null,
             "certificateExpiryTime": null, "operation": null, "tasks": null,
+            "backupsCurrent": false, "plannedChange": null,
             "members": [{
                 "name": "main-0", "role": "Follower", "state": "Started", "version": null, "dbSize": "20Mi",
                 "dbSizeInUse": "1Mi", "behind": null, "alarms": [], "serves": null, "reason": null,

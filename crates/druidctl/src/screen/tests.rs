@@ -1,7 +1,11 @@
-use serde_json::json;
+use api::labels::annotation;
+use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{examples, healthy, now, quorum_lost, report_of, screen_of, set_false, terminal};
+use crate::testing::{
+    examples, healthy, now, quorum_lost, report_of, rollout, screen_of, set_false, terminal,
+    with_members_down,
+};
 
 fn assert_fits(screen: &str) {
     assert!(
@@ -63,7 +67,13 @@ fn a_running_recovery_is_the_remedy() {
             "metadata": {"name": "a", "namespace": "shop"}, "status": {"state": "InProgress"},
             "spec": {"etcdName": "main", "config": {"quorumLossRecovery": config}},
         }]);
-        assert_eq!(screen_of(&cluster).contains("→ Task a is restoring"), is_remedy);
+        let screen = screen_of(&cluster);
+        assert_eq!(
+            screen.starts_with("● shop/main  Recovering"),
+            is_remedy,
+            "{screen}"
+        );
+        assert_eq!(screen.contains("druidctl recover"), !is_remedy, "{screen}");
     }
 }
 
@@ -121,13 +131,145 @@ fn a_failed_proof_outweighs_an_earlier_success() {
 fn the_fleet_begins_with_the_worst() {
     let reports = examples().map(|(_, cluster)| report_of(&cluster));
     let expected = "\
-● 1 Unavailable   ● 2 Degraded   ● 1 Healthy
+● 1 Unavailable   ● 2 Degraded   ● 1 Updating   ● 1 Healthy
 
 NAMESPACE  NAME  QUORATE  MEMBERS  VERSION  DB   BACKUP  ATTENTION
 shop       main  False    0/3      3.6.6    2Gi  12s     QuorumLost +2
 shop       main  True     2/3      3.6.6    2Gi  12s     ImageNotPulled +1
 shop       main  True     3/3      3.6.6    2Gi  12s     NOSPACE
+shop       main  True     2/3      3.6.6    2Gi  12s     (Updating)
 shop       main  True     3/3      3.6.6    2Gi  12s
 ";
     assert_eq!(fleet(terminal(), &reports, true, false, now()).text(), expected);
+}
+
+/// The cluster with another value at a path like `/etcd/spec/replicas`.
+fn with(mut cluster: Value, path: &str, value: Value) -> Value {
+    let (parent, field) = path.rsplit_once('/').unwrap();
+    cluster.pointer_mut(parent).unwrap()[field] = value;
+    cluster
+}
+
+fn with_false(mut cluster: Value, type_: &str, reason: &str) -> Value {
+    set_false(&mut cluster, type_, reason, "");
+    cluster
+}
+
+#[test]
+fn a_planned_change_is_no_fault() {
+    let lock = json!({
+        "task": "a", "uid": "1", "phase": "Joining", "members": [], "restoringMember": "main-0", "source": "Backup",
+        "sourceClusterID": "", "minRevision": 1, "highestRevision": 2, "rewindTo": {"revision": 1},
+    });
+    let down = |reason| with_members_down(&[reason]);
+    let ordered = |reason, key: &str| with(down(reason), "/members/2/metadata/annotations", json!({key: ""}));
+    let restarting = json!([{"type": "Restarting", "status": "True"}]);
+    let single = with(
+        rollout(),
+        "/etcd/status/members",
+        json!([rollout()["etcd"]["status"]["members"][2]]),
+    );
+    let stopping = with(down("PodTerminating"), "/etcd/status/replicas", json!(3));
+    for (expected, cluster) in [
+        ("Updating", rollout()),
+        (
+            "Updating",
+            with_false(healthy(), "AllMembersUpdated", "NotAllMembersUpdated"),
+        ),
+        (
+            "Updating",
+            with(down("NotServing"), "/members/2/status/conditions", restarting),
+        ),
+        ("Updating", with_false(single, "Ready", "QuorumLost")),
+        (
+            "Scaling",
+            ordered("LearnerCatchingUp", annotation::CREATE_AS_LEARNER),
+        ),
+        ("Scaling", ordered("ScaledIn", annotation::LEAVES_CLUSTER)),
+        ("Starting", with_false(down("NotReported"), "Ready", "Starting")),
+        (
+            "TakingOver",
+            with_false(down("PodMissing"), "TakenOver", "TakingOver"),
+        ),
+        ("Rewinding", with(quorum_lost(), "/etcd/status/recovery", lock)),
+        ("Hibernating", with(stopping, "/etcd/spec/replicas", json!(0))),
+    ] {
+        let (screen, report) = (screen_of(&cluster), report_of(&cluster));
+        assert_eq!(report.health().as_str(), expected, "{screen}");
+        assert!(
+            !screen.contains(['✗', '→']) && screen.contains("Under way"),
+            "{screen}"
+        );
+        assert!(
+            !json!(report).to_string().contains("druidctl recover"),
+            "{screen}"
+        );
+        // Scripts wait for the end of a change by the exit code.
+        assert_eq!(report.healthy, expected == "Hibernating", "{screen}");
+    }
+}
+
+#[test]
+fn a_planned_change_hides_no_fault() {
+    let status = |path: &str, value| with(rollout(), &format!("/etcd/status/{path}"), value);
+    for (fault, cluster) in [
+        (
+            "ImageNotPulled",
+            status(
+                "lastErrors",
+                json!([{"code": "ImageNotPulled", "description": ""}]),
+            ),
+        ),
+        ("DataCorrupt", status("members/2/reason", json!("DataCorrupt"))),
+        (
+            "PodTerminating",
+            status("members/2/lastTransitionTime", json!("2026-01-02T00:00:00Z")),
+        ),
+        ("PodTerminating", status("members/1/status", json!("Unknown"))),
+        ("QuorumLost", with_false(rollout(), "Ready", "QuorumLost")),
+        (
+            "AccessDenied",
+            with_false(rollout(), "BackupReady", "AccessDenied"),
+        ),
+    ] {
+        let screen = screen_of(&cluster);
+        assert!(screen.contains(&format!("✗ {fault}")), "{screen}");
+        assert!(report_of(&cluster).health() <= Health::Degraded, "{screen}");
+    }
+}
+
+#[test]
+fn members_with_one_reason_keep_their_own_messages_and_commands() {
+    let mut cluster = with_members_down(&["NotReported", "NotReported"]);
+    for (member, message) in [(1, "one"), (2, "two")] {
+        cluster["members"][member]["status"]["conditions"] =
+            json!([{"type": "Ready", "status": "False", "reason": "NotReported", "message": message}]);
+    }
+    let screen = screen_of(&cluster);
+    for text in [
+        "main-1: one",
+        "main-2: two",
+        "describe pod main-1",
+        "describe pod main-2",
+    ] {
+        assert!(screen.contains(text), "{screen}");
+    }
+}
+
+#[test]
+fn the_backups_of_an_idle_cluster_lack_nothing() {
+    for (uncovered, ready, reach) in [
+        (0, "True", "the latest write"),
+        (1, "True", "12s ago"),
+        (0, "False", "12s ago"),
+    ] {
+        let mut cluster = with(
+            healthy(),
+            "/members/0/status/snapshots/uncoveredRevisions",
+            json!(uncovered),
+        );
+        cluster["etcd"]["status"]["conditions"][1] = json!({"type": "BackupReady", "status": ready});
+        let screen = screen_of(&cluster);
+        assert!(screen.contains(&format!("up to {reach}\n")), "{screen}");
+    }
 }

@@ -1,5 +1,7 @@
 //! `druidctl recover`: one task finds what is left after the loss of the quorum, and a second one has the user's choice.
 
+use std::io::{self, IsTerminal as _};
+
 use api::v1alpha1::{QuorumLossRecoveryConfig, RecoveryOption, RecoverySource};
 use jiff::Timestamp;
 use serde_json::json;
@@ -65,13 +67,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let wanted = match wanted {
         _ if offered.is_empty() => return refuse("no source is on offer, so nothing was changed"),
         Some(wanted) => wanted,
-        None => parse_source(
-            &target,
-            &ask(
-                &format!("Recover from ({}):", offered.join(", ")),
-                "--from and --yes",
-            )?,
-        )?,
+        None => ask_for_source(&target, &offered)?,
     };
     let Some(chosen) = choose(&options, &wanted) else {
         return refuse(format!(
@@ -96,11 +92,26 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     // Only the user may name a survivor, because a name also allows the data of another cluster.
     let config = QuorumLossRecoveryConfig {
         min_revision: chosen.revision,
+        plan: chosen.plan.clone(),
         ..wanted
     };
     args.task
         .run(&target, "recover", &json!({"quorumLossRecovery": config}))
         .await
+}
+
+/// Each source gives up other writes, so there is no default.
+fn ask_for_source(target: &Target, offered: &[&str]) -> Result<QuorumLossRecoveryConfig> {
+    let question = format!(
+        "Type {} to recover from it, or press Ctrl-C:",
+        offered.join(" or ")
+    );
+    loop {
+        let answer = ask(&question, "--from and --yes")?;
+        if !answer.is_empty() || !io::stdin().is_terminal() {
+            return parse_source(target, &answer);
+        }
+    }
 }
 
 fn parse_source(target: &Target, text: &str) -> Result<QuorumLossRecoveryConfig> {
@@ -113,7 +124,7 @@ fn parse_source(target: &Target, text: &str) -> Result<QuorumLossRecoveryConfig>
     Ok(QuorumLossRecoveryConfig {
         source: Some(source),
         survivor,
-        min_revision: None,
+        ..QuorumLossRecoveryConfig::default()
     })
 }
 

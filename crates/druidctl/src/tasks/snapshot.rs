@@ -27,8 +27,8 @@ pub(crate) struct Args {
     /// Let it replace the backups before it, however few keys it has.
     #[arg(long, conflicts_with = "delta")]
     accept_fewer_keys: bool,
-    /// Longest time for it: at least 10 for a delta snapshot, else 120.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(10..))]
+    /// Longest time for it: at least 10s for a delta snapshot, else 2m.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i32, 10>)]
     timeout: Option<i32>,
     /// Wait until it is stored or has failed. The default on a terminal.
     #[arg(long)]

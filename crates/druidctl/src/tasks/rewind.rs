@@ -1,7 +1,7 @@
-//! `druidctl restore`: one task rehearses a rewind, and a second one has the user's consent to its loss.
+//! `druidctl rewind`: one task rehearses a rewind, and a second one has the user's consent to its loss.
 
-use api::v1alpha1::{RestorePoint, RewindConfig};
-use jiff::{Span, Timestamp, tz::TimeZone};
+use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
@@ -10,9 +10,10 @@ use crate::{
     cluster::Connection,
     error::{Outcome, Result, refuse},
     output::{
-        self, or_dash,
+        self, age, or_dash,
         page::{Page, Tone},
         prompt::Consent,
+        size,
     },
 };
 
@@ -29,8 +30,8 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Point {
-    /// Go back to a time, like 2026-05-01T14:04:00Z or "10m ago".
-    #[arg(long, value_parser = |text: &str| parse_time(text, Timestamp::now()))]
+    /// Go back to a time: 2026-05-01T14:04:00Z, "10m ago", Unix seconds, or the output of `date`.
+    #[arg(long, value_parser = time_flags::time)]
     time: Option<Timestamp>,
     /// Go back to a revision.
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
@@ -38,18 +39,6 @@ struct Point {
     /// Go back to a snapshot that `backups list` shows.
     #[arg(long)]
     snapshot: Option<String>,
-}
-
-/// A time needs its offset: a guessed time zone would restore another state.
-fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
-    let ago = || {
-        let span = text.parse::<Span>().ok().filter(|span| span.is_negative())?;
-        Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
-    };
-    text.parse()
-        .ok()
-        .or_else(ago)
-        .ok_or("expected a time with its offset, like 2026-05-01T14:04:00Z, or \"10m ago\"")
 }
 
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
@@ -76,6 +65,9 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     };
     let mut page = Page::for_stderr();
     page.line(&[]);
+    for (label, text) in facts(point.time, loss.plan.as_ref(), Timestamp::now()) {
+        page.paragraph(&[Tone::Faint.of(format!("{label:10}"))], &Tone::Plain.of(text));
+    }
     for warning in &result.warnings {
         page.paragraph(&[Tone::Warning.of("! ")], &Tone::Plain.of(warning));
     }
@@ -90,23 +82,41 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     );
     args.consent.confirm_loss(&consequence, &target.name)?;
     (config.consent, config.discard_later_writes) = (Some(loss), Some(true));
-    args.task
-        .run(&target, "restore", &json!({"rewind": config}))
-        .await
+    args.task.run(&target, "rewind", &json!({"rewind": config})).await
+}
+
+/// How the time was understood, and the plan that the consent names. Stewards of earlier releases report no plan.
+fn facts(time: Option<Timestamp>, plan: Option<&RestorePlan>, now: Timestamp) -> Vec<(&'static str, String)> {
+    let mut facts = Vec::new();
+    facts.extend(time.map(|time| ("Time", format!("{time:.0}, {} ago", age(time, now)))));
+    if let Some(plan) = plan {
+        facts.push((
+            "Plan",
+            format!("{:.12}, beginning with {}", plan.sha256, plan.full_snapshot),
+        ));
+        facts.extend(plan.db_size.map(|bytes| ("Database", size(bytes.unsigned_abs()))));
+    }
+    facts
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::now;
 
     #[test]
-    fn reads_only_times_that_are_unambiguous() {
-        let now = "2026-05-02T12:00:00Z".parse().unwrap();
-        for text in ["2026-05-01T14:00:00+02:00", "24h ago", "1 day ago"] {
-            assert_eq!(parse_time(text, now).unwrap().to_string(), "2026-05-01T12:00:00Z");
-        }
-        for text in ["2026-05-01T14:00:00", "14:04", "10m", ""] {
-            assert!(parse_time(text, now).is_err(), "{text}");
-        }
+    fn shows_the_time_in_utc_and_the_plan() {
+        let plan = json!({"fullSnapshot": "Full-1.gz", "sha256": "ab".repeat(32), "dbSize": 2048});
+        let plan = serde_json::from_value(plan).unwrap();
+        let facts = facts("2026-01-01T12:49:59.9+01:00".parse().ok(), Some(&plan), now());
+        let texts: Vec<_> = facts.into_iter().map(|(_, text)| text).collect();
+        assert_eq!(
+            texts,
+            [
+                "2026-01-01T11:49:59Z, 10m ago",
+                "abababababab, beginning with Full-1.gz",
+                "2Ki"
+            ]
+        );
     }
 }

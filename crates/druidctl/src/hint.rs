@@ -1,0 +1,68 @@
+//! The catalog's advice for one Etcd, with real names in its commands.
+
+#[cfg(test)]
+mod tests;
+
+use api::{Namespaced, names, v1alpha1::Etcd};
+use kube::ResourceExt as _;
+
+use crate::{
+    invocation::rewrite_commands,
+    reasons::{self, Subject},
+    target::{Member, path_of, summaries},
+};
+
+/// What [`fill`] replaces.
+pub(crate) const PLACEHOLDERS: [&str; 5] = ["NAME", "MEMBER", "POD", "CLAIM", "<etcd>"];
+
+/// What the catalog advises for a reason that came with `message`.
+pub(crate) fn next_step(
+    subject: Subject,
+    condition: Option<&str>,
+    reason: &str,
+    etcd: &Etcd,
+    message: &str,
+) -> Option<String> {
+    let advice = reasons::find(subject, condition, reason)?.next.as_ref()?;
+    Some(fill(&advice.to_string(), etcd, message))
+}
+
+/// Replaces the catalog's placeholders. Commands get the namespace too, because the user's default one may have an Etcd of
+/// the same name. A command about a member is offered for each member that `message` names, or else for all.
+pub(crate) fn fill(advice: &str, etcd: &Etcd, message: &str) -> String {
+    let (namespace, members) = (etcd.namespace_any(), members_in(message, etcd));
+    rewrite_commands(
+        &advice.replace("<etcd>", &etcd.name_any()),
+        |program, arguments| {
+            let command = match program {
+                "kubectl" => format!("kubectl -n {namespace} {arguments}"),
+                _ => format!("{program} {arguments}").replace("NAME", &path_of(etcd)),
+            };
+            let for_member = |member: &Member| {
+                command
+                    .replace("--member MEMBER", &format!("--member {}", member.pod))
+                    .replace("MEMBER", &format!("{namespace}/{}", member.pod))
+                    .replace("POD", &member.pod)
+                    .replace("CLAIM", &shlex::try_quote(&member.claim).unwrap_or_default())
+            };
+            let mut commands: Vec<_> = members.iter().map(for_member).collect();
+            commands.dedup();
+            commands.join("` or `")
+        },
+    )
+}
+
+fn members_in(message: &str, etcd: &Etcd) -> Vec<Member> {
+    let words: Vec<_> = message
+        .split(|char: char| !char.is_alphanumeric() && char != '-')
+        .collect();
+    let reported = u32::try_from(summaries(etcd).count()).unwrap_or(0);
+    let (named, others): (Vec<_>, Vec<_>) = (0..etcd.spec.replicas.unsigned_abs().max(reported).max(1))
+        .filter_map(|ordinal| Member::find(etcd, &names::pod(&etcd.name_any(), ordinal)))
+        .partition(|member| {
+            [&member.name, &member.pod, &member.claim]
+                .iter()
+                .any(|name| words.contains(&name.as_str()))
+        });
+    if named.is_empty() { others } else { named }
+}

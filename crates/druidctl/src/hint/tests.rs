@@ -1,0 +1,93 @@
+use std::{fs, path::Path};
+
+use super::*;
+use crate::{cli::Cli, testing::healthy};
+
+fn parse(line: &str) -> Cli {
+    let words = shlex::split(line).unwrap().into_iter().map(Into::into);
+    Cli::from_words(words.collect()).unwrap_or_else(|error| panic!("{line}: {error}"))
+}
+
+fn etcd() -> Etcd {
+    serde_json::from_value(healthy()["etcd"].clone()).unwrap()
+}
+
+/// Returns the number of commands in `text`.
+fn assert_can_be_pasted(text: &str) -> usize {
+    let called = parse("druidctl status --context 'eu prod' --user ann --as bob").connection;
+    let mut count = 0;
+    rewrite_commands(&called.invocation().qualify(text), |program, arguments| {
+        let line = format!("{program} {arguments}");
+        assert!(
+            !line.contains(|char: char| char.is_uppercase() || char == '<'),
+            "a placeholder is left: {line}"
+        );
+        assert!(
+            line.contains("'eu prod'") && line.contains("shop"),
+            "it may go elsewhere: {line}"
+        );
+        if program == "druidctl" {
+            assert_eq!(
+                parse(&line).connection.overrides.to_args(),
+                called.overrides.to_args()
+            );
+        } else {
+            assert!(line.contains("main"), "it names no object: {line}");
+        }
+        count += 1;
+        line
+    });
+    count
+}
+
+#[test]
+fn each_command_of_the_catalog_can_be_pasted() {
+    let entries = reasons::sections().flat_map(|section| &section.entries);
+    let hints = entries.filter_map(|entry| Some(fill(&entry.next.as_ref()?.to_string(), &etcd(), "")));
+    assert!(hints.map(|hint| assert_can_be_pasted(&hint)).sum::<usize>() > 30);
+}
+
+/// Reads the format strings in the sources, with a name in place of each argument.
+#[test]
+fn each_command_in_a_message_can_be_pasted() {
+    let mut count = 0;
+    for folder in ["src", "src/report", "src/tasks"] {
+        let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
+        for file in files.map(|file| file.unwrap().path()) {
+            // The help is about no particular Etcd.
+            if file.is_dir() || file.ends_with("cli.rs") || file.ends_with("tests.rs") {
+                continue;
+            }
+            let source = fs::read_to_string(file).unwrap();
+            let code = source.lines().take_while(|line| *line != "mod tests {");
+            for line in code.filter(|line| !line.trim_start().starts_with("//")) {
+                let literals: Vec<_> = line.split(['{', '}']).step_by(2).collect();
+                count += assert_can_be_pasted(&literals.join("shop/main").replace("NAME", "shop/main"));
+            }
+        }
+    }
+    assert!(count > 15, "{count}");
+}
+
+#[test]
+fn a_command_is_offered_for_the_members_in_the_message() {
+    for (advice, message, expected) in [
+        (
+            "`druidctl replace MEMBER`",
+            "claim main-main-2 is lost",
+            "`druidctl replace shop/main-2`",
+        ),
+        (
+            "`kubectl logs POD`",
+            "main-0, main-2, other-main-1",
+            "`kubectl -n shop logs main-0` or `kubectl -n shop logs main-2`",
+        ),
+        (
+            "`POD_NAME`, `druidctl wake NAME`",
+            "",
+            "`POD_NAME`, `druidctl wake shop/main`",
+        ),
+    ] {
+        assert_eq!(fill(advice, &etcd(), message), expected);
+    }
+}

@@ -1,0 +1,216 @@
+//! Tells a change that somebody has asked for from a fault. Both take members down, and make conditions false. Pure.
+
+use api::{
+    conditions::{
+        all_members_ready, all_members_updated, backup_ready, bootstrapped_with_existing_cluster,
+        cluster_id_mismatch, data_volumes_ready, member, member_fault, member_summary, ready, shared,
+    },
+    takeover::taken_over,
+    v1alpha1::{
+        Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastOperationState, MemberStatus,
+        TaskState, find_condition,
+    },
+};
+use jiff::SignedDuration;
+use kube::ResourceExt as _;
+use serde::Serialize;
+
+use crate::target::{is_suspended, summaries};
+
+/// A member that goes down this close to the announced replacement of its pod goes down because of that.
+const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(2);
+
+/// What an Etcd and its members report while pods stop, start and join. If one of these lasts, the etcd-controller
+/// reports an error.
+const PASSING: &[&str] = &[
+    all_members_ready::NOT_ALL_READY,
+    all_members_updated::NOT_ALL_UPDATED,
+    all_members_updated::STATEFUL_SET_NOT_FOUND,
+    backup_ready::PENDING,
+    bootstrapped_with_existing_cluster::IN_PROGRESS,
+    cluster_id_mismatch::NO_CLUSTER_ID,
+    data_volumes_ready::CLAIM_NOT_FOUND,
+    data_volumes_ready::PENDING,
+    member::FIRST_MEMBER_RESTORING,
+    member::LEARNER,
+    member::NOT_SERVING,
+    member::NO_LEADER,
+    member::NO_QUORUM,
+    member::QUORUM_MISSING,
+    member::MEMBERS_UNKNOWN,
+    member::SCALED_IN,
+    member::VALIDATING,
+    member::WAITING_TO_JOIN,
+    member_summary::CONTAINERS_NOT_READY,
+    member_summary::NOT_REPORTED,
+    member_summary::NO_HEARTBEAT,
+    member_summary::POD_MISSING,
+    member_summary::POD_TERMINATING,
+    ready::NO_MEMBERS,
+    ready::STARTING,
+    ready::STOPPING,
+    shared::NOT_CHECKED,
+    taken_over::HANDING_BACK,
+    taken_over::TAKING_OVER,
+];
+
+/// What is reported while no member serves.
+const OUTAGE: &[&str] = &[ready::QUORUM_LOST, ready::NO_ENDPOINTS];
+
+/// What is reported until all members have joined a restored cluster. The usual remedies would do harm then.
+const NEW_CLUSTER: &[&str] = &[
+    cluster_id_mismatch::MULTIPLE,
+    member::DATA_OF_OTHER_CLUSTER,
+    member::DATA_UNCONFIRMED,
+    member::PEERS_UNREACHABLE,
+    member::RECOVERING,
+    member_fault::MEMBER_NOT_SERVING,
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) enum PlannedChange {
+    Recovering,
+    Rewinding,
+    Deleting,
+    TakingOver,
+    HandingBack,
+    Hibernating,
+    Starting,
+    Scaling,
+    Updating,
+}
+
+impl PlannedChange {
+    /// `tasks` are those of this Etcd.
+    pub(super) fn of(etcd: &Etcd, members: &[&EtcdMember], tasks: &[&EtcdOpsTask]) -> Option<Self> {
+        let status = etcd.status.as_ref()?;
+        let reason = |type_| {
+            etcd.condition(type_)
+                .map_or("", |condition| condition.reason.as_str())
+        };
+        if let Some(restore) = Self::of_restore(etcd, tasks) {
+            return Some(restore);
+        }
+        if etcd.metadata.deletion_timestamp.is_some() {
+            return Some(Self::Deleting);
+        }
+        if is_suspended(etcd) {
+            return None;
+        }
+        if etcd.spec.replicas == 0 {
+            return (status.replicas > Some(0)).then_some(Self::Hibernating);
+        }
+        // A change that is stuck is a fault.
+        if !status.last_errors.is_empty() {
+            return None;
+        }
+        let is_observed = status.observed_generation >= etcd.metadata.generation;
+        let is_processing = status
+            .last_operation
+            .as_ref()
+            .is_some_and(|last| last.state == LastOperationState::Processing);
+        match (reason(taken_over::TYPE), reason(ready::TYPE)) {
+            (taken_over::TAKING_OVER | taken_over::MEMBERS_STARTING, _) => return Some(Self::TakingOver),
+            (taken_over::HANDING_BACK, _) => return Some(Self::HandingBack),
+            (_, ready::STARTING | ready::NO_MEMBERS | shared::NOT_CHECKED)
+                if is_observed || is_processing =>
+            {
+                return Some(Self::Starting);
+            }
+            _ => {}
+        }
+        // One member that is down for no planned cause makes it a fault.
+        let causes: Vec<_> = summaries(etcd)
+            .filter(|summary| summary.status != MemberStatus::Ready)
+            .map(|summary| Self::of_member(summary, members))
+            .collect::<Option<_>>()?;
+        let is_resized = is_processing && status.replicas.is_some_and(|pods| pods != etcd.spec.replicas);
+        let is_outdated = (is_observed || is_processing)
+            && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;
+        let between_members = [
+            is_resized.then_some(Self::Scaling),
+            is_outdated.then_some(Self::Updating),
+        ];
+        causes
+            .into_iter()
+            .chain(between_members.into_iter().flatten())
+            .next()
+    }
+
+    /// A task goes on after it has released its lock on the Etcd, until all members have joined.
+    fn of_restore(etcd: &Etcd, tasks: &[&EtcdOpsTask]) -> Option<Self> {
+        if let Some(lock) = etcd.recovery() {
+            return Some(if lock.rewind_to.is_some() {
+                Self::Rewinding
+            } else {
+                Self::Recovering
+            });
+        }
+        let mut running = tasks.iter().filter(|task| {
+            task.status
+                .as_ref()
+                .is_some_and(|status| status.state == Some(TaskState::InProgress))
+        });
+        // Without consent or a source, a task only looks.
+        running.find_map(
+            |task| match (&task.spec.config.rewind, &task.spec.config.quorum_loss_recovery) {
+                (Some(rewind), _) if rewind.consent.is_some() => Some(Self::Rewinding),
+                (_, Some(recovery)) if recovery.source.is_some() => Some(Self::Recovering),
+                _ => None,
+            },
+        )
+    }
+
+    /// The change for which Druid has taken this member down, or not yet brought it up.
+    fn of_member(summary: &EtcdMemberSummary, members: &[&EtcdMember]) -> Option<Self> {
+        let record = members.iter().find(|record| record.name_any() == summary.name)?;
+        let orders = record.orders();
+        if orders.joins_as_learner || orders.leaves {
+            return Some(Self::Scaling);
+        }
+        let times = orders.pod_replaced_at.zip(summary.last_transition_time.as_ref());
+        let is_replaced = times
+            .is_some_and(|(announced, down)| down.0.duration_since(announced).abs() < ANNOUNCEMENT_VALIDITY);
+        let restarting = record
+            .status
+            .as_ref()
+            .and_then(|status| find_condition(&status.conditions, member::RESTARTING));
+        (is_replaced || restarting.is_some_and(Condition::is_true)).then_some(Self::Updating)
+    }
+
+    /// Whether this reason is a normal part of the change.
+    pub(super) fn explains(self, reason: &str, etcd: &Etcd) -> bool {
+        let restores = matches!(self, Self::Recovering | Self::Rewinding);
+        PASSING.contains(&reason)
+            || (OUTAGE.contains(&reason) && (restores || summaries(etcd).count() == 1))
+            || (NEW_CLUSTER.contains(&reason) && restores)
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Recovering => "Recovering",
+            Self::Rewinding => "Rewinding",
+            Self::Deleting => "Deleting",
+            Self::TakingOver => "TakingOver",
+            Self::HandingBack => "HandingBack",
+            Self::Hibernating => "Hibernating",
+            Self::Starting => "Starting",
+            Self::Scaling => "Scaling",
+            Self::Updating => "Updating",
+        }
+    }
+
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Self::Recovering => "a task makes a new cluster from what is left",
+            Self::Rewinding => "a task takes the cluster back to an earlier state",
+            Self::Deleting => "the Etcd is being deleted",
+            Self::TakingOver => "Druid's pods replace those of etcd-druid",
+            Self::HandingBack => "the cluster goes back to etcd-druid",
+            Self::Hibernating => "the members stop, and keep their data",
+            Self::Starting => "the cluster forms or wakes up",
+            Self::Scaling => "members join or leave, one at a time",
+            Self::Updating => "the members are updated, one at a time",
+        }
+    }
+}
