@@ -45,7 +45,8 @@ impl ApplyError {
         let Self::Request { source, .. } = self else {
             return false;
         };
-        matches!(&**source, kube::Error::Api(status) if status.is_not_found())
+        // For an unknown kind the answer is plain text, which `Status::is_not_found` doesn't recognize.
+        matches!(&**source, kube::Error::Api(status) if status.code == 404)
     }
 
     fn request<K: Applicable>(object: &K, source: kube::Error) -> Self {

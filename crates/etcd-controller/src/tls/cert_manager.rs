@@ -27,6 +27,7 @@ use crate::{
     operation::is_observed,
     ownership::ownership,
     pki::{self, Usage},
+    requests::get,
 };
 
 /// How long before the end of its 90 days a certificate is renewed: every 25 days. cert-manager doesn't issue
@@ -89,8 +90,8 @@ pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Resu
     for certificate in &mut wanted {
         let name = certificate.name_any();
         let existing = match api.get(&name).await {
-            // Without cert-manager the answer is plain text, which `get_opt` takes for an error.
-            Err(kube::Error::Api(status)) if status.is_not_found() => None,
+            // Without cert-manager the answer is plain text, which `get_opt` and `is_not_found` don't recognize.
+            Err(kube::Error::Api(status)) if status.code == 404 => None,
             read => Some(read.map_err(request_error(format!("read Certificate {name}")))?),
         };
         if let Some(existing) = &existing {
@@ -125,9 +126,7 @@ async fn check_secret(
     certificate: &Certificate,
 ) -> Result<(), CertificateError> {
     let name = &certificate.spec.secret_name;
-    let api = Api::<Secret>::namespaced(client.clone(), &etcd.namespace_any());
-    let existing = api.get_opt(name).await;
-    if let Some(existing) = existing.map_err(request_error(format!("read Secret {name}")))?
+    if let Some(existing) = get::<Secret>(client, etcd, name).await?
         && existing.annotations().get(CERTIFICATE_NAME) != Some(name)
         && existing
             .owner_references()
@@ -180,8 +179,8 @@ async fn delete_unwanted(
     let labels = labels::selector(&labels::of_etcd(&etcd.name_any()));
     let existing = match api.list(&ListParams::default().labels(&labels)).await {
         Ok(existing) => existing.items,
-        // There is no cert-manager.
-        Err(kube::Error::Api(status)) if status.is_not_found() => return Ok(()),
+        // There is no cert-manager. The answer is plain text, and has no reason.
+        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
         Err(error) => return Err(request_error("list Certificates")(error)),
     };
     let is_wanted = |name: &str| wanted.iter().any(|certificate| certificate.name_any() == name);
@@ -270,7 +269,7 @@ fn certificate(
     };
     Certificate {
         status: None,
-        metadata: child_meta(etcd, component::ETCD_TLS, name.clone()),
+        metadata: child_meta(etcd, component::ETCD_TLS, |_| name.clone()),
         spec: CertificateRequest {
             secret_name: name,
             issuer_ref: issuer.clone(),
