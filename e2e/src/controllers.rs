@@ -27,7 +27,7 @@ use crate::{
     namespace::{WAIT_TIMEOUT, reach_condition},
 };
 
-/// They are also the users that they connect as.
+/// Names of the controllers, and of the users that they connect as.
 pub const CONTROLLERS: [&str; 4] = [
     "etcd-controller",
     "custodian",
@@ -35,7 +35,7 @@ pub const CONTROLLERS: [&str; 4] = [
     "opstask-controller",
 ];
 
-/// They are killed when this is dropped.
+/// The processes are killed when this is dropped.
 #[derive(Debug)]
 pub struct Controllers {
     processes: Vec<Child>,

@@ -121,7 +121,7 @@ impl TestNamespace {
         self.wait_long_until(name, what, WAIT_TIMEOUT, is).await
     }
 
-    /// The same with a limit of its own.
+    /// Like [`Self::wait_until`], with a time limit of its own.
     pub async fn wait_long_until<K>(
         &self,
         name: &str,

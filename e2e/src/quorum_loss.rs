@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::{TestNamespace, namespace::has, store::Store, tasks::snapshot};
 
 const STORED_KEYS: u16 = 10_000;
-/// They are written after the last snapshot.
+/// Keys that are written after the last snapshot.
 const LATE_KEYS: u16 = 200;
 
 /// `spec.config` of a recovery from `Backup` or `Survivor`.

@@ -3,12 +3,15 @@
 use std::{collections::BTreeMap, fs, net::SocketAddr, path::PathBuf};
 
 use anyhow::Context as _;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::{ByteString, api::core::v1::Secret};
 use serde_json::{Map, Value, json};
 use snapstore::{Environment, Listing, Provider, StoreConfig};
 use testkit::machine::{built_binary, execute};
 
 use crate::TestNamespace;
+
+/// The Secret with the keys for encryption.
+const KEYS: &str = "keys";
 
 /// A kind of store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub enum Store {
 }
 
 impl Store {
-    /// Its server, unless it is a folder.
+    /// The store's server, unless it is a folder.
     pub fn server(self) -> Option<StoreServer> {
         match self {
             Self::Local => None,
@@ -105,6 +108,17 @@ impl TestNamespace {
         Ok(spec)
     }
 
+    /// Replaces the keys for encryption with these, by name. Returns a `spec.backup.encryption` that uses them.
+    pub async fn set_keys(&self, keys: &[(&str, &str)]) -> anyhow::Result<Value> {
+        let data: BTreeMap<_, _> = keys
+            .iter()
+            .map(|&(name, key)| (name, ByteString(key.into())))
+            .collect();
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": KEYS}, "data": data});
+        self.apply::<Secret>(&secret).await?;
+        Ok(json!({"secretRef": {"name": KEYS}}))
+    }
+
     fn prefix(&self) -> String {
         format!("{}/backups", self.name)
     }
@@ -167,6 +181,14 @@ impl TestNamespace {
         let mut restore = vec!["restore", &data_dir, "--store-provider=Local"];
         restore.extend(["--store-container", &bucket, "--store-prefix", &prefix]);
         restore.extend(snapshot.into_iter().flat_map(|name| ["--snapshot", name]));
+        let key_folder = tempfile::tempdir()?;
+        let with_keys = format!("--encryption-keys={}", key_folder.path().display());
+        if let Some(secret) = self.api::<Secret>().get_opt(KEYS).await? {
+            for (name, key) in secret.data.unwrap_or_default() {
+                fs::write(key_folder.path().join(name), key.0)?;
+            }
+            restore.push(&with_keys);
+        }
         let steward = built_binary("etcd-steward")?;
         execute(&steward, &restore).await?;
         let dumped = execute(&steward, &["dump", &data_dir]).await?;

@@ -34,7 +34,7 @@ const USER: &str = "tenant";
 pub struct Tenant {
     /// The namespace, with the tenant's rights.
     pub ns: TestNamespace,
-    /// The same namespace, with all rights.
+    /// The tenant's namespace, with all rights.
     pub admin: TestNamespace,
 }
 

@@ -62,7 +62,7 @@ pub fn full_snapshot_lease(etcd: &str) -> String {
     format!("{etcd}-full-snap")
 }
 
-/// The same for delta snapshots.
+/// The Lease that tells the last revision in delta snapshots, if members have no EtcdMembers.
 pub fn delta_snapshot_lease(etcd: &str) -> String {
     format!("{etcd}-delta-snap")
 }

@@ -28,17 +28,17 @@ pub fn server_name(etcd: &str, namespace: &str) -> String {
 /// Environment variable of the steward's container with the name of its pod.
 pub const POD_NAME_ENV: &str = "POD_NAME";
 
-/// The same with the name of the Secret that the pod has for the store. Only a new pod gets another one, while
+/// Environment variable with the name of the Secret that the pod has for the store. Only a new pod gets another one, while
 /// the configuration names it already.
 pub const STORE_SECRET_ENV: &str = "STORE_SECRET";
 
-/// The same with the pod's limit of ephemeral storage in bytes. Set only if the scratch space counts towards it.
+/// Environment variable with the pod's limit of ephemeral storage in bytes. Set only if the scratch space counts towards it.
 pub const EPHEMERAL_STORAGE_LIMIT_ENV: &str = "EPHEMERAL_STORAGE_LIMIT";
 
-/// The same with the `sizeLimit` of an `emptyDir` in bytes, if there is one.
+/// Environment variable with the `sizeLimit` of an `emptyDir` in bytes, if there is one.
 pub const SCRATCH_SIZE_LIMIT_ENV: &str = "SCRATCH_SIZE_LIMIT";
 
-/// The same with `true` if a restore needs consent for backups that end too early, or were signed for another Etcd.
+/// Environment variable that is `true` if a restore needs consent for backups that end too early, or were signed for another Etcd.
 /// The size limit of snapshots then follows the quota.
 pub const STRICT_RESTORES_ENV: &str = "STRICT_RESTORES";
 
@@ -212,7 +212,7 @@ pub struct RestoreSourceConfig {
 pub struct ClusterConfig {
     /// Name of the Etcd.
     pub name: String,
-    /// Its namespace.
+    /// Namespace of the Etcd.
     pub namespace: String,
     /// UID of the Etcd. Distinguishes it from an earlier one of the same name.
     pub uid: String,
@@ -238,7 +238,7 @@ pub struct ClusterConfig {
 pub struct ClusterMember {
     /// Its name in etcd; also the name of its EtcdMember and Lease.
     pub name: String,
-    /// Its pod.
+    /// Name of the member's pod.
     pub pod: String,
     /// URLs at which the other members reach it.
     pub peer_urls: Vec<String>,

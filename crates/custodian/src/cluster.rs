@@ -234,7 +234,7 @@ pub(crate) fn trim_pod(pod: &mut Pod) {
     }
 }
 
-/// The same for a StatefulSet.
+/// Removes the templates of a StatefulSet, which the custodian doesn't read.
 pub(crate) fn trim_stateful_set(set: &mut StatefulSet) {
     if let Some(spec) = &mut set.spec {
         spec.template = PodTemplateSpec::default();

@@ -30,6 +30,9 @@ mod tests {
         let config: Config = serde_saphyr::from_str("unknownThreshold: 90s\n").unwrap();
         assert_eq!(config.unknown_threshold, std::time::Duration::from_secs(90));
         assert_eq!(config.not_ready_threshold, Config::default().not_ready_threshold);
-        assert!(serde_saphyr::from_str::<Config>("threshold: 1m\n").is_err());
+        let error = serde_saphyr::from_str::<Config>("threshold: 1m\n")
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("unknown field"), "{error}");
     }
 }

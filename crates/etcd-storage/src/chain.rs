@@ -53,7 +53,7 @@ pub struct SnapshotRef {
 pub struct ChainPlan {
     /// The full snapshot.
     pub base: SnapshotRef,
-    /// They may overlap, but leave no gap.
+    /// Deltas may overlap, but leave no gap.
     pub deltas: Vec<SnapshotRef>,
     /// Last revision of the chain.
     pub end: i64,

@@ -255,10 +255,9 @@ mod tests {
                 Err(Error::Mismatch { .. })
             ));
         }
-        assert!(
-            ChecksummedReader::new(&stream[..stream.len() - 1])
-                .verify()
-                .is_err()
-        );
+        assert!(matches!(
+            ChecksummedReader::new(&stream[..stream.len() - 1]).verify(),
+            Err(Error::Mismatch { .. })
+        ));
     }
 }

@@ -239,6 +239,7 @@ mod tests {
         }
         let same_url = cluster(&[("a", &["http://a:1"]), ("b", &["http://a:1"])]);
         assert_eq!(same_url, Err(Error::Duplicate("http://a:1".to_owned())));
-        assert!(cluster(&[("a", &["http://a:1"]), ("a", &["http://b:1"])]).is_err());
+        let same_name = cluster(&[("a", &["http://a:1"]), ("a", &["http://b:1"])]);
+        assert_eq!(same_name, Err(Error::Duplicate("a".to_owned())));
     }
 }

@@ -267,7 +267,8 @@ mod tests {
         let outside = outside.path().join("key");
         let absolute = SafePath::new(volume.path(), outside).read(1 << 20).unwrap_err();
         assert_eq!(absolute.to_string(), "leads out of its folder");
-        assert!(SafePath::new(volume.path(), "folder-link").names().is_err());
+        let listed = SafePath::new(volume.path(), "folder-link").names();
+        assert_eq!(listed.unwrap_err().to_string(), IS_LINK);
         assert!(
             SafePath::new(volume.path(), "dangling").exists().unwrap(),
             "it is there"

@@ -276,7 +276,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(minor));
         }
         for text in ["3", "3.4.1", "3.55", "4.5", ""] {
-            assert!(text.parse::<MinorVersion>().is_err(), "{text}");
+            assert_eq!(text.parse::<MinorVersion>().unwrap_err().0, text);
         }
     }
 }

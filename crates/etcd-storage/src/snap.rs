@@ -233,7 +233,10 @@ mod tests {
             let mut bad = good.clone();
             bad[at] ^= 1;
             fs::write(&path, &bad).unwrap();
-            assert!(find(&in_log[..2]).is_err(), "byte {at}");
+            assert!(
+                matches!(find(&in_log[..2]), Err(Error::Damaged { .. })),
+                "byte {at}"
+            );
         }
     }
 

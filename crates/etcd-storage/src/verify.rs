@@ -14,7 +14,7 @@ const CHUNK: usize = 256 << 10;
 /// Why a snapshot isn't intact.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It can't be read or decompressed.
+    /// The object can't be read or decompressed.
     #[error("can't be read")]
     Read(#[source] io::Error),
     #[error(transparent)]

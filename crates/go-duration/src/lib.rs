@@ -136,7 +136,7 @@ mod tests {
             Err(InvalidDuration::TooLong("2562048h".to_owned()))
         );
         let huge = format!("{}h", "9".repeat(40));
-        assert!(parse(&huge).is_err());
+        assert_eq!(parse(&huge), Err(InvalidDuration::Malformed(huge.clone())));
     }
 
     proptest! {

@@ -128,7 +128,7 @@ pub fn watch_classes(
 ///
 /// Readiness follows the event that ends the first listing and not `Store::wait_until_ready`, because that wakes only
 /// one of its waiters, and the controller waits for it too.
-fn watch_news<K: Cacheable, S: Storage<K>, F>(
+pub fn watch_news<K: Cacheable, S: Storage<K>, F>(
     apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
@@ -264,7 +264,7 @@ pub fn records_of(
     member_record::merge(members_of(members, namespace, etcd), leases)
 }
 
-/// Those of the objects that can be decoded.
+/// The objects that can be decoded.
 pub fn decoded<K: Clone>(objects: impl IntoIterator<Item = Arc<Guarded<K>>>) -> Vec<Arc<K>> {
     let decoded = objects
         .into_iter()

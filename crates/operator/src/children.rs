@@ -149,11 +149,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_object_that_is_gone_or_replaced_counts_as_deleted() {
-        let status = |code: u16| json!({"kind": "Status", "status": "Failure", "code": code, "reason": "", "message": ""});
-        for code in [404, 409] {
-            assert_eq!(delete_answered(code, status(code)).await.unwrap(), Deletion::Done);
+        let status = |code: u16, reason: &str| json!({"status": "Failure", "code": code, "reason": reason});
+        for (code, reason) in [(404, "NotFound"), (409, "Conflict")] {
+            assert_eq!(
+                delete_answered(code, status(code, reason)).await.unwrap(),
+                Deletion::Done
+            );
         }
-        let error = delete_answered(403, status(403)).await.unwrap_err();
+        let error = delete_answered(403, status(403, "Forbidden")).await.unwrap_err();
         assert!(
             error.to_string().starts_with("delete ConfigMap owner: "),
             "{error}"

@@ -117,18 +117,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn allows_writes_only_while_the_lease_is_valid() {
         let fence = Fence::shut();
-        assert!(send(&fence, Method::PATCH).await.is_err());
+        assert_eq!(send(&fence, Method::PATCH).await, Err(Fenced.to_string()));
         assert!(send(&fence, Method::GET).await.is_ok());
 
         fence.extend(Instant::now(), Duration::from_secs(10));
         assert!(send(&fence, Method::PATCH).await.is_ok());
         tokio::time::advance(Duration::from_secs(11)).await;
-        assert!(send(&fence, Method::DELETE).await.is_err());
+        assert_eq!(send(&fence, Method::DELETE).await, Err(Fenced.to_string()));
         assert!(send(&fence, Method::GET).await.is_ok());
 
         fence.extend(Instant::now(), Duration::from_secs(10));
         fence.close();
-        assert!(send(&fence, Method::POST).await.is_err());
+        assert_eq!(send(&fence, Method::POST).await, Err(Fenced.to_string()));
         assert!(send(&Fence::open(), Method::POST).await.is_ok());
     }
 }

@@ -56,7 +56,11 @@ mod tests {
             }
         }
         for other in [&b"gr\xfcn"[..], b"\xff\xfeg", b"\xff\xfe\0\0g\0\0\0"] {
-            assert!(decode(other).is_err(), "{other:?}");
+            assert_eq!(
+                decode(other).unwrap_err().kind(),
+                io::ErrorKind::InvalidData,
+                "{other:?}"
+            );
         }
     }
 }

@@ -22,6 +22,7 @@ pub use self::{
 use crate::{
     digest::Digest,
     error::{Error, ErrorKind, Result},
+    lineage::{Lineage, Origin},
     name::SnapshotName,
 };
 
@@ -55,6 +56,9 @@ pub struct SnapshotMetadata {
     /// ID of the etcd cluster, in hexadecimal digits.
     #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// The clusters that this one has replaced.
+    #[serde(skip_serializing_if = "Lineage::replaces_nothing")]
+    pub lineage: Lineage,
     /// Version of the etcd that wrote the data. Older minor versions can't read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_version: Option<String>,
@@ -77,6 +81,9 @@ pub struct SnapshotMetadata {
     /// Whether a user has confirmed that there are far fewer keys than in the previous full snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fewer_keys_accepted: bool,
+    /// Whether the schedule has caused a full snapshot. Releases up to 0.2.0 don't say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<bool>,
     /// SHA-256 of the uncompressed database. Only of full snapshots.
     #[serde(rename = "databaseSHA256", skip_serializing_if = "Option::is_none")]
     pub database_sha256: Option<String>,
@@ -103,7 +110,7 @@ pub struct SnapshotMetadata {
 pub struct EncryptedWith {
     /// The name that its file had.
     pub key: String,
-    /// Its public key, up to 62 characters.
+    /// The public key, up to 62 characters.
     pub recipient: String,
     /// [`SnapshotMetadata::last_event`] as it is stored: encrypted JSON in base64.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,6 +118,20 @@ pub struct EncryptedWith {
 }
 
 impl SnapshotMetadata {
+    /// Where the snapshot of this name comes from. `None` if the manifest doesn't name the cluster.
+    pub fn origin(&self, name: &SnapshotName) -> Option<Origin> {
+        let cluster = self.cluster_id.clone()?;
+        Some(Origin {
+            lineage: Lineage::of(&cluster, [&self.lineage]),
+            cluster,
+            etcd_uid: self.etcd_uid.clone(),
+            etcd: self.etcd.clone(),
+            since: self.owner_since.unwrap_or(name.created_on),
+            until: name.created_on,
+            ..Origin::default()
+        })
+    }
+
     /// The authentication in the database of a full snapshot, if that is known.
     pub fn stored_auth(&self) -> Option<AuthState> {
         self.auth_state.filter(|_| !self.auth_outdated)
@@ -206,14 +227,17 @@ impl Envelope {
     /// Signs if there is a key.
     fn encode(manifest: &Manifest, key: Option<&keys::Key>) -> serde_json::Result<Vec<u8>> {
         let payload = serde_json::to_vec(manifest)?;
-        let signatures = key.map(|key| Signature {
-            keyid: key.id.clone(),
-            sig: BASE64.encode(key.sign(&pre_authentication(PAYLOAD_TYPE, &payload))),
+        let message = pre_authentication(PAYLOAD_TYPE, &payload);
+        let signatures = key.into_iter().flat_map(|key| {
+            key.sign(&message).into_iter().map(move |sig| Signature {
+                keyid: key.id.clone(),
+                sig: BASE64.encode(sig),
+            })
         });
         serde_json::to_vec(&Self {
             payload_type: PAYLOAD_TYPE.to_owned(),
             payload: BASE64.encode(&payload),
-            signatures: signatures.into_iter().collect(),
+            signatures: signatures.collect(),
         })
     }
 
@@ -234,16 +258,21 @@ impl Envelope {
             return bad(&format!("is that of {}", manifest.snapshot));
         }
         let message = pre_authentication(&envelope.payload_type, &payload);
-        let mut unknown = None;
+        let (mut wrong, mut unknown) = (None, None);
         for Signature { keyid, sig } in &envelope.signatures {
             let Some(key) = keys.iter().find(|key| key.id == *keyid) else {
                 unknown.get_or_insert_with(|| keyid.clone());
                 continue;
             };
-            return match BASE64.decode(sig) {
-                Ok(sig) if key.verifies(&message, &sig) => Attestation::Signed(manifest),
-                _ => bad(&format!("isn't what was signed with key {keyid:?}")),
-            };
+            if BASE64.decode(sig).is_ok_and(|sig| key.verifies(&message, &sig)) {
+                return Attestation::Signed(manifest);
+            }
+            wrong = Some(keyid);
+        }
+        if let Some(keyid) = wrong {
+            return bad(&format!(
+                "isn't what was signed with key {keyid:?}, or a different key has that name now"
+            ));
         }
         match unknown {
             Some(key) => Attestation::UnknownKey { manifest, key },

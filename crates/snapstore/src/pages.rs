@@ -48,7 +48,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The same with several entries per key.
+    /// A listing of the versions with this prefix, which has several entries per key.
     pub(crate) fn with_versions(action: &'a str, prefix: &'a str) -> Self {
         Self {
             has_versions: true,
@@ -113,7 +113,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The same for stores where the last page has no token.
+    /// The token of the next page, for stores whose last page has none.
     pub(crate) fn next_by_token(&mut self, token: Option<String>) -> Result<Option<String>> {
         let is_truncated = token.as_ref().is_some_and(|token| !token.is_empty());
         self.next(Some(is_truncated), token)

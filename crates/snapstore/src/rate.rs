@@ -15,7 +15,7 @@ use tracing::warn;
 pub struct MinimumRate {
     /// Bytes that must arrive at least in each `window`.
     pub bytes: u64,
-    /// Also how long a transfer may stall.
+    /// The time over which the rate is measured, and for which a transfer may stall.
     pub window: Duration,
 }
 

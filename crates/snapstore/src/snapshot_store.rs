@@ -69,7 +69,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The same store with the encryption and the size limit of `config`.
+    /// Applies the encryption and the size limit of `config`.
     pub(crate) fn configured(self, config: &StoreConfig) -> Self {
         Self {
             encryption: config.encryption.clone(),
@@ -78,7 +78,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The same store for a reader that needs no keys because it uses no data, like the check of a copy. Unless
+    /// This store for a reader that needs no keys because it uses no data, like the check of a copy. Unless
     /// signatures are required, a manifest that is signed with an unknown key counts as unsigned.
     #[must_use]
     pub fn accepting_unknown_keys(&self) -> Self {
@@ -224,7 +224,7 @@ impl SnapshotStore {
                     None => false,
                 };
                 lock(&self.pending_manifests).remove(name);
-                // The same one: an earlier upload whose response was lost. With any other the snapshot can't
+                // An equal one is from an earlier upload whose response was lost. With any other the snapshot can't
                 // be used.
                 if is_same { Ok(None) } else { Err(error) }
             }

@@ -71,7 +71,7 @@ pub struct Object {
 /// An object of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedObject {
-    /// Its key below the store's prefix: `v2/<name>`.
+    /// The object's key below the store's prefix: `v2/<name>`.
     pub path: String,
     pub object: Object,
     /// Whether it carries [`EXCLUDE_TAG`].

@@ -14,7 +14,7 @@ impl StewardClient {
         carried(target, StewardError::answer(target, response)?.operation)
     }
 
-    /// The same for the defragmentation of all members.
+    /// Starts the defragmentation of all members, or finds the operation with the same request id.
     pub async fn defragment(
         &self,
         target: &Target,
@@ -24,7 +24,7 @@ impl StewardClient {
         carried(target, StewardError::answer(target, response)?.operation)
     }
 
-    /// The same for a hash of all keys.
+    /// Starts to hash all keys, or finds the operation with the same request id.
     pub async fn hash_keyspace(
         &self,
         target: &Target,

@@ -12,7 +12,7 @@ pub const CLIENT: &str = "druid://etcd/lab/t1";
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate, PEM.
+    /// The certificate, PEM.
     pub certificate: String,
 }
 

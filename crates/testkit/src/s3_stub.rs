@@ -33,15 +33,15 @@ const TOKEN: HeaderName = HeaderName::from_static("x-amz-meta-upload-token");
 /// How the server fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum S3Fault {
-    /// It doesn't.
+    /// The server works.
     None,
     /// Half of an upload is stored, and the response is 500.
     PartialUploadError,
-    /// The same by a server without conditional writes: each attempt overwrites the object.
+    /// Like `PartialUploadError`, on a server without conditional writes: each attempt overwrites the object.
     PartialUploadOverwrite,
     /// Half of an upload is stored, and the response is 200.
     PartialUploadSuccess,
-    /// The same, and `HEAD` reports the size and the ETag of the complete object.
+    /// Like `PartialUploadSuccess`, and `HEAD` reports the size and the ETag of the complete object.
     PartialUploadHidden,
     /// Half of an upload is stored, the response is 200, and the object can't be deleted.
     PartialUploadUndeletable,
@@ -61,13 +61,13 @@ pub enum S3Fault {
     SlowBody,
     /// Listings have half of the objects, and are marked as truncated, but have no continuation token.
     TruncatedListing,
-    /// The same, with a continuation token that leads to the same page.
+    /// Listings are truncated, with a continuation token that leads to the same page.
     EndlessListing,
     /// Listings don't have the objects that were stored since the fault began.
     StaleListing,
     /// Uploads of full snapshots don't end before the fault does.
     StalledFullUpload,
-    /// The same for deltas.
+    /// Uploads of deltas don't end before the fault does.
     StalledDeltaUpload,
     /// Downloads of full snapshots get no response before the fault ends.
     StalledFullDownload,
@@ -172,7 +172,7 @@ impl S3Stub {
         Self::store_at(self.port)
     }
 
-    /// The same with the port of a proxy.
+    /// `spec.backup.store` for a proxy on this port.
     pub fn store_at(port: u16) -> Value {
         let endpoint = format!("http://127.0.0.1:{port}");
         json!({"provider": "S3", "container": BUCKET, "prefix": "", "endpointOverride": endpoint})

@@ -42,7 +42,7 @@ async fn one_full_snapshot_is_enough_when_history_is_compacted_meanwhile() -> an
     slow.check(writer).await
 }
 
-/// The same for the first full snapshot of a chain. Events that are collected meanwhile are stored after it.
+/// A chain's first full snapshot takes longer than etcd keeps history. Events collected meanwhile are stored after it.
 #[tokio::test]
 #[ignore = "needs an object store"]
 async fn events_before_the_first_full_snapshot_follow_it() -> anyhow::Result<()> {

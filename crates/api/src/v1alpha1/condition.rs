@@ -11,11 +11,11 @@ use crate::{open_enum::open_enum, tolerant::null_as_default};
 open_enum! {
     /// Whether a condition holds.
     pub enum ConditionStatus {
-        /// It holds.
+        /// The condition holds.
         True,
-        /// It doesn't hold.
+        /// The condition doesn't hold.
         False,
-        /// It isn't known whether it holds.
+        /// It isn't known whether the condition holds.
         Unknown,
     }
 }

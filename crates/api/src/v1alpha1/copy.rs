@@ -156,7 +156,7 @@ open_enum! {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
-    /// Those of an EtcdOpsTask, and `Failed`.
+    /// The conditions of an EtcdOpsTask, and `Failed`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,

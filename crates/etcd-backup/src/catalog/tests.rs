@@ -1,18 +1,21 @@
 //! Plans with intact and with damaged snapshots, and downloads.
 
-use std::io::Read as _;
+use std::{
+    io::Read as _,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 use etcd_storage::chain;
 use jiff::Timestamp;
-use snapstore::{
-    Body, Object, Provider, SnapshotName, StoreConfig,
-    manifest::{Signing, SnapshotMetadata},
-};
+use snapstore::{Body, Object, Provider, SnapshotName, StoreConfig};
+
+use tokio::runtime::Handle;
 
 use super::*;
+use crate::snapshot::object;
 
 /// A listing of these names. `!` before a name means that the object is empty.
-fn catalog(names: &[&str]) -> Catalog {
+pub(crate) fn listing(names: &[&str]) -> Listing {
     let mut listing = Listing::default();
     for text in names {
         let (text, size) = text.strip_prefix('!').map_or((*text, 1000), |text| (text, 0));
@@ -35,20 +38,23 @@ fn catalog(names: &[&str]) -> Catalog {
             Err(reason) => listing.unknown.push(UnknownObject { object, reason }),
         }
     }
-    Catalog::new(listing)
+    listing
 }
 
-const F8: &str = "Full-00000000-00000008-100.gz";
-const D14: &str = "Incr-00000009-00000014-110.gz";
-const D20: &str = "Incr-00000015-00000020-120.gz";
-const F20: &str = "Full-00000000-00000020-121.gz";
-const D26: &str = "Incr-00000021-00000026-130.gz";
+fn catalog(names: &[&str]) -> Catalog {
+    Catalog::new(listing(names))
+}
+
+pub(crate) const F8: &str = "Full-00000000-00000008-100.gz";
+pub(crate) const D14: &str = "Incr-00000009-00000014-110.gz";
+pub(crate) const D20: &str = "Incr-00000015-00000020-120.gz";
+pub(crate) const F20: &str = "Full-00000000-00000020-121.gz";
+pub(crate) const D26: &str = "Incr-00000021-00000026-130.gz";
 
 /// Names of the plan's snapshots and of those left out, and the lost revisions.
-fn summary(catalog: &Catalog, plan: &RestorePlan) -> (Vec<String>, Vec<String>, Option<(i64, i64)>) {
-    let names = catalog
-        .snapshots(&plan.chain)
-        .map(|stored| stored.name.to_string());
+fn summary(catalog: &Catalog, plan: &ChosenChain) -> (Vec<String>, Vec<String>, Option<(i64, i64)>) {
+    let links = [&plan.chain.base].into_iter().chain(&plan.chain.deltas);
+    let names = links.map(|link| catalog.stored(link.index).name.to_string());
     let left_out = plan.left_out.iter().map(|snapshot| snapshot.object.clone());
     (
         names.collect(),
@@ -87,7 +93,7 @@ fn intact_chains_are_planned_without_a_fallback() {
         ),
     ] {
         for fallback in [false, true] {
-            let plan = all.plan(&point, fallback).unwrap();
+            let plan = all.chain(&point, fallback).unwrap();
             let (names, left_out, lost) = summary(&all, &plan);
             assert_eq!(names, expected, "{point:?}");
             assert!(left_out.is_empty() && lost.is_none());
@@ -113,15 +119,15 @@ fn a_bumped_revision_is_no_gap() {
         (time(145), &[F, D]),
         (time(999), &[F, D]),
     ] {
-        let plan = all.plan(&point, false).unwrap();
+        let plan = all.chain(&point, false).unwrap();
         let (names, left_out, lost) = summary(&all, &plan);
         assert_eq!(names, expected, "{point:?}");
         assert!(left_out.is_empty() && lost.is_none());
     }
     // A delta is missing, and nothing was restored.
     let gap = catalog(&[F8, D14, F20, D26]);
-    let error = gap.plan(&time(117), false).unwrap_err();
-    assert!(matches!(error, PlanError::Damaged(_)), "{error}");
+    let error = gap.chain(&time(117), false).unwrap_err();
+    assert!(matches!(error, ChainError::Damaged(_)), "{error}");
 }
 
 /// Names in the store, restore point, error; with a fallback: names of the plan and of those left out, lost
@@ -218,7 +224,7 @@ fn a_damaged_snapshot_is_replaced_if_no_revision_is_lost() {
     ] {
         let all = catalog(names);
         for fallback in [false, true] {
-            let plan = all.plan(&point, fallback).unwrap();
+            let plan = all.chain(&point, fallback).unwrap();
             assert_eq!(summary(&all, &plan), (strings(taken), strings(&[left_out]), None));
         }
     }
@@ -228,7 +234,8 @@ fn a_damaged_snapshot_is_replaced_if_no_revision_is_lost() {
 fn extreme_revisions_in_names_do_not_overflow() {
     let highest = "Incr-00000009-9223370937343148031-9999999999.gz";
     let beyond = "Incr-00000009-9223372036854775807-110.gz";
-    assert!(beyond.parse::<SnapshotName>().is_err());
+    let error = beyond.parse::<SnapshotName>().unwrap_err().to_string();
+    assert!(error.contains("invalid revision"), "{error}");
     for names in [
         &[F8, highest][..],
         &[F8, beyond],
@@ -242,27 +249,27 @@ fn extreme_revisions_in_names_do_not_overflow() {
                 RestorePoint::Revision(i64::MAX),
                 RestorePoint::Revision(10),
             ] {
-                let _ = all.plan(&point, fallback);
+                let _ = all.chain(&point, fallback);
             }
         }
         all.mark_damaged(highest, "it is bad");
-        let _ = all.plan(&RestorePoint::Latest, true);
+        let _ = all.chain(&RestorePoint::Latest, true);
     }
 }
 
 fn assert_damage((names, point, text, fallback): &Row<'_>) {
     let catalog = catalog(names);
-    let error = catalog.plan(point, false).unwrap_err();
-    let PlanError::Damaged(damage) = &error else {
+    let error = catalog.chain(point, false).unwrap_err();
+    let ChainError::Damaged(damage) = &error else {
         panic!("{names:?}: {error}")
     };
     assert_eq!(error.to_string(), *text);
     assert_eq!(damage.fallback.is_some(), fallback.is_some(), "{names:?}");
     let Some((names, left_out, lost)) = fallback else {
-        assert_eq!(catalog.plan(point, true).unwrap_err(), error);
+        assert_eq!(catalog.chain(point, true).unwrap_err(), error);
         return;
     };
-    let plan = catalog.plan(point, true).unwrap();
+    let plan = catalog.chain(point, true).unwrap();
     let found_fallback = damage.fallback.unwrap();
     assert_eq!(
         (found_fallback.revision, found_fallback.lost),
@@ -284,7 +291,7 @@ fn snapshots_marked_as_damaged_are_left_out() {
     assert!(all.mark_damaged(F20, "SHA-256 does not match"));
     assert!(!all.mark_damaged(F20, "again"));
     assert!(!all.mark_damaged("Full-00000000-00000001-1", "isn't there"));
-    let plan = all.plan(&RestorePoint::Latest, true).unwrap();
+    let plan = all.chain(&RestorePoint::Latest, true).unwrap();
     assert_eq!(
         summary(&all, &plan),
         (strings(&[F8, D14, D20, D26]), strings(&[F20]), None)
@@ -301,48 +308,22 @@ fn states_outside_the_backups_are_no_damage() {
         ),
         (
             RestorePoint::Time(Timestamp::from_second(100).unwrap()),
-            "no full snapshot was taken before 1970-01-01T00:01:40Z",
+            "no full snapshot was taken before 1970-01-01T00:01:40Z: the earliest time that can be restored is \
+             1970-01-01T00:01:41Z",
         ),
         (
             RestorePoint::Snapshot(D20.to_owned()),
             "the store has no snapshot \"Incr-00000015-00000020-120.gz\"",
         ),
     ] {
-        let error = all.plan(&point, true).unwrap_err();
-        assert!(!matches!(error, PlanError::Damaged(_)), "{error}");
+        let error = all.chain(&point, true).unwrap_err();
+        assert!(!matches!(error, ChainError::Damaged(_)), "{error}");
         assert_eq!(error.to_string(), text);
     }
     assert_eq!(
-        catalog(&[]).plan(&RestorePoint::Latest, true).unwrap_err(),
-        PlanError::NotInBackups(chain::Error::Empty)
+        catalog(&[]).chain(&RestorePoint::Latest, true).unwrap_err(),
+        ChainError::NotInBackups(chain::Error::Empty)
     );
-}
-
-/// Another Etcd with higher revisions has used the prefix for a moment.
-#[tokio::test]
-async fn snapshots_of_another_etcd_leave_no_gap() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
-    let store = Arc::new(config.open(&Signing::default()).unwrap());
-    for (name, etcd) in [
-        (F8, "a"),
-        (D14, "a"),
-        ("Full-00000000-00000500-111.gz", "b"),
-        ("Incr-00000501-00000510-112.gz", "b"),
-    ] {
-        let metadata = SnapshotMetadata {
-            cluster_id: Some(etcd.to_owned()),
-            etcd_uid: Some(etcd.to_owned()),
-            ..SnapshotMetadata::default()
-        };
-        let body = Body::from_bytes(vec![0; 100]).with_metadata(move || metadata);
-        store.put(&name.parse().unwrap(), body).await.unwrap();
-    }
-    let mut all = Catalog::new(store.list().await.unwrap());
-    all.exclude_other_clusters(&store, "a").await.unwrap();
-    assert_eq!(all.last_revision(), 14);
-    let plan = all.find_plan(&store, &RestorePoint::Latest, false).await.unwrap();
-    assert_eq!(summary(&all, &plan), (strings(&[F8, D14]), Vec::new(), None));
 }
 
 /// A failure of the store must not count as damage: it needs another try, not an older chain.

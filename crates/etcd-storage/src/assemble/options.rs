@@ -1,10 +1,24 @@
+use std::path::PathBuf;
+
 use crate::{full::IntegrityOverrides, object::RestoreTarget, safe_path::SafePath};
+
+/// Which earlier revisions a database has beside the state at its last one. The others are marked as compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum History {
+    /// All that the chain has, which may be many times what etcd ever held at once.
+    Kept,
+    /// All if the database then has at most this many bytes, and otherwise none.
+    KeptWithin(u64),
+    /// The state at this revision and all later changes, as far as the chain has them.
+    After(i64),
+    Dropped,
+}
 
 /// Whether a database must survive a crash of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
     Synced,
-    /// It is deleted before anything relies on it.
+    /// The database is deleted before anything relies on it.
     Temporary,
 }
 
@@ -14,6 +28,16 @@ pub(crate) struct AssembleOptions<'a> {
     /// The file to create.
     pub(crate) file: &'a SafePath,
     pub(crate) target: RestoreTarget,
+    pub(crate) history: History,
+    /// Raises the revision by this amount, which drops the history.
+    pub(crate) bump_revision: Option<i64>,
     pub(crate) durability: Durability,
     pub(crate) overrides: IntegrityOverrides,
+}
+
+impl AssembleOptions<'_> {
+    /// Scratch files lie beside the database. They have no names, so no crash leaves one behind.
+    pub(super) fn scratch_dir(&self) -> PathBuf {
+        self.file.path().with_file_name("")
+    }
 }

@@ -254,7 +254,12 @@ mod tests {
             for at in HEADER..page.len() {
                 let mut altered = page;
                 altered[at] ^= 1;
-                assert!(Meta::read(&altered).is_err(), "byte {at}");
+                let expected = match at - HEADER {
+                    0..4 => MetaError::Magic,
+                    4..8 => MetaError::Version,
+                    _ => MetaError::Checksum,
+                };
+                assert_eq!(Meta::read(&altered), Err(expected), "byte {at}");
             }
         }
         assert_eq!(Meta::read(&[0; 20]), Err(MetaError::Short));

@@ -1,4 +1,8 @@
-use std::io::{self, Read, Write};
+use std::io::{
+    self,
+    ErrorKind::{InvalidData, UnexpectedEof},
+    Read, Write,
+};
 
 use proptest::prelude::*;
 
@@ -23,6 +27,10 @@ fn decode(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
+fn failure(compression: Compression, bytes: &[u8]) -> io::ErrorKind {
+    decode(compression, bytes).unwrap_err().kind()
+}
+
 /// Compressible and incompressible parts in turn.
 fn sample(len: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_u32;
@@ -44,8 +52,9 @@ fn suffixes_and_names_map_both_ways() {
         assert_eq!(Compression::from_suffix(one.suffix()), Ok(one));
         assert_eq!(one.to_string().parse(), Ok(one));
     }
-    assert!(Compression::from_suffix(".xz").is_err());
-    assert!(Compression::from_suffix("gz").is_err());
+    for unknown in [".xz", "gz"] {
+        assert_eq!(Compression::from_suffix(unknown).unwrap_err().0, unknown);
+    }
 }
 
 /// Of several blocks, and with any number of threads.
@@ -97,16 +106,17 @@ fn rejects_members_with_wrong_lengths() {
         let mut bytes = encoded.clone();
         let len = u32::from_le_bytes(*bytes[16..].first_chunk().unwrap());
         bytes[16..20].copy_from_slice(&len.checked_add_signed(wrong).unwrap().to_le_bytes());
-        assert!(decode(Compression::Gzip, &bytes).is_err(), "{wrong}");
+        assert_eq!(failure(Compression::Gzip, &bytes), InvalidData, "{wrong}");
     }
     let bomb = super::gzip_member::compress(&vec![0; 5 << 20], 6).unwrap();
-    assert!(decode(Compression::Gzip, &bomb).is_err());
+    let error = decode(Compression::Gzip, &bomb).unwrap_err().to_string();
+    assert!(error.contains("too long"), "{error}");
 }
 
 #[test]
 fn rejects_an_empty_stream() {
     for compression in COMPRESSED {
-        assert!(decode(compression, b"").is_err(), "{compression}");
+        assert_eq!(failure(compression, b""), UnexpectedEof, "{compression}");
     }
 }
 
@@ -115,7 +125,13 @@ fn rejects_bytes_after_the_end() {
     for compression in COMPRESSED {
         let mut encoded = encode(compression, b"some text", 1);
         encoded.extend_from_slice(b"\x07more");
-        assert!(decode(compression, &encoded).is_err(), "{compression}");
+        // For gzip and zstd, these bytes begin another member or frame.
+        let expected = match compression {
+            Compression::Gzip => UnexpectedEof,
+            Compression::Zstd => io::ErrorKind::Other,
+            _ => InvalidData,
+        };
+        assert_eq!(failure(compression, &encoded), expected, "{compression}");
     }
 }
 
@@ -160,7 +176,7 @@ proptest! {
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss,
                 reason = "any place before the end will do")]
             let keep = (encoded.len() as f64 * cut) as usize;
-            prop_assert!(decode(compression, &encoded[..keep]).is_err(), "{} {}", compression, keep);
+            prop_assert_eq!(failure(compression, &encoded[..keep]), UnexpectedEof, "{} {}", compression, keep);
         }
     }
 

@@ -4,7 +4,7 @@ use crate::checksum;
 /// Why a delta can't be read. `at` is an offset in the uncompressed data.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It can't be read, or was truncated or altered.
+    /// The delta can't be read, or was truncated or altered.
     #[error(transparent)]
     Damaged(#[from] checksum::Error),
     /// The checksum matches, but the data is no delta.

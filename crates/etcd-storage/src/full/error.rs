@@ -19,7 +19,7 @@ pub enum Error {
     /// The stream can't be read, or was truncated or altered.
     #[error(transparent)]
     Damaged(#[from] checksum::Error),
-    /// It doesn't begin with a meta page.
+    /// The snapshot doesn't begin with a meta page.
     #[error("not a database: {0}")]
     Meta(#[from] MetaError),
     /// The database of `len` bytes ends within a page, or before its last one.
@@ -33,7 +33,7 @@ pub enum Error {
     /// The structure of the database is damaged, whether or not the checksum matches.
     #[error("database is damaged: page {page} {what}")]
     Structure { page: u64, what: &'static str },
-    /// It is a database of another program.
+    /// The snapshot is a database of another program.
     #[error("not a database of etcd: it has no bucket {name:?}")]
     NoBucket { name: String },
     /// The newest state is damaged, but the one before is intact.

@@ -112,11 +112,14 @@ fn a_failed_compaction_writes_no_snapshot() {
     let options = compact::Options {
         work_dir: dir.path().to_owned(),
         revision: None,
-        drop_last_tombstone: false,
     };
     let mut out = Vec::new();
     let chain = plan(&case.objects(), None).unwrap();
-    compact::compact(&chain, &options, &mut out, &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = compact::compact(&chain, &options, &mut out, &mut |_| ControlFlow::Continue(())).unwrap_err();
+    assert!(
+        error.object().is_some_and(|name| name.starts_with("Incr-")),
+        "{error}"
+    );
     assert!(out.is_empty());
     assert!(
         fs::read_dir(dir.path()).unwrap().next().is_none(),

@@ -14,7 +14,7 @@ use std::{
 };
 
 use etcd_storage::{
-    assemble,
+    assemble::{self, History},
     bolt::Db,
     compact,
     full::{FullSummary, IntegrityOverrides, Scanner},
@@ -32,12 +32,18 @@ use crate::common::{
     from_etcd::{deltas_after, dumped_lines, full_object},
 };
 
-fn options_for(data_dir: &Path, addresses: &[MemberAddress], name: &str, minor: MinorVersion) -> Options {
+pub(crate) fn options_for(
+    data_dir: &Path,
+    addresses: &[MemberAddress],
+    name: &str,
+    minor: MinorVersion,
+) -> Options {
     Options {
         data_dir: data_dir.to_owned(),
         cluster: cluster(addresses),
         member: name.to_owned(),
         target: RestoreTarget::Latest,
+        history: History::Kept,
         minor: Some(minor),
         newest: None,
         bump_revision: None,
@@ -286,7 +292,7 @@ fn restores_exactly(minor: MinorVersion) {
     assert!(etcd.etcdctl(&["user", "list"]).contains("root"));
 }
 
-/// The same records and hash, even if a tombstone is exactly at the compact revision. etcdutl accepts the
+/// Records and hash equal etcd's, even if a tombstone is exactly at the compact revision. etcdutl accepts the
 /// snapshot.
 #[test]
 fn etcd_compacts_to_the_same_records() {
@@ -327,7 +333,6 @@ fn compacts_like_etcd(minor: MinorVersion) {
         let options = compact::Options {
             work_dir: dir.path().to_owned(),
             revision: Some(at),
-            drop_last_tombstone: false,
         };
         let out = File::create(&snapshot).unwrap();
         let made = compact::compact(&chain, &options, out, &mut |_| ControlFlow::Continue(())).unwrap();

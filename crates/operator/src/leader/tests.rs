@@ -167,7 +167,7 @@ async fn stops_when_it_cannot_renew() {
     seconds(11).await;
     assert!(!a.fence.is_open());
     seconds(3).await;
-    assert!(a.task.await.unwrap().is_err());
+    assert!(matches!(a.task.await.unwrap(), Err(LostLease { .. })));
 }
 
 /// The node of an API server was lost, and the others continue to answer.
@@ -211,7 +211,7 @@ async fn stops_when_the_lease_was_stolen() {
     }
     seconds(7).await;
     assert!(!a.fence.is_open());
-    assert!(a.task.await.unwrap().is_err());
+    assert!(matches!(a.task.await.unwrap(), Err(LostLease { .. })));
 }
 
 #[tokio::test(start_paused = true)]

@@ -91,7 +91,7 @@ fn user_in(annotations: &BTreeMap<String, String>) -> Option<User> {
     Some(User::Assigned { user, group })
 }
 
-/// Those of the limits that a ResourceQuota requires, and that no LimitRange fills in.
+/// The limits that a ResourceQuota requires, and that no LimitRange fills in.
 pub(super) async fn required_limits(
     client: &Client,
     namespace: &str,
@@ -111,7 +111,7 @@ pub(super) async fn required_limits(
     without_filled_in(client, namespace, limits).await
 }
 
-/// Those of the limits that no LimitRange fills in.
+/// The limits that no LimitRange fills in.
 pub(super) async fn without_filled_in(
     client: &Client,
     namespace: &str,

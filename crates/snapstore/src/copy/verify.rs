@@ -188,14 +188,16 @@ mod tests {
                         "bit at {at}"
                     );
                 }
-                assert!(
-                    pass(&intact[..at], 64, compression).await.is_err(),
+                assert_eq!(
+                    pass(&intact[..at], 64, compression).await.unwrap_err().kind(),
+                    io::ErrorKind::InvalidData,
                     "{compression} cut at {at}"
                 );
             }
             let longer = [intact.as_slice(), &[7; 100]].concat();
-            assert!(
-                pass(&longer, 64, compression).await.is_err(),
+            assert_eq!(
+                pass(&longer, 64, compression).await.unwrap_err().kind(),
+                io::ErrorKind::InvalidData,
                 "{compression} with more behind"
             );
         }
@@ -213,13 +215,13 @@ mod tests {
             let stream = stream::iter([Ok(Bytes::from(intact.clone()))]).boxed();
             let passed: io::Result<Vec<Bytes>> =
                 verify_snapshot(stream, decoder(name.clone())).try_collect().await;
-            assert!(passed.is_err(), "{name}");
+            assert_eq!(passed.unwrap_err().kind(), io::ErrorKind::InvalidData, "{name}");
         }
         let hash_only = stream::iter([Ok(Bytes::from_static(&[0xe3; 32]))]).boxed();
         let passed: io::Result<Vec<Bytes>> = verify_snapshot(hash_only, decoder(name(Compression::None)))
             .try_collect()
             .await;
-        assert!(passed.is_err());
+        assert_eq!(passed.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[tokio::test]

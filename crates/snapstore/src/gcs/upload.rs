@@ -121,7 +121,7 @@ struct Session<'a> {
 }
 
 enum SessionState {
-    /// The store has so many bytes.
+    /// Bytes that GCS has received so far.
     Incomplete(u64),
     Complete(Resource),
 }

@@ -17,7 +17,7 @@ use super::*;
 use crate::{
     Body, Compression, Layout, Provider, SnapshotStore, StoreConfig, StoredSnapshot,
     copy::{CopyOptions, CopySummary, copy},
-    retention::{KeepFulls, Policy, collect},
+    retention::{Manifests, Rules, collect, plan},
 };
 
 const KEY: &str = "a key of at least thirty-two bytes";
@@ -201,7 +201,10 @@ fn rejects_unusable_keys() {
         keys: None,
         signatures: Some(SignaturePolicy::Required),
     };
-    Keyring::open(&required).unwrap_err();
+    assert_eq!(
+        Keyring::open(&required).unwrap_err().kind(),
+        ErrorKind::InvalidConfig
+    );
     let folder = keys(&[("a", KEY), ("b", &format!("{KEY}\n")), ("..data", "x")]);
     let read = keyring(folder.path()).keys().unwrap();
     let ids: Vec<_> = read.iter().map(|key| key.id.as_str()).collect();
@@ -247,18 +250,17 @@ async fn manifests_are_stored_copied_and_deleted_with_their_snapshots() {
         assert!(matches!(attestation, Attestation::Signed(_)), "{attestation:?}");
     }
 
-    let policy = Policy {
-        fulls: KeepFulls::LimitBased { max_backups: 1 },
-        ..Policy::default()
-    };
+    let mut rules = Rules::default();
+    rules.policy.max_backups = Some(1);
     let listing = store_here.list().await.unwrap();
-    let collected = collect(
-        store_here.objects(),
+    let decisions = plan(
         &listing,
-        &policy,
+        &Manifests::default(),
+        &rules,
         |_| true,
         Timestamp::now(),
     );
+    let collected = collect(store_here.objects(), &decisions, Timestamp::now());
     assert_eq!(collected.await.fulls, 1);
     let listing = store_here.list().await.unwrap();
     assert_eq!(
@@ -357,7 +359,8 @@ async fn upload_without_manifest(store: &SnapshotStore, container: &TempDir) {
         fs::rename(from, to).unwrap();
         metadata()
     });
-    store.put(&full(), body).await.unwrap_err();
+    let error = store.put(&full(), body).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BucketNotFound, "{error}");
     fs::rename(&aside, container.path()).unwrap();
 }
 

@@ -39,7 +39,7 @@ const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) store: AmazonS3,
-    /// The same without the customer's key, if there is one: for objects that were stored before it was used.
+    /// A client without the customer's key, if there is one: for objects that were stored before the key was used.
     pub(super) without_key: Option<AmazonS3>,
     http: HttpClient,
     region: String,

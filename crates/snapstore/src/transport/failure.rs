@@ -87,7 +87,7 @@ impl RequestFailure {
         find_source(error)
     }
 
-    /// The same for a response that broke off.
+    /// The failure of a response that broke off, if that is among the sources of `error`.
     pub(crate) fn find_interrupted(error: &(dyn StdError + 'static)) -> Option<Self> {
         find_source(error).map(Self::from_connection)
     }

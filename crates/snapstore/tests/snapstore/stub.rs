@@ -90,7 +90,7 @@ impl Stub {
         self.config_with(provider, &[])
     }
 
-    /// The same with more credential fields.
+    /// Like [`Self::config`], with more credential fields.
     pub(crate) fn config_with(&self, provider: Provider, fields: &[(&str, &str)]) -> StoreConfig {
         let auth = self.endpoint();
         let (variable, common): (_, &[(&str, &str)]) = match provider {

@@ -79,7 +79,7 @@ async fn start_cluster(uid: &'static str, prefix: &str, keys: usize) -> anyhow::
 fn backup(period: &str) -> Value {
     json!({
         "deltaSnapshotPeriod": period, "fullSnapshotSchedule": "0 0 1 1 *", "maxBackupsLimitBasedGC": 1,
-        "garbageCollectionPeriod": "1s",
+        "garbageCollectionPeriod": "1s", "deltaSnapshotRetentionPeriod": "0s",
     })
 }
 
@@ -176,7 +176,7 @@ async fn backups_without_manifests_are_not_continued() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same with only a full snapshot of another cluster, with and without its manifest.
+/// The prefix has only a full snapshot of another cluster, with and without its manifest.
 #[tokio::test]
 async fn another_clusters_full_snapshot_is_not_continued() -> anyhow::Result<()> {
     let mut other = start_cluster("u-2", "/other/", 20).await?;

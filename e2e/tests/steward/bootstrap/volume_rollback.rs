@@ -91,7 +91,7 @@ async fn a_member_rejoins_after_its_volume_was_put_back_3_7() -> anyhow::Result<
     rejoins_after_rollback("3.7").await
 }
 
-/// The same with a copy of a running etcd's volume, which may be inconsistent.
+/// A copy of a running etcd's volume may be inconsistent.
 #[tokio::test]
 async fn a_member_rejoins_after_its_running_volume_was_put_back() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;

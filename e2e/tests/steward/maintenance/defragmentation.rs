@@ -127,10 +127,10 @@ async fn a_full_database_that_was_compacted_during_a_snapshot_accepts_writes_aga
     .await
 }
 
-/// The same pages count as used when somebody asks for a defragmentation that is worth it.
+/// Pages that were freed while a snapshot was read count as used, so the gain seems to be below the threshold.
 #[tokio::test]
 async fn a_threshold_does_not_keep_a_full_database_from_being_defragmented() -> anyhow::Result<()> {
-    let rig = full_cluster(1, 12).await?;
+    let rig = full_cluster(Setup::without_backups(1, "3.6"), 12).await?;
     let member = &rig.members[0];
     rig.wait_until("the steward has given up", async || {
         ensure!(member.steward_log().contains("no room could be made"));
@@ -162,7 +162,7 @@ async fn a_threshold_does_not_keep_a_full_database_from_being_defragmented() -> 
 /// Each defragmentation moves the leadership, and the next leader finds the alarm too.
 #[tokio::test]
 async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> anyhow::Result<()> {
-    let rig = full_cluster(3, 3).await?;
+    let rig = full_cluster(Setup::without_backups(3, "3.6"), 3).await?;
     let mut client = rig.client().await?;
     tokio::time::sleep(Duration::from_secs(55)).await;
     let logs: String = rig.members.iter().map(Member::steward_log).collect();
@@ -189,9 +189,9 @@ async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> an
 }
 
 /// A cluster with the alarm NOSPACE: it has `mebibytes` of live data, and a quota of two.
-async fn full_cluster(size: usize, mebibytes: usize) -> anyhow::Result<Rig> {
+pub(super) async fn full_cluster(setup: Setup, mebibytes: usize) -> anyhow::Result<Rig> {
     // Under its quota etcd may refuse a write early enough for a defragmentation to make room. So the quota comes later.
-    let mut rig = Rig::start(Setup::without_backups(size, "3.6")).await?;
+    let mut rig = Rig::start(setup).await?;
     rig.fill("/large/", mebibytes).await?;
     rig.kill_all();
     rig.change_options(json!({"quota-backend-bytes": 2 << 20}))?;

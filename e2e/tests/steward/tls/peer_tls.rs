@@ -101,7 +101,7 @@ async fn a_member_never_joins_with_a_reverted_scheme() -> anyhow::Result<()> {
     rig.wait_until_all_vote().await
 }
 
-/// The same while all members reach peers of both kinds. It may join then, but has to serve the URL that it has added.
+/// A change of peer TLS is reverted while all members reach both kinds of peers. The member must serve the URL that it added.
 #[tokio::test]
 async fn a_member_serves_the_scheme_with_which_it_joins() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;

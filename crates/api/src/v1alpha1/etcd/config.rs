@@ -171,7 +171,7 @@ open_enum! {
         SingleStack,
         /// Both, if the Kubernetes cluster has both.
         PreferDualStack,
-        /// Both.
+        /// Both IP families are required.
         RequireDualStack,
     }
 }
@@ -199,9 +199,9 @@ open_enum! {
 open_enum! {
     /// Which endpoints of a Service are preferred.
     pub enum TrafficDistribution {
-        /// Those in the client's zone.
+        /// Prefer members in the client's zone.
         PreferSameZone,
-        /// Those on the client's node.
+        /// Prefer members on the client's node.
         PreferSameNode,
         /// Older name of `PreferSameZone`.
         PreferClose,

@@ -195,11 +195,6 @@ impl BackupSpec {
         self.revision_after_restore != Some(RevisionAfterRestore::Keep)
     }
 
-    /// Full snapshots that `LimitBased` keeps.
-    pub fn max_backups(&self) -> i32 {
-        self.max_backups_limit_based_gc.unwrap_or(7)
-    }
-
     pub fn garbage_collection_period(&self) -> Result<Duration, InvalidDuration> {
         duration_or(self.garbage_collection_period.as_ref(), Duration::from_mins(1))
     }
@@ -243,9 +238,10 @@ impl BackupSpec {
             .saturating_add(256 * MIB)
     }
 
-    /// How long delta snapshots stay that no restore needs any more.
-    pub fn delta_snapshot_retention(&self) -> Result<Duration, InvalidDuration> {
-        duration_or(self.delta_snapshot_retention_period.as_ref(), Duration::ZERO)
+    /// How far back any second can be restored. `None` leaves that to the steward.
+    pub fn delta_snapshot_retention(&self) -> Result<Option<Duration>, InvalidDuration> {
+        let period = self.delta_snapshot_retention_period.as_ref();
+        period.map(GoDuration::parse).transpose()
     }
 
     /// How snapshots are compressed; `None` when they aren't.
@@ -302,7 +298,7 @@ mod tests {
             (MetricsLevel::Basic, FreelistType::Array)
         );
         assert!(backup.full_snapshot_schedule().is_ok());
-        assert_eq!((backup.port(), backup.max_backups()), (8080, 7));
+        assert_eq!(backup.port(), 8080);
         assert_eq!(
             backup.garbage_collection_policy(),
             GarbageCollectionPolicy::LimitBased
@@ -310,7 +306,7 @@ mod tests {
         assert_eq!(backup.garbage_collection_period(), Ok(Duration::from_mins(1)));
         assert_eq!(backup.delta_snapshot_period(), Ok(Some(Duration::from_secs(20))));
         assert_eq!(backup.delta_snapshot_memory_limit(), Ok(100 * MIB));
-        assert_eq!(backup.delta_snapshot_retention(), Ok(Duration::ZERO));
+        assert_eq!(backup.delta_snapshot_retention(), Ok(None));
         assert_eq!(backup.compression(), Some(CompressionPolicy::Gzip));
         assert_eq!(backup.snapshot_timeout(), Ok(Duration::from_mins(15)));
     }
@@ -353,8 +349,17 @@ mod tests {
         let etcd = etcd(&json!({
             "replicas": 1, "etcd": {"quota": "big", "heartbeatDuration": "1d"}, "backup": {"fullSnapshotSchedule": "never"},
         }));
-        assert!(etcd.spec.etcd.quota().is_err());
-        assert!(etcd.spec.etcd.heartbeat().is_err());
-        assert!(etcd.spec.backup.full_snapshot_schedule().is_err());
+        assert!(matches!(
+            etcd.spec.etcd.quota(),
+            Err(InvalidQuantity::Malformed(_))
+        ));
+        assert!(matches!(
+            etcd.spec.etcd.heartbeat(),
+            Err(InvalidDuration::UnknownUnit(_))
+        ));
+        assert!(matches!(
+            etcd.spec.backup.full_snapshot_schedule(),
+            Err(InvalidSchedule::Malformed { .. })
+        ));
     }
 }

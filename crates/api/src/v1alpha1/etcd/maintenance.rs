@@ -130,7 +130,7 @@ mod tests {
             "226000+0000",
             "2200é+0000",
         ] {
-            time_of_day(text).unwrap_err();
+            assert_eq!(time_of_day(text).unwrap_err().0, text);
         }
     }
 }

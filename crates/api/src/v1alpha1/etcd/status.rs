@@ -12,11 +12,15 @@ use crate::{
     open_enum::open_enum,
     schema::embedded,
     tolerant::null_as_default,
-    v1alpha1::{BackupProof, Condition, LastError, LastOperation, MemberRole, condition::conditions},
+    v1alpha1::{
+        BackupProof, BackupSecrets, Condition, LastError, LastOperation, MemberRole, NewestBackups,
+        condition::conditions,
+    },
 };
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
-/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`),
+/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
+/// `takeoverAwaitsUpgradeConsent`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -96,6 +100,21 @@ pub struct EtcdStatus {
     /// Everything written up to then is in a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup_time: Option<Time>,
+    /// The newest chain of snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_backups: Option<NewestBackups>,
+    /// What the Secrets of `spec.backup` have now. The conditions on backups compare the newest chain with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_secrets: Option<BackupSecrets>,
+    /// Whether a majority has served since the cluster was created or woke up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub had_quorum: Option<bool>,
+    /// When the first of the certificates that `TLSReady` is about expires, or has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificates_expire_at: Option<Time>,
+    /// True while a takeover from etcd-druid needs the annotation `druid.gardener.cloud/allow-etcd-upgrade`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takeover_awaits_upgrade_consent: Option<bool>,
     /// The reason of the condition that needs attention most; that of `Ready` if none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
@@ -183,11 +202,11 @@ pub struct EtcdMemberSummary {
 open_enum! {
     /// Whether a member serves.
     pub enum MemberStatus {
-        /// It serves.
+        /// The member serves.
         Ready,
-        /// It doesn't.
+        /// The member doesn't serve.
         NotReady,
-        /// It isn't known.
+        /// It isn't known whether the member serves.
         Unknown,
     }
 }

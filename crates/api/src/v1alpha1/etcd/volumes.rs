@@ -21,7 +21,7 @@ pub struct VolumeClaimRetentionPolicy {
 open_enum! {
     /// What becomes of a PersistentVolumeClaim.
     pub enum VolumeClaimRetention {
-        /// It stays, with its volume.
+        /// The claim stays, with its volume.
         Retain,
         /// It is deleted. Its volume too, unless the volume has the reclaim policy `Retain`.
         Delete,

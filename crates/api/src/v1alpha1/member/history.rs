@@ -153,11 +153,11 @@ open_enum! {
 open_enum! {
     /// The state of a restoration.
     pub enum RestorationStatus {
-        /// It is under way.
+        /// The work is under way.
         InProgress,
-        /// It succeeded.
+        /// The work succeeded.
         Success,
-        /// It failed.
+        /// The work failed.
         Failed,
     }
 }
@@ -193,9 +193,9 @@ pub struct Defragmentation {
 open_enum! {
     /// How a defragmentation ended.
     pub enum DefragmentationStatus {
-        /// It succeeded.
+        /// The work succeeded.
         Succeeded,
-        /// It failed.
+        /// The work failed.
         Failed,
     }
 }

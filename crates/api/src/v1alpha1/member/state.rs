@@ -25,11 +25,11 @@ open_enum! {
     pub enum MemberState {
         /// Created, not started yet.
         New,
-        /// Its data directory is checked or filled.
+        /// The member's data directory is checked or filled.
         Initializing,
-        /// It joins the cluster as a learner.
+        /// The member joins the cluster as a learner.
         Starting,
-        /// It votes.
+        /// The member votes.
         Started,
     }
 }
@@ -105,4 +105,22 @@ pub struct MemberTransition {
     #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 4096))]
     pub message: String,
+}
+
+/// A voter of the cluster that belongs to another Etcd, or to none.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct ForeignVoter {
+    /// The member's name in etcd.
+    #[serde(default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 1024))]
+    pub name: String,
+    /// The first client URL that it advertises.
+    #[serde(rename = "clientURL", default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 1024))]
+    pub client_url: String,
+}
+
+impl ForeignVoter {
+    /// An EtcdMember names at most so many.
+    pub const MAX_RECORDED: usize = 16;
 }

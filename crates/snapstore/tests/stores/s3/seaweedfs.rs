@@ -36,6 +36,7 @@ async fn a_binary_key_encrypts_new_snapshots_and_older_ones_still_open() {
     }
     fs::remove_file(key).unwrap();
     for stored in [small, large] {
-        assert!(store.get(&stored.object, None).await.is_err(), "{}", stored.name);
+        let error = store.get(&stored.object, None).await.err().unwrap().to_string();
+        assert!(error.to_lowercase().contains("encryption"), "{error}");
     }
 }
