@@ -10,6 +10,7 @@ pub mod authority;
 pub mod controllers;
 pub mod edits;
 pub mod etcdctl;
+mod hibernation;
 pub mod installation;
 pub mod interruptions;
 pub mod namespace;

@@ -49,3 +49,16 @@ pub async fn kill_and_remove_third(rig: &mut Rig) -> anyhow::Result<u64> {
 pub async fn status(rig: &Rig) -> anyhow::Result<Value> {
     Ok(rig.members[0].call("GET", "/member").await?.1)
 }
+
+/// Fails unless `result` is an error whose message, with its causes, has this text.
+pub fn expect_error<T>(result: Result<T, impl Into<anyhow::Error>>, text: &str) -> anyhow::Result<()> {
+    let Err(error) = result else {
+        anyhow::bail!("expected an error with {text:?}, got none");
+    };
+    let error: anyhow::Error = error.into();
+    anyhow::ensure!(
+        format!("{error:#}").contains(text),
+        "expected {text:?}, got: {error:#}"
+    );
+    Ok(())
+}

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
-use testkit::machine::built_binary;
+use testkit::{machine::built_binary, steps::expect_error};
 
 use crate::pages::{check_generated, manual};
 
@@ -78,8 +78,8 @@ fn check_usage(line: &str) -> Result<()> {
 
 #[test]
 fn manual_uses_commands_and_flags_that_exist() -> Result<()> {
-    ensure!(check_usage("druidctl state main").is_err());
-    ensure!(check_usage("druidctl snapshot main --wai").is_err());
+    expect_error(check_usage("druidctl state main"), "is no command")?;
+    expect_error(check_usage("druidctl snapshot main --wai"), "--wai is no flag")?;
     for (path, text) in manual()? {
         let text = text.replace("\\\n", "");
         // A code block has an odd number of backticks on each side, like inline code.

@@ -106,26 +106,7 @@ async fn an_etcd_hibernates_and_wakes_up() -> anyhow::Result<()> {
         ns.put_keys("t1-0", "/kept/", 5).await?;
         let id = cluster_id(&ns).await?;
 
-        let asleep = Patch::Merge(json!({"spec": {"replicas": 0}}));
-        ns.api::<Etcd>()
-            .patch("t1", &PatchParams::default(), &asleep)
-            .await?;
-        ns.wait_until("t1", "hibernate", |etcd: &Etcd| {
-            observed(etcd)
-                && etcd
-                    .status
-                    .as_ref()
-                    .is_some_and(|status| status.replicas == Some(0))
-        })
-        .await?;
-        let snapshots = ns.list_store(Store::S3).await?.snapshots;
-        let last = snapshots.iter().map(|snapshot| snapshot.name.last_revision).max();
-        let is_final = snapshots.iter().find(|snapshot| snapshot.name.is_final);
-        ensure!(
-            is_final.is_some_and(|snapshot| Some(snapshot.name.last_revision) == last),
-            "the final snapshot is missing or too old: {snapshots:?}"
-        );
-        ns.wait_for_events("Hibernating", "t1", 1).await?;
+        ns.hibernate().await?;
         ensure!(
             ns.members("t1").await?.len() == 3,
             "the records of the members are gone"

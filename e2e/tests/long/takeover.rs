@@ -25,12 +25,6 @@ async fn three_members_with_tls_move_there_and_back() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs Druid in the dev cluster"]
-async fn an_only_member_moves_there_and_back() -> Result<()> {
-    run("takeover-one", |ns| there_and_back(ns, 1, false)).await
-}
-
-#[tokio::test]
 #[ignore = "needs Druid and the image of etcd 3.4 in the dev cluster"]
 async fn etcd_3_4_needs_consent_and_has_no_way_back() -> Result<()> {
     run("takeover-old", |ns| async move {

@@ -1,4 +1,5 @@
 use api::v1alpha1::ConditionStatus::{self, False, True};
+use testkit::steps::expect_error;
 
 use super::*;
 
@@ -44,14 +45,14 @@ fn an_outage_needs_a_fault() {
     let mut down = sample(ready::TYPE, False, "", false);
     check_samples(&vec![down.clone(); OUTAGE]).unwrap();
     down.may_be_down = false;
-    check_samples(&vec![down; OUTAGE]).unwrap_err();
+    expect_error(check_samples(&vec![down; OUTAGE]), "no client is served").unwrap();
 }
 
 #[test]
 fn a_cause_is_named_in_time() {
     let mut samples = vec![Sample::default(); LAG];
     assert!(!names_cause(&samples[1..], "cpu").unwrap());
-    names_cause(&samples, "cpu").unwrap_err();
+    expect_error(names_cause(&samples, "cpu"), "doesn't name the cause").unwrap();
     samples[3].messages.push("Insufficient cpu".to_owned());
     assert!(names_cause(&samples, "cpu").unwrap());
 }
@@ -75,6 +76,14 @@ fn a_deletion_leaves_a_majority_of_the_voters() {
 fn each_acknowledged_write_is_found() {
     let acknowledged = ["a", "b"].map(str::to_owned);
     check_writes(&acknowledged, &names("a b unanswered"), "etcd").unwrap();
-    check_writes(&acknowledged, &names("b"), "etcd").unwrap_err();
-    check_writes(&[], &names("a"), "etcd").unwrap_err();
+    expect_error(
+        check_writes(&acknowledged, &names("b"), "etcd"),
+        "1 of 2 acknowledged",
+    )
+    .unwrap();
+    expect_error(
+        check_writes(&[], &names("a"), "etcd"),
+        "no write was acknowledged",
+    )
+    .unwrap();
 }

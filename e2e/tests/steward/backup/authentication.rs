@@ -1,15 +1,18 @@
 //! Users, roles and authentication come back with a restore.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{Client, ConnectOptions};
 use serde_json::json;
 use steward_proto::v1::{GetRecoveryStateRequest, members_service_client::MembersServiceClient};
 use testkit::{
+    chain::read_manifest,
     member::run_steward,
     rig::{Rig, Setup, put_key, restore_and_dump, restore_and_dump_with},
+    steps::expect_error,
 };
+use tokio::time::sleep;
 
 async fn sign_in(rig: &Rig, user: &str) -> anyhow::Result<Client> {
     let options = ConnectOptions::new().with_user(user, "secret");
@@ -52,13 +55,37 @@ async fn a_change_of_authentication_causes_a_full_snapshot() -> anyhow::Result<(
     })
     .await?;
     let earlier = restore_and_dump_with(&rig.store(), &["--snapshot", &first]);
-    ensure!(earlier.is_err(), "an earlier state came back open");
+    expect_error(earlier, "add --without-authentication")?;
 
     lose_volume(&mut rig)?;
     rig.wait_until("the user is back", async || sign_in(&rig, "app").await)
         .await?;
     ensure!(sign_in(&rig, "root").await?.get("/hidden", None).await?.count() == 1);
-    ensure!(rig.client().await?.get("/hidden", None).await.is_err());
+    expect_error(
+        rig.client().await?.get("/hidden", None).await,
+        "user name is empty",
+    )?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_burst_of_roles_takes_one_snapshot() -> anyhow::Result<()> {
+    let rig = start().await?;
+    let mut client = rig.client().await?;
+    for number in 0..200 {
+        client.role_add(format!("role-{number}")).await?;
+        if number % 50 == 0 {
+            sleep(Duration::from_secs(2)).await;
+        }
+    }
+    rig.wait_until("the roles are stored", async || {
+        let fulls = rig.full_snapshots()?;
+        let manifest = read_manifest(&rig, fulls.last().context("a snapshot")?)?;
+        ensure!(manifest["authState"]["revision"] == 201, "{manifest}");
+        Ok(())
+    })
+    .await?;
+    ensure!(rig.full_snapshots()?.len() == 2, "{:?}", rig.full_snapshots()?);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use testkit::{
     chain::check_chain,
     member::run_steward,
     rig::{Rig, Setup, revisions, snapshots_in},
+    steps::expect_error,
     writer::Writer,
 };
 use tokio::time::sleep;
@@ -192,7 +193,7 @@ async fn only_the_backup_owner_reports_backups() -> anyhow::Result<()> {
     rig.move_leader_to(next).await?;
     wait_for_metrics(leader, [0.0; 4]).await?;
     let covered = rig.members[leader].metric("etcdbr_backup_covered_timestamp_seconds");
-    ensure!(covered.await.is_err(), "a time is reported");
+    expect_error(covered.await, "etcdbr_backup_covered_timestamp_seconds")?;
     let conditions = rig.members[leader].get_member().await?.conditions;
     ensure!(
         !conditions.iter().any(|one| one.r#type == "BackupReady"),

@@ -8,7 +8,7 @@ use etcd_client::{Member, MemberAddOptions};
 use serde_json::json;
 use testkit::{
     rig::{Rig, Setup},
-    steps::kill_and_remove_third,
+    steps::{expect_error, kill_and_remove_third},
 };
 use tokio::time::{Instant, timeout};
 
@@ -75,7 +75,7 @@ async fn a_learner_that_never_starts_is_removed() -> anyhow::Result<()> {
     // etcd accepts only one learner at a time.
     let learner = Some(MemberAddOptions::new().with_is_learner());
     let refused = client.member_add(["http://127.0.0.1:2"], learner).await;
-    ensure!(refused.is_err(), "etcd took a second learner");
+    expect_error(refused, "too many learner members")?;
     rig.wait_until("it is removed", async || {
         let listed = client.clone().member_list().await?;
         ensure!(listed.members().len() == 1, "{listed:?}");

@@ -8,6 +8,7 @@ use steward_proto::v1::MemberRole;
 use testkit::{
     proxy::Proxy,
     rig::{Rig, Setup},
+    steps::expect_error,
 };
 
 /// Starts a member with this much data, and a learner that receives it at `rate` bytes a second.
@@ -90,7 +91,7 @@ async fn learners_are_not_updated_on_affected_versions() -> anyhow::Result<()> {
     let mut client = rig.members[0].client().await?;
     client.member_update(now.id(), wanted).await?;
     let forgotten = learner(&rig).await;
-    ensure!(forgotten.is_err(), "this version has no such bug: {forgotten:?}");
+    expect_error(forgotten, "no learner")?;
     Ok(())
 }
 

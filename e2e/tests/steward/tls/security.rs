@@ -23,6 +23,7 @@ use testkit::{
     member::Member,
     pki::{Authority, CLIENT, Leaf},
     rig::{Rig, Setup},
+    steps::expect_error,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -267,10 +268,10 @@ async fn calls_need_a_client_certificate() -> anyhow::Result<()> {
     member.metric("etcdbr_cluster_size").await?;
     // A certificate of another CA fails in the TLS handshake.
     let other_ca = Caller::new(&authority, Some(Authority::new()?.client(CLIENT)?));
-    ensure!(
-        other_ca.http(member, "GET", "/operations").await.is_err(),
-        "a certificate of another CA was accepted"
-    );
+    expect_error(
+        other_ca.http(member, "GET", "/operations").await,
+        "received fatal alert",
+    )?;
     for (call, answer) in all_calls(&own.grpc(member).await?).await {
         ensure!(answer.is_ok(), "{call}: {answer:?}");
     }
@@ -395,20 +396,14 @@ async fn certificates_are_rotated_while_serving() -> anyhow::Result<()> {
     rig.members[0].set_certificates(&both, &new.server()?)?;
     let new_caller = Caller::new(&new, new_identity);
     works(&rig, &new_caller).await?;
-    ensure!(
-        works(&rig, &old_caller).await.is_err(),
-        "the old server certificate is still served"
-    );
+    expect_error(works(&rig, &old_caller).await, "invalid peer certificate")?;
     rig.members[0].set_certificates(&new.certificate, &new.server()?)?;
     works(&rig, &new_caller).await?;
     let outdated = Caller {
         ca: both,
         identity: Some(old.client(CLIENT)?),
     };
-    ensure!(
-        works(&rig, &outdated).await.is_err(),
-        "the old CA is still trusted"
-    );
+    expect_error(works(&rig, &outdated).await, "received fatal alert")?;
     // With a key that doesn't belong to the certificate, the steward keeps the old ones.
     let mixed = Leaf {
         key: new.server()?.key,

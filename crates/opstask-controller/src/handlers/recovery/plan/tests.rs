@@ -229,6 +229,20 @@ fn a_gap_is_accepted_by_naming_the_revision_before_it() {
 }
 
 #[test]
+fn the_checked_plan_is_ordered_unless_another_was_chosen() {
+    let (mut members, mut check) = (members("-"), checked(100, ""));
+    check.plan.get_or_insert_default().sha256.push('a');
+    members[0].state.backups_check = Some(check);
+    let shown = remains(&members).options().remove(0).plan.unwrap();
+    let recover = |chosen| plan(&members, &json!({"source": "Backup", "plan": chosen}));
+    for chosen in [json!(null), json!(shown)] {
+        assert_eq!(recover(chosen).unwrap().plan.as_ref(), Some(&shown));
+    }
+    let other = recover(json!({"fullSnapshot": "", "sha256": "b"}));
+    assert_eq!(other.unwrap_err().reason, "ConsentMismatch");
+}
+
+#[test]
 fn a_gap_is_not_offered_with_a_steward_that_cannot_check() {
     for (start_revision, expected) in [(101, Some(110)), (102, None)] {
         let mut members = members("-");
@@ -296,7 +310,8 @@ fn revisions_after_a_gap_do_not_hide_a_returning_survivor() {
     after[0].state.backups_check = Some(checked(50, "a gap"));
     let known = remains(&before).known_revisions();
     remains(&before).check_none_beyond(&known, 50).unwrap();
-    assert!(remains(&after).check_none_beyond(&known, 50).is_err());
+    let error = remains(&after).check_none_beyond(&known, 50).unwrap_err();
+    assert_eq!(error.reason, NEWER_DATA_FOUND);
 }
 
 #[test]
