@@ -27,7 +27,7 @@ use operator::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{config::Images, progress::Progress};
+use crate::{config::Images, pending_update::RequestedUpdate, progress::Progress};
 
 /// The data of a Secret.
 pub type SecretData = BTreeMap<String, ByteString>;
@@ -40,7 +40,7 @@ pub struct ValidatedCluster {
     pub uid: String,
     /// The Etcd as the controller of the objects.
     pub owner: OwnerReference,
-    /// `spec.replicas`; 0 asks for hibernation. [`Plan::replicas`] is the number of members to run now.
+    /// `spec.replicas`; 0 asks for hibernation. [`Layout::replicas`] is the number of members to run now.
     pub wanted_replicas: u32,
     /// See [`names::member`].
     pub member_name_prefix: Option<String>,
@@ -89,16 +89,11 @@ impl ValidatedCluster {
         self.pod.defaults = defaults;
         self
     }
-
-    /// Whether the spec wants members that serve clients, and no hibernation.
-    pub fn wants_members(&self) -> bool {
-        self.wanted_replicas > 0
-    }
 }
 
 /// What to apply in this reconcile. It differs from the [`ValidatedCluster`] while a change takes several steps.
-#[derive(Debug, Clone)]
-pub struct Plan {
+#[derive(Debug, Clone, Default)]
+pub struct Layout {
     /// Number of members to run; 0 while the cluster hibernates.
     pub replicas: u32,
     /// Number of members that vote, or will as soon as the cluster has formed, without the one that leaves.
@@ -112,33 +107,35 @@ pub struct Plan {
     pub capacity: u64,
     /// Where the members report.
     pub member_objects: MemberObjects,
+    /// Which changes of the pod template a user has asked for.
+    pub(crate) update: RequestedUpdate,
 }
 
-impl Plan {
-    /// The plan for a cluster in which no change is under way: everything is as the spec wants it.
+impl Layout {
+    /// The layout for a cluster in which no change is under way: everything is as the spec wants it.
     pub fn settled(cluster: &ValidatedCluster) -> Self {
         Self {
             replicas: cluster.wanted_replicas,
             voters: cluster.wanted_replicas,
-            leaving: None,
-            client_endpoints: if cluster.wants_members() {
+            client_endpoints: if cluster.wanted_replicas > 0 {
                 ClientEndpoints::Ready
             } else {
                 ClientEndpoints::None
             },
             etcd_image: cluster.images.etcd.clone(),
             capacity: cluster.volume.capacity,
-            member_objects: MemberObjects::default(),
+            ..Self::default()
         }
     }
 }
 
 /// The pods to which the client Service leads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientEndpoints {
+    #[default]
     None,
     Ready,
-    /// Also those that aren't ready.
+    /// All pods, including those that aren't ready.
     All,
 }
 

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
+    backup_access::{BackupAccess, Mismatch},
     labels::{self, finalizer},
     member_record::Record,
     v1alpha1::{Etcd, EtcdMember},
@@ -21,14 +22,14 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
+    actions::foreign_voters,
     children::{claims::delete_all_claims, held_secrets::release_secrets},
-    config::Config,
     context::StepContext,
     diagnose::{Diagnosis, diagnose},
     error::ReconcileError,
-    observe::pods::list_pods,
+    observe::{backup_secrets::read_backup_secrets, pods::list_pods},
     report::{status::ReconcileOutcome, write_status},
-    tls::condition,
+    snapshot::required_store,
 };
 
 /// How often a deletion is checked, in case a watch has missed that the children are gone.
@@ -44,11 +45,7 @@ const ORPHAN_FINALIZER: &str = "orphan";
 
 /// Deletes the StatefulSet with its pods, then what the members have recorded, and removes the finalizer once they are
 /// gone. Kubernetes deletes all other children after the Etcd.
-pub(crate) async fn finalize(
-    ctx: StepContext<'_>,
-    config: &Config,
-    etcd: &Etcd,
-) -> Result<Action, ReconcileError> {
+pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action, ReconcileError> {
     let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
 
     let set = ctx.caches.stateful_sets.get(&namespace, &name);
@@ -59,11 +56,29 @@ pub(crate) async fn finalize(
     }
     if let Some(set) = set {
         if set.meta().deletion_timestamp.is_none() {
-            report_deletion(ctx, config, etcd, &Diagnosis::default()).await;
+            // The deletion of a namespace doesn't wait for this: it deletes the StatefulSet itself.
+            let leaving = foreign_voters::leave(ctx, etcd, time_since_deletion(etcd)).await?;
+            if let Some(pause) = leaving.continue_after() {
+                report(
+                    ctx,
+                    etcd,
+                    &ReconcileOutcome::Unfinished(leaving),
+                    &Diagnosis::default(),
+                )
+                .await;
+                return Ok(Action::requeue(pause));
+            }
+            report(ctx, etcd, &ReconcileOutcome::Deleting, &Diagnosis::default()).await;
             delete_stateful_set(ctx.client(), &set).await?;
             sleep(CACHE_DELAY).await;
-        } else if is_overdue(etcd) {
-            report_deletion(ctx, config, etcd, &diagnose(ctx, etcd).await?).await;
+        } else if time_since_deletion(etcd) >= RECHECK_AFTER {
+            report(
+                ctx,
+                etcd,
+                &ReconcileOutcome::Deleting,
+                &diagnose(ctx, etcd).await?,
+            )
+            .await;
         }
         return Ok(Action::requeue(RECHECK_AFTER));
     }
@@ -85,7 +100,7 @@ pub(crate) async fn finalize(
         }
         return Ok(Action::requeue(RECHECK_AFTER));
     }
-    if etcd.spec.deletes_claims_when_deleted() {
+    if etcd.spec.deletes_claims_when_deleted() && !has_only_copy_on_volumes(ctx, etcd).await? {
         delete_all_claims(ctx.client(), etcd).await?;
     }
     release(ctx, etcd).await?;
@@ -93,24 +108,35 @@ pub(crate) async fn finalize(
     Ok(Action::await_change())
 }
 
-fn is_overdue(etcd: &Etcd) -> bool {
+/// Whether an Etcd with this spec couldn't restore the newest backups. An Event says so.
+async fn has_only_copy_on_volumes(ctx: StepContext<'_>, etcd: &Etcd) -> Result<bool, RequestError> {
+    let Some(chain) = etcd.newest_chain().filter(|_| required_store(etcd).is_some()) else {
+        return Ok(false);
+    };
+    let secrets = read_backup_secrets(ctx.client(), etcd).await?;
+    let mismatch =
+        BackupAccess::primary(&etcd.spec.backup, Some(&secrets)).and_then(|access| access.opens(chain).err());
+    let Some(mismatch) = mismatch.filter(Mismatch::prevents_restore) else {
+        return Ok(false);
+    };
+    let note = format!(
+        "the PersistentVolumeClaims are kept, because {mismatch}. Delete them if you don't need the data"
+    );
+    let events = &ctx.operator.events;
+    events.warning(etcd, "Delete", mismatch.reason(), note).await;
+    Ok(true)
+}
+
+fn time_since_deletion(etcd: &Etcd) -> Duration {
     let deleted = etcd.metadata.deletion_timestamp.as_ref();
-    deleted.is_some_and(|deleted| Timestamp::now().duration_since(deleted.0).unsigned_abs() >= RECHECK_AFTER)
+    deleted.map_or(Duration::ZERO, |deleted| {
+        Timestamp::now().duration_since(deleted.0).unsigned_abs()
+    })
 }
 
 /// A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
-async fn report_deletion(ctx: StepContext<'_>, config: &Config, etcd: &Etcd, diagnosis: &Diagnosis) {
-    let tls_ready = condition::reported(etcd);
-    if let Err(error) = write_status(
-        ctx,
-        config,
-        etcd,
-        &ReconcileOutcome::Deleting,
-        diagnosis,
-        tls_ready,
-    )
-    .await
-    {
+async fn report(ctx: StepContext<'_>, etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis) {
+    if let Err(error) = write_status(ctx, etcd, outcome, diagnosis, None).await {
         warn!(error = error_chain(&error), "failed to report the deletion");
     }
 }
@@ -156,7 +182,7 @@ async fn delete_orphaned_pods(client: &Client, etcd: &Etcd) -> Result<bool, Requ
 async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     let namespace = etcd.namespace_any();
     let api = Api::<Record>::namespaced(client.clone(), &namespace);
-    // The same objects as in the cache.
+    // Selects the objects that the cache has.
     let selector = format!(
         "{}={},{}={}",
         labels::MANAGED_BY,
@@ -179,12 +205,4 @@ async fn delete_stateful_set(client: &Client, set: &Guarded<StatefulSet>) -> Res
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         Err(error) => Err(request_error("delete the StatefulSet")(error)),
     }
-}
-
-/// Adds the finalizer, which keeps the Etcd until its children are deleted.
-pub(crate) async fn ensure_finalizer(client: &Client, etcd: &Etcd) -> Result<(), ReconcileError> {
-    let etcd = finalizers::add(client, etcd, finalizer::DRUID)
-        .await
-        .map_err(request_error("add the finalizer"))?;
-    etcd.map(|_| ()).ok_or(ReconcileError::Gone)
 }

@@ -18,6 +18,8 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use service::telemetry::{LogFormat, TelemetryConfig};
 use tokio::sync::watch;
 
+use crate::compat;
+
 /// inotify events of a mounted folder whose content changes.
 const CHANGES: AddWatchFlags = AddWatchFlags::IN_CREATE
     .union(AddWatchFlags::IN_CLOSE_WRITE)
@@ -60,7 +62,7 @@ pub struct Args {
     /// Folder with the keys of age that encrypt and decrypt snapshots.
     #[arg(long, env = "SNAPSHOT_ENCRYPTION_KEYS", value_name = "PATH")]
     pub encryption_keys: Option<PathBuf>,
-    /// The same for the backups that a new cluster begins with.
+    /// Folder with the keys of age that decrypt the backups that a new cluster begins with.
     #[arg(long, env = "SOURCE_SNAPSHOT_ENCRYPTION_KEYS", value_name = "PATH")]
     pub source_encryption_keys: Option<PathBuf>,
     /// Wait for consent, instead of warning, before a restore of backups that end too early or were signed for another Etcd.
@@ -131,13 +133,9 @@ impl Args {
         }
     }
 
-    /// The folder with the certificate for calls of etcd. Pods of release 304eeaf have it among etcd's certificates.
+    /// The folder with the certificate for calls of etcd.
     pub fn client_tls_folder(&self) -> &Path {
-        if self.client_tls == Path::new(path::CLIENT_TLS) && !self.client_tls.exists() {
-            &self.etcd_tls
-        } else {
-            &self.client_tls
-        }
+        compat::client_tls_folder(&self.client_tls, &self.etcd_tls)
     }
 
     /// Reads the file `steward.yaml`.

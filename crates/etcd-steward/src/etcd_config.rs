@@ -160,7 +160,7 @@ pub fn scheme_of(url: &str) -> Option<&str> {
     url.split_once("://").map(|(scheme, _)| scheme)
 }
 
-/// The same URL with another scheme.
+/// Replaces the scheme of a URL.
 pub fn with_scheme(url: &str, scheme: &str) -> String {
     match url.split_once("://") {
         Some((_, address)) => format!("{scheme}://{address}"),

@@ -4,6 +4,7 @@ pub mod backup;
 pub mod backup_handle;
 pub mod bootstrap;
 pub mod chown;
+mod compat;
 pub mod config;
 pub mod etcd;
 pub mod etcd_config;

@@ -208,9 +208,6 @@ fn remove_copies_except(data_dir: &Path, kept: &[PathBuf]) -> Result<bool, Volum
 }
 
 #[cfg(test)]
-pub(crate) mod testing;
-
-#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -308,7 +305,8 @@ mod tests {
         }
         move_aside(&volume.data_dir()).unwrap();
         assert!(
-            fs::symlink_metadata(volume.data_dir()).is_err(),
+            fs::symlink_metadata(volume.data_dir())
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
             "it is still there"
         );
         for copy in volume.copies() {
@@ -318,7 +316,8 @@ mod tests {
         let marker = marker_path(&volume.data_dir());
         fs::remove_file(&marker).unwrap();
         std::os::unix::fs::symlink(other.path().join("content"), &marker).unwrap();
-        protected_copy(&volume.data_dir()).unwrap_err();
+        let error = protected_copy(&volume.data_dir()).unwrap_err().to_string();
+        assert!(error.contains("is a link"), "{error}");
     }
 
     #[test]

@@ -7,7 +7,6 @@ use api::{
     v1alpha1::{EtcdOpsTask, TaskResult, TaskState},
 };
 use jiff::Timestamp;
-use kube::ResourceExt as _;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},

@@ -16,7 +16,7 @@ use k8s_openapi::api::{
 };
 use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
-    cache::{Cache, Storage as _, decoded, members_of, record_leases_of, records_of},
+    cache::{Cache, Cacheable, Storage as _, decoded, members_of, record_leases_of, records_of},
     children::is_controlled_by,
     reconcile::Guarded,
 };
@@ -26,7 +26,7 @@ use super::recent_secrets::RecentSecrets;
 /// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
 pub(crate) struct Caches {
-    /// Those of other installations too.
+    /// All Etcds, including those of other installations.
     pub(crate) etcds: Store<Guarded<Etcd>>,
     pub(crate) service_accounts: Cache<ServiceAccount>,
     pub(crate) roles: Cache<Role>,
@@ -105,17 +105,21 @@ impl Caches {
 
     /// The StatefulSet of the members.
     pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
-        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
-        let set = self.stateful_sets.get(&namespace, &names::stateful_set(&name))?;
-        let set = set.0.as_ref().ok()?;
-        is_controlled_by(set, etcd).then(|| set.clone())
+        child(&self.stateful_sets, etcd, names::stateful_set).filter(|set| is_controlled_by(set, etcd))
     }
 
     /// The configuration that was last applied for this Etcd.
     pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
-        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
-        let config = self.config_maps.get(&namespace, &names::config_map(&name))?;
-        let config = config.0.as_ref().ok()?;
-        is_controlled_by(config, etcd).then(|| config.clone())
+        child(&self.config_maps, etcd, names::config_map).filter(|config| is_controlled_by(config, etcd))
     }
+
+    /// The Service through which clients reach the members, even if it has lost its owner.
+    pub(crate) fn client_service(&self, etcd: &Etcd) -> Option<Service> {
+        child(&self.services, etcd, names::client_service)
+    }
+}
+
+fn child<K: Cacheable>(cache: &Cache<K>, etcd: &Etcd, name: fn(&str) -> String) -> Option<K> {
+    let cached = cache.get(&etcd.namespace_any(), &name(&etcd.name_any()))?;
+    cached.0.as_ref().ok().cloned()
 }

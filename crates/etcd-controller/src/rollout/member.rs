@@ -25,8 +25,8 @@ use steward_proto::v1 as proto;
 
 use crate::{
     observe::pods::{
-        container_statuses, is_node_reporting, is_ready, pod_condition, running_container, runs_steward,
-        waiting_reason,
+        container_statuses, is_node_reporting, is_ready, pod_condition, pod_of, running_container,
+        runs_steward, waiting_reason,
     },
     pending_update::is_marked,
 };
@@ -59,7 +59,7 @@ pub(super) enum Health {
     Unsettled,
     /// etcd serves, but the pod isn't ready or the steward has a fault.
     Degraded,
-    /// It votes, serves, and has caught up.
+    /// The member votes, serves, and has caught up.
     Serving,
 }
 
@@ -100,12 +100,9 @@ pub(super) fn observe(
         .as_ref()
         .and_then(|status| status.update_revision.as_ref());
     let member = |ordinal| {
-        let pod_name = names::pod(&etcd.name_any(), ordinal);
         let name = names::member(&etcd.name_any(), etcd.spec.member_name_prefix.as_deref(), ordinal);
-        let pod = pods
-            .iter()
-            .find(|pod| pod.name_any() == pod_name && is_controlled_by(*pod, set))
-            .filter(|pod| pod.metadata.deletion_timestamp.is_none());
+        let pod = pod_of(etcd, pods, ordinal)
+            .filter(|pod| is_controlled_by(*pod, set) && pod.metadata.deletion_timestamp.is_none());
         let record = records.iter().find(|record| record.name_any() == name);
         let status = record.and_then(|record| record.status.as_ref());
         let joins = record.is_some_and(|record| record.orders().joins_as_learner);

@@ -65,7 +65,7 @@ async fn claims_are_enlarged_and_the_stateful_set_is_created_again() {
         "Orphan",
         "the pods keep running"
     );
-    // The same reconcile creates it again: the Etcd may be suspended before the next one.
+    // One reconcile deletes and creates the StatefulSet: the Etcd may be suspended before the next one.
     assert_eq!(size_of_new_volumes(&server).as_deref(), Some("20Gi"));
     let status = server.get::<Etcd>("main").unwrap().status.unwrap();
     assert_eq!(status.last_operation.unwrap().state.as_str(), "Succeeded");

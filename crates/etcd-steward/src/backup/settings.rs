@@ -1,14 +1,16 @@
 //! `spec.backup`, parsed and checked. One invalid field makes all of it invalid.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use api::{
+    retention::Retention,
     schedule::Schedule,
     v1alpha1::{BackupSpec, GarbageCollectionPolicy},
 };
 use etcd_storage::compression::{Compression, UnknownCompression};
-use jiff::SignedDuration;
 use snapstore::retention::{KeepFulls, Policy};
+
+use super::mounts::Mounts;
 
 #[derive(Debug, Clone)]
 pub struct BackupSettings {
@@ -32,8 +34,11 @@ pub struct BackupSettings {
     pub data_dir: Option<PathBuf>,
     /// Tells the snapshots of this Etcd from those of others.
     pub etcd_uid: Option<String>,
-    /// Its namespace and name.
+    /// Namespace and name of the Etcd.
     pub etcd: Option<String>,
+    /// Whether the user accepts restored data without the authentication that the cluster had.
+    pub may_lose_auth: bool,
+    pub mounts: Arc<Mounts>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +62,7 @@ impl BackupSettings {
             Some(policy) => policy.as_str().parse()?,
             None => Compression::None,
         };
-        let retention_period = spec.garbage_collection_period()?;
+        let retention = Retention::of(spec)?;
         Ok(Self {
             schedule: spec.full_snapshot_schedule()?,
             delta_period: spec.delta_snapshot_period()?,
@@ -65,29 +70,28 @@ impl BackupSettings {
             compression,
             timeout: spec.snapshot_timeout()?,
             retention: Policy {
-                fulls: keep_fulls(spec)?,
-                delta_retention: SignedDuration::try_from(spec.delta_snapshot_retention()?)
-                    .unwrap_or(SignedDuration::MAX),
-                ..Policy::default()
+                fulls: keep_fulls(&retention)?,
+                max_backups: retention.max_backups,
+                delta_retention: retention.delta_retention,
             },
-            retention_period: (retention_period >= Duration::from_secs(1)).then_some(retention_period),
+            retention_period: retention.period,
             temp,
             ephemeral_storage_limit: None,
             data_dir: None,
             etcd_uid: None,
             etcd: None,
+            may_lose_auth: spec.restore_without_authentication == Some(true),
+            mounts: Arc::default(),
         })
     }
 }
 
-fn keep_fulls(spec: &BackupSpec) -> Result<KeepFulls, SettingsError> {
-    match spec.garbage_collection_policy() {
+fn keep_fulls(retention: &Retention) -> Result<KeepFulls, SettingsError> {
+    match &retention.policy {
+        GarbageCollectionPolicy::Unrecognized(text) => Err(SettingsError::Retention(text.clone())),
+        _ if retention.period.is_none() => Ok(KeepFulls::All),
         GarbageCollectionPolicy::Exponential => Ok(KeepFulls::Exponential),
-        GarbageCollectionPolicy::LimitBased => Ok(KeepFulls::LimitBased {
-            // 0 would leave nothing to restore from.
-            max_backups: u32::try_from(spec.max_backups()).unwrap_or(0).max(1),
-        }),
-        GarbageCollectionPolicy::Unrecognized(text) => Err(SettingsError::Retention(text)),
+        GarbageCollectionPolicy::LimitBased => Ok(KeepFulls::LimitBased),
     }
 }
 
@@ -132,7 +136,7 @@ mod tests {
     #[test]
     fn retention_follows_the_spec() {
         let default = settings(json!({})).unwrap();
-        assert_eq!(default.retention.fulls, KeepFulls::LimitBased { max_backups: 7 });
+        assert_eq!(default.retention, Policy::default());
         assert_eq!(default.retention_period, Some(Duration::from_mins(1)));
         let exponential = settings(json!({
             "garbageCollectionPolicy": "Exponential", "garbageCollectionPeriod": "12h",
@@ -142,7 +146,7 @@ mod tests {
         assert_eq!(exponential.retention.fulls, KeepFulls::Exponential);
         assert_eq!(
             exponential.retention.delta_retention,
-            SignedDuration::from_hours(24)
+            Some(Duration::from_hours(24))
         );
         assert_eq!(exponential.retention_period, Some(Duration::from_hours(12)));
         assert_eq!(
@@ -152,10 +156,7 @@ mod tests {
             None
         );
         let none_kept = settings(json!({"maxBackupsLimitBasedGC": 0})).unwrap();
-        assert_eq!(
-            none_kept.retention.fulls,
-            KeepFulls::LimitBased { max_backups: 1 }
-        );
+        assert_eq!(none_kept.retention.max_backups, Some(1));
         let unknown = settings(json!({"garbageCollectionPolicy": "Newest"})).unwrap_err();
         assert!(unknown.to_string().contains("Newest"));
     }

@@ -10,7 +10,7 @@ use crate::{
 
 /// Limits the pause before the next attempt.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// The same after a failed restore that has downloaded backups.
+/// Limits the pause after a failed restore that has downloaded backups.
 const MAX_PAUSE_AFTER_DOWNLOAD: Duration = Duration::from_mins(5);
 
 /// Why etcd couldn't be prepared. The bootstrap tries again after each of these.

@@ -74,12 +74,14 @@ mod tests {
         fs::write(&key, "quota-backend-bytes: 5\n").unwrap();
         for target in [key.as_path(), Path::new("/dev/zero")] {
             symlink(target, &file).unwrap();
-            running.text().unwrap_err();
+            let error = running.text().unwrap_err().to_string();
+            assert!(error.contains("is a link"), "{error}");
             assert_eq!(running.option("quota-backend-bytes"), None);
             fs::remove_file(&file).unwrap();
         }
         nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        running.text().unwrap_err();
+        let error = running.text().unwrap_err().to_string();
+        assert!(error.contains("no regular file"), "{error}");
         fs::remove_file(&file).unwrap();
         fs::copy(&key, &file).unwrap();
         assert_eq!(running.option("quota-backend-bytes"), Some(5.into()));
@@ -87,6 +89,7 @@ mod tests {
         assert_eq!(running.option("quota-backend-bytes"), Some(6.into()));
         fs::write(&file, vec![b'#'; 2 << 20]).unwrap();
         assert!(running.text().is_ok());
-        RunningConfig::new(&file).text().unwrap_err();
+        let error = RunningConfig::new(&file).text().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     }
 }

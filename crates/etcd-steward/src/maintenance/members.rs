@@ -140,7 +140,7 @@ impl Maintenance {
         self.wait_for_members(false).await
     }
 
-    /// The same, but an error while etcd's alarm says that the data of a member is corrupt.
+    /// All members, once they have caught up. Fails while etcd's alarm says that the data of a member is corrupt.
     pub(super) async fn intact_members(&self) -> Result<Vec<ConnectedMember>, MaintenanceError> {
         self.wait_for_members(true).await
     }

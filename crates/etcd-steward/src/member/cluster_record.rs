@@ -1,12 +1,17 @@
 //! Records which cluster the member is in, whenever etcd begins to answer: on the volume, and for the other
 //! members' stewards.
 
+use api::v1alpha1::EtcdMemberStatus;
+use snapstore::lineage::Lineage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::context::MemberContext;
-use crate::volume::contents::VolumeContents;
+use crate::{
+    compat,
+    volume::{VolumeError, contents::VolumeContents},
+};
 
 /// Runs until `shutdown`. `alive` tells whether etcd answers.
 pub async fn keep_cluster_recorded(
@@ -22,7 +27,7 @@ pub async fn keep_cluster_recorded(
                 context
                     .volume_contents
                     .set(VolumeContents::Running(cluster.clone()));
-                if let Err(error) = context.identity().record_cluster(&context.volume, &cluster) {
+                if let Err(error) = record_cluster(&context, &cluster, &[]) {
                     warn!(%error, "failed to record the cluster on the volume");
                 }
             }
@@ -35,4 +40,27 @@ pub async fn keep_cluster_recorded(
         () = record => {}
         () = shutdown.cancelled() => {}
     }
+}
+
+/// Records a cluster on the volume. Its lineage, there and in the status, becomes all that either of them or `known` says.
+pub fn record_cluster(context: &MemberContext, cluster: &str, known: &[Lineage]) -> Result<(), VolumeError> {
+    let identity = context.identity();
+    let own = [
+        identity.recorded(&context.volume)?.known_lineage(),
+        context.status.read(recorded_lineage),
+    ];
+    let lineage = Lineage::of(cluster, own.iter().chain(known));
+    context
+        .status
+        .update(|status| status.lineage = lineage.clone().into());
+    identity.record_cluster(&context.volume, &lineage)
+}
+
+/// The lineage of the cluster in a member's status.
+pub fn recorded_lineage(status: &EtcdMemberStatus) -> Lineage {
+    let Some(cluster) = status.cluster_id.as_deref() else {
+        return Lineage::default();
+    };
+    let made = compat::lineage_of_restoration(cluster, status);
+    Lineage::of(cluster, [&Lineage::from(status.lineage.clone()), &made])
 }

@@ -138,7 +138,13 @@ mod tests {
             Caller::Controller("custodian".to_owned()),
         ] {
             assert!(methods(&caller, &Ok(())).is_empty(), "{caller:?}");
-            check(&caller, &Method::GET, "/member").unwrap_err();
+            let error = check(&caller, &Method::GET, "/member").unwrap_err();
+            assert!(matches!(
+                (&caller, error),
+                (Caller::Anonymous, ApiError::Unauthenticated)
+                    | (Caller::Unlisted(_), ApiError::NameNotAllowed)
+                    | (Caller::Controller(_), ApiError::PermissionDenied)
+            ));
             check(&caller, &Method::GET, "/healthz").unwrap();
             check(&caller, &Method::POST, "/grpc.health.v1.Health/Check").unwrap();
         }

@@ -19,7 +19,9 @@ use serde::Deserialize;
 use serde_json::json;
 use service::error_chain;
 use snapstore::SnapshotKind;
-use steward_proto::v1::{DefragmentRequest, Operation, OperationState, operation::Result as OperationResult};
+use steward_proto::v1::{
+    CreateSnapshotRequest, DefragmentRequest, Operation, OperationState, operation::Result as OperationResult,
+};
 use tokio::sync::watch;
 
 pub(super) use self::problem::Problem;
@@ -139,8 +141,13 @@ async fn take(
     let marks = SnapshotMarks {
         is_final: parameters.r#final,
         accepts_fewer_keys: parameters.accept_fewer_keys,
+        is_scheduled: false,
     };
-    match api.start_snapshot("", kind, marks, &parameters.request_id).await {
+    let request = CreateSnapshotRequest {
+        request_id: parameters.request_id.clone(),
+        ..CreateSnapshotRequest::default()
+    };
+    match api.start_snapshot(&request, kind, marks).await {
         Err(ApiError::NotOwner(url)) => Ok(redirect(&url, uri)),
         operation => finish(operation?, parameters.r#async, headers).await,
     }
@@ -191,7 +198,7 @@ async fn latest_snapshots(State(api): State<Api>) -> Result<Response, Problem> {
     Ok(Json(json!({"fullSnapshot": full, "deltaSnapshots": deltas})).into_response())
 }
 
-/// The same as the status of the EtcdMember, also where there is no Kubernetes.
+/// The member's status as its EtcdMember has it, also where there is no Kubernetes.
 async fn member(State(api): State<Api>) -> Response {
     Json(api.context.status.read(Clone::clone)).into_response()
 }
@@ -226,7 +233,7 @@ async fn config(State(api): State<Api>) -> Result<Response, Problem> {
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// The same as on the health port, which needs no certificate.
+/// The metrics, which the health port also serves, there without a certificate.
 async fn metrics(State(api): State<Api>) -> Response {
     service::health::metrics(&api.registry)
 }

@@ -71,7 +71,7 @@ pub struct LoadedCertificates {
     allowed_names: Vec<String>,
 }
 
-/// Those in `spec.backup.tls`.
+/// The certificates in `spec.backup.tls`.
 #[derive(Debug, Clone)]
 struct CustomCertificates {
     server: Arc<CertifiedKey>,
@@ -371,6 +371,7 @@ mod tests {
         }
         // Without its own certificate, Druid has no access that could be kept.
         fs::write(path.join(MANAGED[2]), "").unwrap();
-        start().load().unwrap_err();
+        let error = start().load().unwrap_err().to_string();
+        assert!(error.contains("tls.key"), "{error}");
     }
 }

@@ -35,7 +35,7 @@ impl Tasks {
         self.spawn_fallible(name, work.map(Ok));
     }
 
-    /// The same for a task that may also fail.
+    /// Spawns a task that may fail. An error stops all tasks, as a panic does.
     pub(super) fn spawn_fallible(
         &self,
         name: &'static str,
@@ -91,7 +91,8 @@ mod tests {
 
         let panicking = Tasks::default();
         panicking.spawn("monitor", async { panic!("bug") });
-        assert!(panicking.finished().await.is_err());
+        let error = panicking.finished().await.unwrap_err().to_string();
+        assert!(error.contains("monitor: a panic"), "{error}");
 
         let stopped = Tasks::default();
         stopped.spawn("API", async {});

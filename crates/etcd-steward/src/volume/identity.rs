@@ -7,8 +7,10 @@ use etcd_launcher::files;
 use etcd_storage::safe_path::SafePath;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
+use snapstore::lineage::Lineage;
 
 use super::VolumeError;
+use crate::compat;
 
 const FILE: &str = "identity.json";
 /// Written by etcd-backup-restore; contains only the namespace.
@@ -17,7 +19,7 @@ const SAFE_GUARD: &str = "safe_guard";
 const MAX_SIZE: u64 = 4096;
 
 /// The member that a volume belongs to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
     /// Namespace of the Etcd.
@@ -36,6 +38,9 @@ pub struct Identity {
     /// the data is still of this one.
     #[serde(rename = "previousClusterID", default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster_id: Option<String>,
+    /// Unlike the IDs, it stays when another Etcd takes over the volume.
+    #[serde(default, skip_serializing_if = "Lineage::replaces_nothing")]
+    pub lineage: Lineage,
 }
 
 /// Who has used a volume before.
@@ -69,7 +74,8 @@ impl Identity {
         })
     }
 
-    fn read(volume: &Path) -> Result<Option<Self>, VolumeError> {
+    /// The identity on the volume, whoever has written it.
+    pub fn read(volume: &Path) -> Result<Option<Self>, VolumeError> {
         let file = volume.join(FILE);
         match SafePath::new(volume, FILE).read(MAX_SIZE) {
             Ok(text) => match serde_json::from_slice(&text) {
@@ -100,16 +106,22 @@ impl Identity {
 
     /// This identity with the clusters that are recorded on the volume.
     pub fn recorded(&self, volume: &Path) -> Result<Self, VolumeError> {
-        let own =
-            Self::read(volume)?.filter(|found| (&found.uid, &found.member) == (&self.uid, &self.member));
-        let (cluster_id, previous_cluster_id) = own.map_or((None, None), |found| {
-            (found.cluster_id, found.previous_cluster_id)
-        });
-        Ok(Self {
-            cluster_id,
-            previous_cluster_id,
-            ..self.clone()
+        Ok(match Self::read(volume)? {
+            Some(found) if (&found.uid, &found.member) == (&self.uid, &self.member) => found,
+            Some(found) => Self {
+                lineage: found.known_lineage(),
+                ..self.clone()
+            },
+            None => self.clone(),
         })
+    }
+
+    pub fn known_lineage(&self) -> Lineage {
+        if self.lineage.replaces_nothing() {
+            compat::lineage_of_volume(self.cluster_id.as_deref(), self.previous_cluster_id.as_deref())
+        } else {
+            self.lineage.clone()
+        }
     }
 
     /// Checks a volume that etcd-backup-restore may have used.
@@ -141,27 +153,25 @@ impl Identity {
     }
 
     /// Records the cluster that the member is in.
-    pub fn record_cluster(&self, volume: &Path, cluster_id: &str) -> Result<(), VolumeError> {
-        if self.recorded_cluster(volume)?.as_deref() == Some(cluster_id) {
+    pub fn record_cluster(&self, volume: &Path, lineage: &Lineage) -> Result<(), VolumeError> {
+        let recorded = self.recorded(volume)?;
+        if recorded.cluster_id.is_some() && recorded.known_lineage() == *lineage {
             return Ok(());
         }
-        let recorded = Self {
-            cluster_id: Some(cluster_id.to_owned()),
-            ..self.clone()
-        };
-        recorded.write(volume)
+        self.record_restored_cluster(volume, lineage, None)
     }
 
     /// Records the cluster that a restore has made, before its data replaces that of the cluster `previous`.
     pub fn record_restored_cluster(
         &self,
         volume: &Path,
-        cluster_id: &str,
+        lineage: &Lineage,
         previous: Option<&str>,
     ) -> Result<(), VolumeError> {
         let recorded = Self {
-            cluster_id: Some(cluster_id.to_owned()),
+            cluster_id: lineage.cluster().map(str::to_owned),
             previous_cluster_id: previous.map(str::to_owned),
+            lineage: lineage.clone(),
             ..self.clone()
         };
         recorded.write(volume)
@@ -186,9 +196,9 @@ fn is_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use std::{fs, os::unix::fs::symlink};
+    use testkit::small_volume::SmallVolume;
 
     use super::*;
-    use crate::volume::testing::SmallVolume;
 
     fn identity(member: &str, uid: &str) -> Identity {
         Identity {
@@ -196,8 +206,7 @@ mod tests {
             etcd: "t1".into(),
             uid: uid.into(),
             member: member.into(),
-            cluster_id: None,
-            previous_cluster_id: None,
+            ..Identity::default()
         }
     }
 
@@ -207,14 +216,16 @@ mod tests {
         let own = identity("t1-1", "a");
         assert_eq!(own.recorded_cluster(volume.path()).unwrap(), None);
         own.claim(volume.path()).unwrap();
-        own.record_cluster(volume.path(), "abc").unwrap();
+        own.record_cluster(volume.path(), &Lineage::of("abc", []))
+            .unwrap();
         own.claim(volume.path()).unwrap();
         assert_eq!(own.claimed_by(volume.path()).unwrap(), ClaimedBy::ThisMember);
         assert_eq!(
             own.recorded_cluster(volume.path()).unwrap().as_deref(),
             Some("abc")
         );
-        own.record_cluster(volume.path(), "def").unwrap();
+        let restored = Lineage::from_iter(["def", "abc"]);
+        own.record_cluster(volume.path(), &restored).unwrap();
         assert_eq!(
             own.recorded_cluster(volume.path()).unwrap().as_deref(),
             Some("def")
@@ -223,19 +234,24 @@ mod tests {
         let successor = identity("t1-1", "b");
         assert_eq!(successor.recorded_cluster(volume.path()).unwrap(), None);
         successor.claim(volume.path()).unwrap();
+        assert_eq!(successor.recorded(volume.path()).unwrap().lineage, restored);
         assert_eq!(own.recorded_cluster(volume.path()).unwrap(), None);
     }
 
     #[test]
     fn a_full_volume_stays_claimed() {
-        let Some(volume) = SmallVolume::mount() else {
+        let Some(volume) = SmallVolume::mount(4 << 20) else {
             return;
         };
         let own = identity("t1-1", "a");
         own.claim(volume.path()).unwrap();
         SmallVolume::fill(&volume.path().join("data"));
         own.claim(volume.path()).unwrap();
-        identity("t1-1", "b").claim(volume.path()).unwrap_err();
+        let error = identity("t1-1", "b")
+            .claim(volume.path())
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("No space left"), "{error}");
     }
 
     #[test]
@@ -306,7 +322,8 @@ mod tests {
             assert!(error.contains("no regular file"), "{error}");
             fs::remove_file(&path).unwrap();
             symlink("/dev/zero", &path).unwrap();
-            own.claimed_by(volume.path()).unwrap_err();
+            let error = own.claimed_by(volume.path()).unwrap_err().to_string();
+            assert!(error.contains("is a link"), "{error}");
             fs::remove_file(&path).unwrap();
             fs::copy(&key, &path).unwrap();
             let text = match own.claimed_by(volume.path()) {
@@ -316,7 +333,8 @@ mod tests {
             };
             assert!(!text.contains("c2VjcmV0"), "{text}");
             fs::write(&path, vec![b'a'; 5000]).unwrap();
-            own.claimed_by(volume.path()).unwrap_err();
+            let error = own.claimed_by(volume.path()).unwrap_err().to_string();
+            assert!(error.contains("has more than"), "{error}");
             fs::remove_file(&path).unwrap();
         }
         let invalid = Identity {

@@ -60,7 +60,7 @@ pub(crate) fn keys(etcd: &mut Etcd) -> BTreeMap<String, Value> {
     pairs.map(record).collect()
 }
 
-/// The same from a dump, without the fields that etcd doesn't return.
+/// Every key that exists in a dump, without the fields that etcd doesn't return.
 pub(crate) fn keys_of(dump: &str) -> BTreeMap<String, Value> {
     let mut keys = live_keys(dump);
     for record in keys.values_mut() {

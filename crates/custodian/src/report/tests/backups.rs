@@ -100,7 +100,7 @@ fn backups_are_pending_after_hibernation() {
     let late = asleep.report(&later, in_secs(DAY + 15 * 60)).status;
     assert_condition(&late, backup_ready::TYPE, ("False", "BackupOverdue"));
 
-    // The same holds for an Etcd that was created with no replicas.
+    // An Etcd that was created with no replicas is judged alike.
     let created_hibernated =
         TestCluster { replicas: 0, ..awake }.set(0, "/etcdMember/status/snapshots", json!({}));
     let first = created_hibernated.status();

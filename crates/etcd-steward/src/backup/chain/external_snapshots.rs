@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use snapstore::{Listing, SnapshotKind, SnapshotName, StoredSnapshot};
 use tracing::{info, warn};
 
-use super::lineage::{self, Lineage};
+use super::continuity::{self, Continuity};
 use crate::{
     backup::context::BackupContext,
     backup_handle::{BackupError, BackupState},
@@ -38,12 +38,12 @@ impl ExternalSnapshots {
             if self.rejected.contains(&full.name) {
                 continue;
             }
-            match check_lineage(context, &state, full).await? {
-                Lineage::Own => return Ok(Some(full.clone())),
-                Lineage::Other(why) => {
+            match check_continuity(context, &state, full).await? {
+                Continuity::Own => return Ok(Some(full.clone())),
+                Continuity::Other(why) => {
                     warn!(name = %full.name, why, "ignoring a full snapshot of another history");
                 }
-                Lineage::Unproven(why) => {
+                Continuity::Unproven(why) => {
                     info!(name = %full.name, why, "ignoring a full snapshot: nothing shows that it is of this history");
                 }
             }
@@ -71,21 +71,21 @@ fn newer_fulls<'a>(
     })
 }
 
-async fn check_lineage(
+async fn check_continuity(
     context: &BackupContext,
     state: &BackupState,
     full: &StoredSnapshot,
-) -> Result<Lineage, BackupError> {
-    let lineage = Box::pin(lineage::check(context, full, full)).await?;
-    if !matches!(lineage, Lineage::Unproven(_)) {
-        return Ok(lineage);
+) -> Result<Continuity, BackupError> {
+    let continuity = Box::pin(continuity::check(context, full, full)).await?;
+    if !matches!(continuity, Continuity::Unproven(_)) {
+        return Ok(continuity);
     }
     let end = full.name.last_revision;
     let chain = &state.chain;
     let mut own = chain.deltas.iter().chain(&chain.full);
     match own.find(|stored| stored.name.last_revision == end) {
-        Some(own) if Box::pin(lineage::ends_like(context, full, own)).await? => Ok(Lineage::Own),
-        _ => Ok(lineage),
+        Some(own) if Box::pin(continuity::ends_like(context, full, own)).await? => Ok(Continuity::Own),
+        _ => Ok(continuity),
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
             // Beyond the cluster's revision.
             (29, vec![OWN, COMPACTED, LATER], own, vec![COMPACTED]),
             (19, vec![OWN, COMPACTED], own, vec![]),
-            // The same chain, compacted.
+            // A compaction of the owner's chain.
             (5, vec![OWN, SAME_REVISION], own, vec![SAME_REVISION]),
             (30, vec![OLDER, OWN], own, vec![]),
             (30, vec![OWN, DELTA], own, vec![]),

@@ -29,7 +29,7 @@ const MAX_CACHED_LEASES: usize = 10_000;
 /// Events that are read later than they were written.
 #[derive(Debug, Clone, Copy)]
 struct Delay {
-    /// They were written after this time.
+    /// The events were written after this time.
     since: Timestamp,
     /// The last of them. `None` until the next response is read.
     until: Option<i64>,

@@ -3,12 +3,10 @@ use std::{fs, path::Path, sync::Arc};
 use api::steward::{ClusterConfig, ClusterMember};
 use etcd_storage::validate::DatabaseSummary;
 use snapstore::{Provider, StoreConfig, manifest::Signing};
+use testkit::small_volume::SmallVolume;
 
 use super::*;
-use crate::{
-    bootstrap::source_check::{check_backups, check_database},
-    volume::testing::SmallVolume,
-};
+use crate::bootstrap::source_check::{check_backups, check_database};
 
 /// The only member of an Etcd, whose volume is empty.
 pub(super) fn member(volume: &Path) -> MemberContext {
@@ -29,11 +27,11 @@ pub(super) fn member(volume: &Path) -> MemberContext {
     }
 }
 
-/// The same with a data directory.
+/// The only member of an Etcd, with a data directory.
 pub(super) async fn member_with_data(volume: &Path) -> MemberContext {
     let (context, source) = (member(volume), backups("etcd36"));
     Box::pin(run(&context, Some(&source), Occasion::NoData(None), async {
-        true
+        Some(Vec::new())
     }))
     .await
     .unwrap();
@@ -59,23 +57,25 @@ pub(super) fn backups(fixture: &str) -> BackupSource {
 async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
     let volume = tempfile::tempdir().unwrap();
     let (context, source) = (member(volume.path()), backups("etcd36"));
-    let result = run(&context, Some(&source), Occasion::NoData(None), async { false }).await;
+    let result = run(&context, Some(&source), Occasion::NoData(None), async { None }).await;
     assert!(matches!(result, Err(RestoreError::Superseded)), "{result:?}");
     assert_eq!(
         fs::read_dir(volume.path()).unwrap().count(),
         0,
         "something was written"
     );
-    run(&context, Some(&source), Occasion::NoData(None), async { true })
-        .await
-        .unwrap();
+    run(&context, Some(&source), Occasion::NoData(None), async {
+        Some(Vec::new())
+    })
+    .await
+    .unwrap();
     assert!(context.data_dir.join("member/snap/db").exists());
 }
 
 /// It was left by an earlier restore.
 #[tokio::test]
 async fn old_data_gives_way_on_a_full_volume() {
-    let Some(volume) = SmallVolume::mount() else {
+    let Some(volume) = SmallVolume::mount(4 << 20) else {
         return;
     };
     let (context, aside) = (member(volume.path()), volume.path().join("new.aside-1"));
@@ -85,7 +85,7 @@ async fn old_data_gives_way_on_a_full_volume() {
         &context,
         Some(&backups("etcd36")),
         Occasion::NoData(None),
-        async { true },
+        async { Some(Vec::new()) },
     )
     .await
     .unwrap();
@@ -101,7 +101,7 @@ async fn leases_without_a_known_ttl_are_reported() {
         &context,
         Some(&backups("leases")),
         Occasion::NoData(None),
-        async { true },
+        async { Some(Vec::new()) },
     )
     .await
     .unwrap();
@@ -122,9 +122,11 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
         ..backups("etcd36")
     };
     let restore = async |source: &BackupSource| {
-        run(&context, Some(source), Occasion::NoData(None), async { true })
-            .await
-            .unwrap();
+        run(&context, Some(source), Occasion::NoData(None), async {
+            Some(Vec::new())
+        })
+        .await
+        .unwrap();
     };
     restore(&source).await;
     let restored = || {
@@ -146,11 +148,16 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
     restore(&source).await;
     assert_eq!(restored().revision, Some(55), "{:?}", restored().message);
     let cluster = restored().cluster_id;
-    record_cluster(&context, "123", cluster.as_deref()).await.unwrap();
+    record_cluster(&context, "123", &[], cluster.as_deref())
+        .await
+        .unwrap();
     restore(&source).await;
     assert_eq!(restored().revision, Some(55), "{:?}", restored().message);
-    record_cluster(&context, "123", None).await.unwrap();
-    let unproven = run(&context, Some(&source), Occasion::NoData(None), async { true }).await;
+    record_cluster(&context, "123", &[], None).await.unwrap();
+    let unproven = run(&context, Some(&source), Occasion::NoData(None), async {
+        Some(Vec::new())
+    })
+    .await;
     assert_eq!(unproven.unwrap_err().reason(), "NewerDatabase");
 }
 
@@ -159,7 +166,7 @@ async fn a_failed_restore_is_a_transition() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
     let failed = run(&context, Some(&backups("gap")), Occasion::NoData(None), async {
-        true
+        Some(Vec::new())
     })
     .await;
     assert_eq!(failed.unwrap_err().reason(), "ChainDamaged");
@@ -179,9 +186,8 @@ async fn a_recovery_reaches_the_revision_that_the_check_has_found() {
             .unwrap();
         assert_eq!(!check.damage.is_empty(), is_damaged, "{check:?}");
         let reached = async |end| {
-            let catalog = read_catalog(&context, &source).await.unwrap();
-            let restored =
-                restore_backups(&context, &source, catalog, FirstRevision::Kept, Some(end), None).await;
+            let backups = Backups::open(&source.store, rules::recovery(&context, false, end, None)).await;
+            let restored = restore_backups(&context, backups.unwrap(), FirstRevision::Kept).await;
             restored.ok().map(|(new, _)| new.restored.data_revision)
         };
         assert_eq!(reached(check.revision).await, Some(check.revision), "{fixture}");
@@ -201,7 +207,7 @@ async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
         &context,
         Some(&backups("etcd36")),
         Occasion::NoData(None),
-        async { true },
+        async { Some(Vec::new()) },
     )
     .await
     .unwrap();
@@ -216,7 +222,8 @@ async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
         .unwrap();
     file.set_len(3 * 4096).unwrap();
     file.set_modified(std::time::UNIX_EPOCH).unwrap();
-    assert!(check().await.is_err(), "a write during the check isn't damage");
+    let error = check().await.unwrap_err().to_string();
+    assert!(error.contains("while it was checked"), "{error}");
     file.set_modified(summary.modified).unwrap();
     let damaged = check().await.unwrap();
     assert!(damaged.revision == 0 && !damaged.damage.is_empty(), "{damaged:?}");

@@ -202,7 +202,7 @@ impl Kubernetes {
     }
 }
 
-/// The same watch follows the annotation of a recovery.
+/// Yields when the object was created again. Its watch also follows the annotation of a recovery.
 fn recreations<K>(
     api: Api<PartialObjectMeta<K>>,
     kubernetes: &Kubernetes,
@@ -252,6 +252,7 @@ fn forget_cluster(status: &mut EtcdMemberStatus, contents: &VolumeContents) {
     };
     if forgets {
         (status.id, status.cluster_id, status.bootstrap) = (None, None, None);
+        (status.lineage, status.foreign_voters) = (Vec::new(), Vec::new());
     }
 }
 
@@ -332,7 +333,11 @@ mod tests {
         let status = Status::new(EtcdMemberStatus::default());
         kubernetes.report_now(&status).await.unwrap();
         kubernetes.reports_in_lease = true;
-        kubernetes.report_now(&status).await.unwrap_err();
+        let error = kubernetes.report_now(&status).await.unwrap_err();
+        assert!(
+            matches!(&error, kube::Error::Api(status) if status.is_not_found()),
+            "{error}"
+        );
     }
 
     fn status_in_cluster_c() -> EtcdMemberStatus {

@@ -26,7 +26,7 @@ pub(super) fn stored_snapshot(stored: &StoredSnapshot) -> Value {
     })
 }
 
-/// The same fields for a snapshot that was just taken, as far as they are known.
+/// A snapshot that was just taken, with the fields of [`stored_snapshot`] that are known.
 pub(super) fn snapshot(snapshot: &Snapshot) -> Value {
     let parsed: Option<SnapshotName> = snapshot.name.parse().ok();
     json!({
@@ -74,7 +74,7 @@ pub(super) fn operation(operation: &Operation) -> Value {
                     "reason": member.reason,
                 })
             });
-            json!({"members": members.collect::<Vec<_>>()})
+            json!({"members": members.collect::<Vec<_>>(), "stillFull": result.still_full})
         }
         None => Value::Null,
     };

@@ -1,0 +1,37 @@
+//! Reads the pods, Leases, records and volumes that earlier releases have left.
+
+use std::{iter, path::Path};
+
+use api::{steward::path::CLIENT_TLS, v1alpha1::EtcdMemberStatus};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::ResourceExt as _;
+use snapstore::lineage::Lineage;
+
+/// Pods of release 304eeaf have the certificate for calls of etcd among etcd's own certificates.
+pub(crate) fn client_tls_folder<'a>(configured: &'a Path, of_etcd: &'a Path) -> &'a Path {
+    if configured == Path::new(CLIENT_TLS) && !configured.exists() {
+        of_etcd
+    } else {
+        configured
+    }
+}
+
+/// Earlier stewards name no Etcd in their Lease, but only a copy of a Lease is created after its last heartbeat.
+pub(crate) fn is_copied_lease(lease: &Lease) -> bool {
+    let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
+    renewed
+        .zip(lease.creation_timestamp())
+        .is_some_and(|(renewed, created)| renewed.0 < created.0)
+}
+
+/// On a volume, releases up to 0.2.0 recorded only the IDs of the cluster and of the previous one.
+pub(crate) fn lineage_of_volume(cluster: Option<&str>, previous: Option<&str>) -> Lineage {
+    cluster.into_iter().chain(previous).collect()
+}
+
+/// In a member's status, releases up to 0.2.0 recorded only the clusters that its own restore had replaced.
+pub(crate) fn lineage_of_restoration(cluster: &str, status: &EtcdMemberStatus) -> Lineage {
+    let restoration = status.restoration_of_cluster().into_iter();
+    let replaced = restoration.flat_map(|made| &made.replaced_cluster_ids);
+    iter::once(cluster).chain(replaced.map(String::as_str)).collect()
+}
