@@ -5,6 +5,7 @@
 //! never an error. The API server checks what is written, by the schema and the CEL rules that are part of
 //! the types.
 
+pub mod backup_access;
 pub mod capability;
 pub mod conditions;
 pub mod crd;
@@ -17,10 +18,13 @@ pub mod names;
 pub mod port;
 pub mod quantity;
 pub mod quorum;
+pub mod retention;
 pub mod schedule;
+pub mod startup;
 pub mod steward;
 pub mod takeover;
 pub mod v1alpha1;
+pub mod voters;
 
 #[cfg(debug_assertions)]
 #[doc(hidden)]

@@ -1,6 +1,14 @@
 //! `druidctl backups`: the steward's commands for backups, run where the credentials and keys are.
 
-use api::v1alpha1::{BackupSpec, StoreProvider, StoreSpec};
+use std::sync::Arc;
+
+use api::{
+    capability::Capability,
+    retention::Retention,
+    steward::STORE_SECRET_ENV,
+    v1alpha1::{StoreProvider, StoreSpec},
+};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -64,13 +72,7 @@ pub(crate) async fn run(connection: &Connection, command: &Command) -> Result<Ou
         }
         Command::Explain(args) => {
             let target = connection.etcd(&args.name).await?;
-            call(
-                &target,
-                "explain",
-                retention_flags(&target.etcd.spec.backup),
-                args.output,
-            )
-            .await
+            call(&target, "explain", retention_flags(&target).await?, args.output).await
         }
         Command::Prove(task) => {
             task.run(
@@ -108,9 +110,17 @@ async fn call(target: &Target, verb: &str, flags: Vec<String>, format: Format) -
         .filter(|pod| is_ready(pod) && !target.etcd.is_of_etcd_druid())
     {
         // In a member's pod, a verification would use up the memory and scratch space of its steward.
-        Some(pod) if verb != "verify" => program.run(&target.scope, &pod.name_any(), STEWARD).await?,
+        Some(pod) if verb != "verify" && steward(pod).is_some_and(|steward| has_store(steward, store)) => {
+            program.run(&target.scope, &pod.name_any(), STEWARD).await?
+        }
         ready => {
             let mut toolbox = Toolbox::of(target).await?;
+            if !has_store(&toolbox.container, store) {
+                return refuse(format!(
+                    "the store of Etcd {0} hasn't reached its pods yet: see `druidctl status {0}`",
+                    target.path()
+                ));
+            }
             toolbox.place_beside(ready);
             if provider == StoreProvider::Local && ready.is_none() {
                 toolbox.spec.node_name = target
@@ -134,6 +144,25 @@ async fn call(target: &Target, verb: &str, flags: Vec<String>, format: Format) -
     }
 }
 
+fn steward(pod: &Pod) -> Option<&Container> {
+    let mut containers = pod.spec.as_ref()?.init_containers.iter().flatten();
+    containers.find(|container| container.name == STEWARD)
+}
+
+/// Whether a container was made for this store. An older one lacks its Secret, and would sign in with another identity.
+fn has_store(container: &Container, store: &StoreSpec) -> bool {
+    let value = |name: &str| {
+        container
+            .env
+            .iter()
+            .flatten()
+            .find(|variable| variable.name == name)?
+            .value
+            .as_deref()
+    };
+    value(STORE_SECRET_ENV) == store.secret_name() && value("STORAGE_CONTAINER") == store.container()
+}
+
 /// Credentials and keys need no flags: the environment of the container names them.
 fn store_flags(provider: StoreProvider, store: &StoreSpec) -> Vec<String> {
     let mut flags = vec![
@@ -155,19 +184,32 @@ fn store_flags(provider: StoreProvider, store: &StoreSpec) -> Vec<String> {
     flags
 }
 
-fn retention_flags(backup: &BackupSpec) -> Vec<String> {
-    let mut flags = vec![
-        format!(
-            "--garbage-collection-policy={}",
-            backup.garbage_collection_policy()
-        ),
-        format!("--max-backups={}", backup.max_backups().max(1)),
-    ];
-    flags.extend(
-        backup
-            .delta_snapshot_retention_period
-            .as_ref()
-            .map(|period| format!("--delta-snapshot-retention-period={period}")),
-    );
-    flags
+/// The inputs of the Etcd's retention. The rules themselves are the steward's.
+async fn retention_flags(target: &Target) -> Result<Vec<String>> {
+    let retention =
+        Retention::of(&target.etcd.spec.backup).map_err(io_error("read the retention in spec.backup"))?;
+    let mut flags = retention.flags();
+    let members = target.scope.records(Some(&target.etcd.name_any())).await?;
+    let members: Vec<_> = members.into_iter().map(Arc::new).collect();
+    if Capability::RetainByTime.lacked_by(&members).is_none() {
+        flags.extend(target.etcd.uid().map(|uid| format!("--etcd-uid={uid}")));
+        flags.extend(retention.period.is_none().then(|| "--keep-all".to_owned()));
+    }
+    Ok(flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_command_runs_in_a_container_without_the_secret_of_the_store() {
+        let store = json!({"provider": "S3", "container": "bkp", "secretRef": {"name": "new"}});
+        let store = serde_json::from_value(store).unwrap();
+        for (secret, expected) in [(None, false), (Some("old"), false), (Some("new"), true)] {
+            let env = json!([{"name": "STORAGE_CONTAINER", "value": "bkp"}, {"name": STORE_SECRET_ENV, "value": secret}]);
+            let container = serde_json::from_value(json!({"name": STEWARD, "env": env})).unwrap();
+            assert_eq!(has_store(&container, &store), expected, "{secret:?}");
+        }
+    }
 }

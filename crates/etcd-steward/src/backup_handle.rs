@@ -27,6 +27,8 @@ pub struct SnapshotMarks {
     pub is_final: bool,
     /// The snapshot may replace older ones, however few keys it has.
     pub accepts_fewer_keys: bool,
+    /// The schedule has caused the snapshot, so retention counts it. A request can't claim this.
+    pub is_scheduled: bool,
 }
 
 /// A request to the backup owner.

@@ -29,10 +29,10 @@ impl<'a> Chain<'a> {
 
 /// Groups ascending snapshots into ascending chains. Full snapshots for which `is_base` is false begin no
 /// chain: they are returned separately, and the deltas after them belong to the previous chain.
-pub fn group(
-    snapshots: &[StoredSnapshot],
+pub fn group<'a>(
+    snapshots: impl IntoIterator<Item = &'a StoredSnapshot>,
     is_base: impl Fn(&StoredSnapshot) -> bool,
-) -> (Vec<Chain<'_>>, Vec<&StoredSnapshot>) {
+) -> (Vec<Chain<'a>>, Vec<&'a StoredSnapshot>) {
     let (mut chains, mut others) = (Vec::<Chain<'_>>::new(), Vec::new());
     for snapshot in snapshots {
         match (snapshot.name.kind, chains.last_mut()) {

@@ -30,7 +30,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     listing::{Listing, OrphanedManifest, StoredSnapshot},
     name::SnapshotName,
-    retention::{self, Policy},
+    retention::{self, Manifests, Rules},
     snapshot_store::SnapshotStore,
 };
 
@@ -45,8 +45,8 @@ pub struct CopyOptions {
     pub for_new_etcd: bool,
     /// Copy only so many of the newest chains.
     pub max_backups: Option<usize>,
-    /// Copy only what this policy keeps.
-    pub policy: Option<Policy>,
+    /// Copy only what retention keeps by these rules and the manifests of the source.
+    pub retention: Option<(Rules, Arc<Manifests>)>,
     /// Full snapshots that the policy doesn't count as verified, see [`retention::plan`]. Names without
     /// `.final`.
     pub unverified: BTreeSet<SnapshotName>,
@@ -200,13 +200,13 @@ async fn may_continue(source: &SnapshotStore, snapshot: &StoredSnapshot, base: &
 
 /// The snapshots that the policy keeps.
 fn kept(listing: &Listing, options: &CopyOptions) -> Listing {
-    let mut listing = listing.clone();
-    if let Some(policy) = &options.policy {
-        let is_verified =
-            |full: &StoredSnapshot| !options.unverified.contains(&full.name.clone().with_final(false));
-        retention::retain_kept(&mut listing, policy, is_verified, Timestamp::now());
-    }
-    listing
+    let Some((rules, manifests)) = &options.retention else {
+        return listing.clone();
+    };
+    let is_verified =
+        |full: &StoredSnapshot| !options.unverified.contains(&full.name.clone().with_final(false));
+    let decisions = retention::plan(listing, manifests, rules, is_verified, Timestamp::now());
+    retention::without_expired(listing, &decisions)
 }
 
 /// Copies what `options` select of `listing`, which is a part of the source's.

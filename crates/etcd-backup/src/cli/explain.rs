@@ -4,13 +4,14 @@ use std::io::{self, Write};
 
 use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::retention::{self, Action, Rule};
+use snapstore::retention::{Action, Rule};
+use tracing::warn;
 
 use super::{
     error::CliError,
     exit::Exit,
     output::{Report, new_table, write_table},
-    retention::RetentionArgs,
+    retention::{RetentionArgs, Survey},
     store::CommonArgs,
 };
 
@@ -18,14 +19,24 @@ use super::{
 pub struct Args {
     #[command(flatten)]
     pub(super) common: CommonArgs,
+    /// Explain the retention of the Etcd with this UID. Default: the Etcd of the latest cluster in the store.
+    #[arg(long, value_name = "UID")]
+    etcd_uid: Option<String>,
     #[command(flatten)]
     retention: RetentionArgs,
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = store.list().await?;
-    let decisions = retention::plan(&listing, &args.retention.policy(), |_| true, Timestamp::now());
+    let survey = Survey::read(&store, &args.retention, args.etcd_uid.as_deref()).await?;
+    let base = match survey.base(&store).await {
+        Err(error) if error.kind().needs_setting() => {
+            warn!(%error, "old backups aren't deleted, because their keys can't be counted");
+            None
+        }
+        base => base?,
+    };
+    let decisions = survey.plan(base);
     let objects = decisions.iter().map(|decision| DecisionView {
         key: decision.object.key.clone(),
         name: decision.name.map(ToString::to_string),

@@ -2,9 +2,11 @@
 
 use std::io::{self, Write};
 
+use futures::future::join_all;
 use indicatif::HumanBytes;
 use serde::Serialize;
-use snapstore::Object;
+use snapstore::{Object, SnapshotStore, StoredSnapshot};
+use tracing::warn;
 
 use super::{
     error::CliError,
@@ -12,6 +14,8 @@ use super::{
     output::{Report, SnapshotView, new_table, write_table},
     store::CommonArgs,
 };
+
+const MAX_CONCURRENT_READS: usize = 32;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -23,13 +27,76 @@ pub struct Args {
 struct ListReport {
     store: String,
     /// Ascending by last revision.
-    snapshots: Vec<SnapshotView>,
+    snapshots: Vec<ListedSnapshot>,
     /// Parts of unfinished uploads.
     chunks: Vec<ObjectView>,
     /// Manifests without their snapshots.
     orphans: Vec<ObjectView>,
     /// Objects whose names aren't those of snapshots.
     unknown: Vec<UnknownObject>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedSnapshot {
+    #[serde(flatten)]
+    snapshot: SnapshotView,
+    /// Absent if the snapshot isn't encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption_key: Option<KeyView>,
+    /// Absent unless the manifest of a full snapshot says it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scheduled: Option<bool>,
+}
+
+/// The key that opens a snapshot. All is null if that isn't known.
+#[derive(Default, Serialize)]
+struct KeyView {
+    /// The name that its entry in the Secret had.
+    name: Option<String>,
+    /// Its public key.
+    recipient: Option<String>,
+    /// Whether it is among the keys that this command was given.
+    available: Option<bool>,
+}
+
+impl ListedSnapshot {
+    async fn read(store: &SnapshotStore, stored: &StoredSnapshot, recipients: Option<&[String]>) -> Self {
+        let (encryption_key, scheduled) = match store.metadata(stored).await {
+            Ok(Some(metadata)) => {
+                let key = metadata.encryption.map(|wanted| KeyView {
+                    available: recipients.map(|recipients| recipients.contains(&wanted.recipient)),
+                    name: Some(wanted.key),
+                    recipient: Some(wanted.recipient),
+                });
+                (key, metadata.scheduled)
+            }
+            Ok(None) => (
+                store
+                    .is_encrypted(stored)
+                    .await
+                    .unwrap_or(true)
+                    .then(KeyView::default),
+                None,
+            ),
+            // The right to list a store is enough to see its snapshots.
+            Err(error) => {
+                warn!(name = %stored.name, %error, "the snapshot's key isn't known");
+                (Some(KeyView::default()), None)
+            }
+        };
+        Self {
+            snapshot: SnapshotView::new(stored),
+            encryption_key,
+            scheduled,
+        }
+    }
+
+    fn key(&self) -> &str {
+        self.encryption_key
+            .as_ref()
+            .map_or("-", |key| key.name.as_deref().unwrap_or("unknown"))
+    }
 }
 
 #[derive(Serialize)]
@@ -57,6 +124,15 @@ struct UnknownObject {
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
     let listing = store.list().await?;
+    let recipients = store.encryption().recipients().ok();
+    let mut snapshots = Vec::new();
+    for batch in listing.snapshots.chunks(MAX_CONCURRENT_READS) {
+        let reads: Vec<_> = batch
+            .iter()
+            .map(|stored| ListedSnapshot::read(&store, stored, recipients.as_deref()))
+            .collect();
+        snapshots.extend(join_all(reads).await);
+    }
     let chunks = listing
         .chunks
         .into_iter()
@@ -72,7 +148,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     });
     args.common.output.print(&ListReport {
         store: store.location().to_owned(),
-        snapshots: listing.snapshots.iter().map(SnapshotView::new).collect(),
+        snapshots,
         chunks: chunks.collect(),
         orphans: orphans.collect(),
         unknown: unknown.collect(),
@@ -82,14 +158,16 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 
 impl Report for ListReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut table = new_table(&["NAME", "REVISIONS", "CREATED", "SIZE", "REMARKS"]);
-        for snapshot in &self.snapshots {
+        let mut table = new_table(&["NAME", "REVISIONS", "CREATED", "SIZE", "KEY", "REMARKS"]);
+        for listed in &self.snapshots {
+            let snapshot = &listed.snapshot;
             table.add_row([
                 snapshot.name.clone(),
                 format!("{}-{}", snapshot.start_revision, snapshot.last_revision),
                 snapshot.created.to_string(),
                 HumanBytes(snapshot.size).to_string(),
-                remarks(snapshot).join(", "),
+                listed.key().to_owned(),
+                remarks(listed).join(", "),
             ]);
         }
         write_table(&table, out)?;
@@ -106,9 +184,12 @@ impl Report for ListReport {
     }
 }
 
-fn remarks(snapshot: &SnapshotView) -> Vec<String> {
+fn remarks(listed: &ListedSnapshot) -> Vec<String> {
+    let (snapshot, key) = (&listed.snapshot, listed.encryption_key.as_ref());
     let mut remarks = Vec::new();
     for (holds, remark) in [
+        (key.is_some_and(|key| key.available == Some(false)), "key missing"),
+        (listed.scheduled == Some(true), "scheduled"),
         (snapshot.r#final, "final"),
         (snapshot.excluded, "excluded"),
         (snapshot.layout == "v1", "v1"),

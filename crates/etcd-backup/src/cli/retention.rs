@@ -1,21 +1,29 @@
-//! The flags that describe a retention policy.
+//! What `explain` and `prune` share: the flags of a policy, and all that they read before they decide.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use jiff::SignedDuration;
-use snapstore::retention::{KeepFulls, Policy};
+use jiff::Timestamp;
+use snapstore::{
+    Listing, SnapshotStore, StoredSnapshot,
+    retention::{self, Decision, KeepFulls, Manifests, Policy, Rules},
+};
+
+use crate::key_counts::{KeyCountReader, KeyCountVerdict};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RetentionArgs {
     /// Which full snapshots are kept.
     #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
     garbage_collection_policy: PolicyName,
-    /// How many full snapshots LimitBased keeps.
-    #[arg(long, value_name = "N", default_value_t = 7)]
-    max_backups: u32,
-    /// How long the deltas of older full snapshots are kept, for example 12h.
-    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = go_duration::parse)]
-    delta_snapshot_retention_period: Duration,
+    /// How many scheduled full snapshots LimitBased keeps. Default: 7.
+    #[arg(long, value_name = "N")]
+    max_backups: Option<u32>,
+    /// How far back any second can be restored, for example 12h. Default: 24h, but no further than a given --max-backups reaches.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::duration)]
+    delta_snapshot_retention_period: Option<Duration>,
+    /// Keep all objects, like an Etcd whose garbageCollectionPeriod is 0s.
+    #[arg(long)]
+    keep_all: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -27,17 +35,79 @@ enum PolicyName {
 }
 
 impl RetentionArgs {
-    pub(super) fn policy(&self) -> Policy {
+    fn policy(&self) -> Policy {
         Policy {
             fulls: match self.garbage_collection_policy {
+                _ if self.keep_all => KeepFulls::All,
                 PolicyName::Exponential => KeepFulls::Exponential,
-                PolicyName::LimitBased => KeepFulls::LimitBased {
-                    max_backups: self.max_backups,
-                },
+                PolicyName::LimitBased => KeepFulls::LimitBased,
             },
-            delta_retention: SignedDuration::try_from(self.delta_snapshot_retention_period)
-                .unwrap_or(SignedDuration::MAX),
-            ..Policy::default()
+            max_backups: self.max_backups,
+            delta_retention: self.delta_snapshot_retention_period,
         }
+    }
+}
+
+/// A store as retention sees it.
+pub(super) struct Survey {
+    listing: Listing,
+    manifests: Manifests,
+    rules: Rules,
+    /// False if an Etcd is named that has stored nothing here.
+    has_backups: bool,
+}
+
+impl Survey {
+    pub(super) async fn read(
+        store: &SnapshotStore,
+        args: &RetentionArgs,
+        etcd_uid: Option<&str>,
+    ) -> snapstore::Result<Self> {
+        let listing = store.list().await?;
+        let mut manifests = Manifests::default();
+        manifests.refresh(store, &listing).await?;
+        let cluster = manifests.latest_cluster(etcd_uid);
+        Ok(Self {
+            listing,
+            manifests,
+            has_backups: cluster.is_some() || etcd_uid.is_none(),
+            rules: Rules {
+                policy: args.policy(),
+                cluster,
+                is_second_store: false,
+            },
+        })
+    }
+
+    /// The newest full snapshot that may replace those before it, if it is intact.
+    pub(super) async fn base(
+        &self,
+        store: &Arc<SnapshotStore>,
+    ) -> snapstore::Result<Option<&StoredSnapshot>> {
+        if !self.has_backups {
+            return Ok(None);
+        }
+        let own = retention::own_snapshots(&self.listing, &self.manifests, &self.rules, Timestamp::now());
+        let compared = KeyCountReader::default().compare(store, own).await?;
+        let newest = compared.iter().rfind(|(full, verdict)| {
+            *verdict == KeyCountVerdict::Plausible
+                && self.manifests.cluster_of(&full.name) == self.rules.cluster.as_deref()
+        });
+        Ok(newest.and_then(|(full, _)| {
+            self.listing
+                .snapshots
+                .iter()
+                .find(|stored| stored.name == full.name)
+        }))
+    }
+
+    pub(super) fn plan(&self, base: Option<&StoredSnapshot>) -> Vec<Decision<'_>> {
+        retention::plan(
+            &self.listing,
+            &self.manifests,
+            &self.rules,
+            |full| Some(full) == base,
+            Timestamp::now(),
+        )
     }
 }

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata, name::next_time};
+use snapstore::{Body, Listing, SnapshotKind, SnapshotName, manifest::SnapshotMetadata, name::next_time};
 use tracing::warn;
 
 use super::{
@@ -143,14 +143,26 @@ fn user() -> Option<(String, String)> {
     }
 }
 
+/// The time in the name of a new full snapshot. With that of another one at its revision it couldn't be stored, and with an
+/// earlier one a restore wouldn't choose it.
+pub(super) fn next_full_time(listing: &Listing, revision: i64) -> Timestamp {
+    let names = listing.snapshots.iter().map(|stored| &stored.name);
+    let rivals = names.filter(|name| name.kind == SnapshotKind::Full && name.last_revision == revision);
+    rivals
+        .map(|name| name.created_on)
+        .max()
+        .map_or_else(Timestamp::now, next_time)
+}
+
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let catalog = Catalog::new(store.list().await?);
+    let listing = store.list().await?;
     let bar = ProgressBar::spinner("reading the snapshot");
     let spooled = args.etcd.fetch(args.compression, &args.temp_dir).await?;
     let revision = spooled.summary.revision;
+    let time = next_full_time(&listing, revision);
     // A restore would never choose this snapshot while the store has newer ones of another history.
-    let newest = catalog.last_revision();
+    let newest = Catalog::new(listing).last_revision();
     if newest > revision {
         return Err(CliError::StoreAhead(StoreAhead {
             stored: newest,
@@ -158,13 +170,11 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         }));
     }
     bar.set_message("storing the snapshot".to_owned());
-    let time = catalog
-        .newest_full_time(revision)
-        .map_or_else(Timestamp::now, next_time);
     let name = SnapshotName::full(revision, time, args.compression).with_final(args.r#final);
     let body = Body::from_file(spooled.file.path()).await;
     let metadata = SnapshotMetadata {
         keys: spooled.summary.keys,
+        scheduled: Some(false),
         database_sha256: Some(spooled.summary.sha256.to_string()),
         ..SnapshotMetadata::default()
     };

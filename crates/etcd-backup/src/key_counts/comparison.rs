@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use snapstore::SnapshotName;
-
-/// Below this number, any loss is plausible.
-const MIN_KEYS: i64 = 100;
+use snapstore::{
+    SnapshotName,
+    retention::{MIN_KEYS, is_key_loss},
+};
 
 /// A full snapshot, and what its manifest says about its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +90,7 @@ fn compare_with(
     changes: impl Fn(Span) -> Option<KeyChanges>,
 ) -> Result<KeyCountVerdict, Span> {
     // Reading deltas costs requests. But the first full snapshot of a cluster is empty, and only they have its keys.
-    if keys_before >= MIN_KEYS && !is_loss(keys_before, keys) {
+    if keys_before >= MIN_KEYS && !is_key_loss(keys_before, keys) {
         return Ok(KeyCountVerdict::Plausible);
     }
     let span = Span {
@@ -99,7 +99,7 @@ fn compare_with(
     };
     let KeyChanges { net, end } = changes(span).ok_or(span)?;
     let expected = keys_before.saturating_add(net);
-    if !is_loss(expected, keys) {
+    if !is_key_loss(expected, keys) {
         return Ok(KeyCountVerdict::Plausible);
     }
     Ok(KeyCountVerdict::Lost(KeyLoss {
@@ -111,11 +111,6 @@ fn compare_with(
         has_all_deltas: end >= span.to,
         end: end.min(span.to - 1).max(span.after),
     }))
-}
-
-/// Whether less than half of the expected keys were found.
-fn is_loss(expected: i64, found: i64) -> bool {
-    expected >= MIN_KEYS && found.saturating_mul(2) < expected
 }
 
 impl fmt::Display for KeyLoss {

@@ -1,5 +1,5 @@
 //! Has a full snapshot taken when users, roles or passwords change, or authentication is switched. Deltas don't have
-//! these changes.
+//! these changes. A burst of them takes one snapshot.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -13,13 +13,51 @@ use super::context::BackupContext;
 
 /// etcd has no watch for these changes. A check reads a few pages of the local database.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// While the changes go on, the pause between two snapshots grows to this.
-const MAX_PAUSE: Duration = Duration::from_mins(2);
+/// A burst of changes is over after this time without one.
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+/// A change waits no longer than this for the end of its burst.
+const MAX_DELAY: Duration = Duration::from_mins(5);
+const MAX_RETRY: Duration = Duration::from_mins(2);
+
+/// Changes that no full snapshot has yet.
+struct Burst {
+    stored: AuthState,
+    latest: AuthState,
+    first_change: Instant,
+    last_change: Instant,
+}
+
+impl Burst {
+    /// Follows the state in the store and that in etcd. A full snapshot of any cause ends a burst.
+    fn observe(before: Option<Self>, stored: AuthState, latest: AuthState, now: Instant) -> Option<Self> {
+        match before.filter(|burst| burst.stored == stored) {
+            _ if stored == latest => None,
+            Some(burst) if burst.latest == latest => Some(burst),
+            Some(burst) => Some(Self {
+                latest,
+                last_change: now,
+                ..burst
+            }),
+            None => Some(Self {
+                stored,
+                latest,
+                first_change: now,
+                last_change: now,
+            }),
+        }
+    }
+
+    /// A switch of authentication doesn't wait: until it is stored, a restore would open the data, and is refused.
+    fn is_due(&self, now: Instant) -> bool {
+        self.stored.enabled != self.latest.enabled
+            || now >= self.last_change + QUIET_PERIOD
+            || now >= self.first_change + MAX_DELAY
+    }
+}
 
 pub(super) async fn run(context: &BackupContext) -> Infallible {
-    let mut known = None;
-    let mut pauses = Backoff::new(CHECK_INTERVAL, MAX_PAUSE);
-    let mut last_change = Instant::now();
+    let (mut known, mut burst) = (None, None);
+    let mut retries = Backoff::new(CHECK_INTERVAL, MAX_RETRY);
     loop {
         sleep(CHECK_INTERVAL).await;
         // A cluster that has never had a user needs no request to the store.
@@ -27,30 +65,21 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             .auth_state()
             .filter(|current| *current != AuthState::INITIAL);
         let Some(current) = current else { continue };
-        if stored(context, &mut known)
-            .await
-            .is_none_or(|stored| stored == current)
-        {
+        let Some(stored) = stored(context, &mut known).await else {
             continue;
+        };
+        let now = Instant::now();
+        burst = Burst::observe(burst, stored, current, now);
+        if burst.as_ref().is_some_and(|burst| burst.is_due(now)) {
+            info!(
+                ?current,
+                "users, roles or authentication have changed, taking a full snapshot"
+            );
+            context.begin_new_chain().await;
+            sleep(retries.next_wait()).await;
+        } else {
+            retries.reset();
         }
-        if last_change.elapsed() > MAX_PAUSE {
-            pauses.reset();
-        }
-        info!(
-            ?current,
-            "users, roles or authentication have changed, taking a full snapshot"
-        );
-        context.begin_new_chain().await;
-        let pause_ends = Instant::now() + pauses.next_wait();
-        // A switch of authentication doesn't wait.
-        while Instant::now() < pause_ends
-            && context
-                .auth_state()
-                .is_none_or(|now| now.enabled == current.enabled)
-        {
-            sleep(CHECK_INTERVAL).await;
-        }
-        last_change = Instant::now();
     }
 }
 
@@ -72,4 +101,44 @@ async fn stored(context: &BackupContext, known: &mut Option<(SnapshotName, AuthS
         *known = Some((full.name, auth.unwrap_or(AuthState::INITIAL)));
     }
     known.as_ref().map(|(_, auth)| *auth)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which snapshots are taken, if users change at the seconds `changes`.
+    fn snapshots(changes: impl IntoIterator<Item = u64>, enabled_at: Option<u64>) -> Vec<u64> {
+        let changes: Vec<_> = changes.into_iter().collect();
+        let (mut stored, mut current) = (AuthState::INITIAL, AuthState::INITIAL);
+        let (start, mut burst, mut taken) = (Instant::now(), None, Vec::new());
+        for second in 0..1000 {
+            let now = start + Duration::from_secs(second);
+            current.revision += u64::from(changes.contains(&second));
+            current.enabled |= enabled_at == Some(second);
+            burst = Burst::observe(burst, stored, current, now);
+            if burst.as_ref().is_some_and(|burst| burst.is_due(now)) {
+                stored = current;
+                taken.push(second);
+            }
+        }
+        taken
+    }
+
+    #[test]
+    fn a_burst_takes_one_snapshot() {
+        assert_eq!(snapshots(0..=40, None), [55]);
+        assert_eq!(snapshots((0..=200).step_by(10), None), [215]);
+        assert_eq!(snapshots([0, 100], None), [15, 115]);
+    }
+
+    #[test]
+    fn changes_that_go_on_are_stored_meanwhile() {
+        assert_eq!(snapshots((0..=700).step_by(5), None), [300, 605, 715]);
+    }
+
+    #[test]
+    fn a_switch_of_authentication_is_stored_at_once() {
+        assert_eq!(snapshots(0..3, Some(3)), [3]);
+    }
 }

@@ -2,23 +2,27 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::v1alpha1::ChainIdentity;
 use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
-use snapstore::{SnapshotKind, SnapshotStore, manifest::SnapshotMetadata};
+use snapstore::{
+    ErrorKind, SnapshotKind, SnapshotStore, lineage::Origin, manifest::SnapshotMetadata, retention::Rules,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info};
 
 use super::{
     deduplicator::EventDeduplicator,
     findings::{
-        origins::Origins, plausible_fulls::PlausibleFulls, precedence::Origin, verified::VerifiedSnapshots,
+        manifests::ManifestCache, origins::Origins, plausible_fulls::PlausibleFulls,
+        verified::VerifiedSnapshots,
     },
     settings::BackupSettings,
 };
 use crate::{
     backup_handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},
     etcd::Connector,
-    member::{Status, kubernetes::Kubernetes},
+    member::{Status, cluster_record::recorded_lineage, kubernetes::Kubernetes},
     metrics::Metrics,
 };
 
@@ -57,6 +61,7 @@ pub(super) struct BackupContext {
     pub(super) metrics: Metrics,
     pub(super) verified: VerifiedSnapshots,
     pub(super) origins: Origins,
+    pub(super) manifests: ManifestCache,
     pub(super) plausible_fulls: PlausibleFulls,
     pub(super) reported: EventDeduplicator,
     state: Arc<watch::Sender<BackupState>>,
@@ -75,6 +80,7 @@ impl BackupContext {
             metrics: dependencies.metrics,
             verified: VerifiedSnapshots::default(),
             origins: Origins::default(),
+            manifests: ManifestCache::default(),
             plausible_fulls: PlausibleFulls::default(),
             reported: EventDeduplicator::default(),
             state: Arc::default(),
@@ -139,6 +145,7 @@ impl BackupContext {
         self.status.read(|status| SnapshotMetadata {
             auth_state,
             cluster_id: status.cluster_id.clone(),
+            lineage: recorded_lineage(status),
             etcd_version: status.etcd_version.clone(),
             config_hash: status.observed_config_hash.clone(),
             auth: Some(self.connector.authenticates()),
@@ -152,6 +159,11 @@ impl BackupContext {
         })
     }
 
+    /// Where the newest chain is, and which keys it needs.
+    pub(super) fn chain_identity(&self) -> Option<ChainIdentity> {
+        self.status.read(|status| status.snapshots.chain.clone())
+    }
+
     /// `None` until etcd has answered.
     pub(super) fn cluster_id(&self) -> Option<String> {
         self.status.read(|status| status.cluster_id.clone())
@@ -162,8 +174,28 @@ impl BackupContext {
         let cluster = self.cluster_id()?;
         Some(Origin {
             since: self.origins.since(&cluster).unwrap_or_else(Timestamp::now),
+            until: Timestamp::now(),
             cluster,
+            lineage: self.status.read(recorded_lineage),
             etcd_uid: self.settings.etcd_uid.clone(),
+            etcd: self.settings.etcd.clone(),
+            ..Origin::default()
+        })
+    }
+
+    /// The rules of retention in the first store. Fails until etcd has answered.
+    pub(super) fn retention_rules(&self) -> snapstore::Result<Rules> {
+        let unknown = || {
+            snapstore::Error::new(
+                ErrorKind::Other,
+                "look for old backups",
+                "the cluster's ID isn't known",
+            )
+        };
+        Ok(Rules {
+            policy: self.settings.retention,
+            cluster: Some(self.cluster_id().ok_or_else(unknown)?),
+            is_second_store: false,
         })
     }
 

@@ -3,26 +3,21 @@
 
 pub(super) mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
-use snapstore::{Error, ErrorKind, Listing, SnapshotKind, SnapshotStore, StoredSnapshot};
+use jiff::Timestamp;
+use snapstore::{Listing, SnapshotKind, StoredSnapshot, lineage::Origin};
 
 use super::{
-    chain::lineage::{last_event_happened, usable},
+    chain::continuity::{last_event_happened, usable},
     context::BackupContext,
-    findings::{
-        origins::Origins,
-        precedence::{ClusterBackups, Origin, is_recent, must_yield_to, stored_at},
-    },
+    findings::precedence::{ClusterBackups, is_recent, must_yield_to, stored_at},
     settings::BackupSettings,
 };
 use crate::backup_handle::BackupError;
 
 /// The store is listed at least this often.
 pub(super) const MAX_LISTING_INTERVAL: Duration = Duration::from_mins(1);
-/// For this time after the cluster's first snapshot, retention leaves snapshots of unknown clusters alone.
-const UNNAMED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 /// How messages call a cluster that no manifest names.
 pub(super) const UNNAMED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
 
@@ -122,7 +117,7 @@ impl PrefixClusters {
             return listing;
         }
         let own = &self.origin.cluster;
-        context.origins.without_others(listing, own, |_| false)
+        context.origins.without_others(listing, own)
     }
 }
 
@@ -136,134 +131,8 @@ pub(super) fn describe(origin: &Origin) -> String {
         cluster,
         etcd_uid,
         since,
+        ..
     } = origin;
     let uid = etcd_uid.as_deref().unwrap_or("unknown");
     format!("etcd cluster {cluster} (UID of its Etcd: {uid}; there since {since})")
-}
-
-/// What is in a store, without what retention must leave alone: snapshots of other Etcds and of unknown clusters, which may
-/// still use them. In the first store, those of unknown clusters are collected after [`UNNAMED_RETENTION`]: by then, such a
-/// cluster would have been noticed. `origins` has what the manifests in this store say.
-pub(super) async fn collectable(
-    context: &BackupContext,
-    store: &Arc<SnapshotStore>,
-    origins: &Origins,
-) -> Result<Listing, Error> {
-    let listing = store.list().await?;
-    let action = || format!("see whose backups are in {}", store.location());
-    let origin = context.origin();
-    let origin =
-        &origin.ok_or_else(|| Error::new(ErrorKind::Other, action(), "the cluster's ID isn't known"))?;
-    origins.read_listing(store, &listing, &origin.cluster).await?;
-    let is_same_etcd = |other: &Origin| origin.etcd_uid.is_some() && origin.etcd_uid == other.etcd_uid;
-    let is_watched = Arc::ptr_eq(store, &context.store);
-    let collects_unknown = is_watched && Timestamp::now().duration_since(origin.since) >= UNNAMED_RETENTION;
-    // Manifests of release 304eeaf name no Etcd. A cluster that ended before this one began counts as its predecessor.
-    let mut ended = origins.clusters(&listing);
-    ended.retain(|other| {
-        collects_unknown && other.origin.etcd_uid.is_none() && other.newest_taken < origin.since
-    });
-    let has_ended = |other: &Origin| ended.iter().any(|ended| ended.origin.cluster == other.cluster);
-    let mut listing = origins.without_others(listing, &origin.cluster, |other| {
-        is_same_etcd(other) || has_ended(other)
-    });
-    if !collects_unknown {
-        let is_named = |stored: &StoredSnapshot| !origins.is_unnamed(&stored.name);
-        listing.snapshots.retain(is_named);
-    }
-    Ok(listing)
-}
-
-#[cfg(test)]
-mod tests {
-    use api::v1alpha1::BackupSpec;
-    use snapstore::{Body, SnapshotName, manifest::SnapshotMetadata};
-
-    use super::*;
-    use crate::{
-        backup::{BackupDependencies, testing},
-        member::MemberContext,
-    };
-
-    /// Stores a full snapshot that was taken long ago, the later the higher its revision.
-    async fn put(store: &SnapshotStore, cluster: &str, etcd_uid: Option<&str>, revision: i64) {
-        let name = SnapshotName::full(
-            revision,
-            testing::second(1_700_000_000 + revision),
-            etcd_storage::compression::Compression::None,
-        );
-        let metadata = SnapshotMetadata {
-            cluster_id: Some(cluster.to_owned()),
-            etcd_uid: etcd_uid.map(str::to_owned),
-            ..SnapshotMetadata::default()
-        };
-        let body = Body::from_bytes(vec![0; 100]).with_metadata(move || metadata);
-        store.put(&name, body).await.unwrap();
-    }
-
-    /// The context of the cluster `u2`, whose Etcd has the same UID.
-    fn context(store: &Arc<SnapshotStore>) -> BackupContext {
-        let settings = BackupSettings::new(&BackupSpec::default(), "/tmp".into()).unwrap();
-        let MemberContext {
-            connector,
-            status,
-            metrics,
-            ..
-        } = MemberContext::unreachable();
-        status.update(|status| status.cluster_id = Some("u2".to_owned()));
-        BackupContext::new(BackupDependencies {
-            store: Arc::clone(store),
-            secondary: None,
-            settings: BackupSettings {
-                etcd_uid: Some("u2".to_owned()),
-                ..settings
-            },
-            connector,
-            status,
-            kubernetes: None,
-            metrics,
-        })
-    }
-
-    #[tokio::test]
-    async fn collects_clusters_without_an_etcd_that_ended_before_this_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = testing::local_store(&folder);
-        for (cluster, etcd_uid, revision) in [
-            ("ended", None, 1),
-            ("goes-on", None, 2),
-            ("updated", None, 3),
-            ("updated", Some("u1"), 4),
-            ("u2", Some("u2"), 5),
-            ("goes-on", None, 6),
-        ] {
-            put(&store, cluster, etcd_uid, revision).await;
-        }
-        let context = context(&store);
-        PrefixClusters::read(&context, &store.list().await.unwrap())
-            .await
-            .unwrap();
-        let listing = collectable(&context, &store, &context.origins).await.unwrap();
-        let revisions = listing.snapshots.iter().map(|stored| stored.name.last_revision);
-        assert_eq!(revisions.collect::<Vec<_>>(), [1, 5]);
-    }
-
-    /// Two Etcds may have different first stores, and the same second one.
-    #[tokio::test]
-    async fn leaves_the_snapshots_of_other_etcds_alone_in_both_stores() {
-        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let [first, second] = folders.each_ref().map(testing::local_store);
-        let context = context(&first);
-        for store in [&first, &second] {
-            put(store, "u2", Some("u2"), 100).await;
-        }
-        for revision in 1..=8 {
-            put(&second, "u1", Some("u1"), revision).await;
-        }
-        for (store, origins) in [(&first, &context.origins), (&second, &Origins::default())] {
-            let listing = collectable(&context, store, origins).await.unwrap();
-            let revisions = listing.snapshots.iter().map(|stored| stored.name.last_revision);
-            assert_eq!(revisions.collect::<Vec<_>>(), [100], "{}", store.location());
-        }
-    }
 }

@@ -3,26 +3,23 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use service::{backoff::jitter, error_chain};
 use snapstore::{
-    Error, Listing, SnapshotKind, StoredSnapshot,
-    retention::{Action, Decision, RetentionSummary, collect, plan},
+    Error, ObjectStore, SnapshotKind, StoredSnapshot,
+    retention::{Action, Decision, RetentionSummary, Rule, collect, plan},
 };
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use super::{
     context::BackupContext, deduplicator::EventDeduplicator, fence::Fence, fenced_store::FencedStore,
-    findings::origins::Origins, prefix,
 };
 
 /// The first run comes at the latest after this time, because another member may lead before a whole period
 /// is over.
 const MAX_FIRST_DELAY: Duration = Duration::from_mins(5);
-/// For this time, the backups of the cluster before a restore are kept. They may have writes that a recovery has given up.
-const PREDECESSOR_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(period) = context.settings.retention_period else {
@@ -34,19 +31,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         sleep(jitter(delay)).await;
         delay = period;
         let store = FencedStore::new(&context.store, fence);
-        let verified = context.verified.names();
-        let is_verified = |full: &StoredSnapshot| {
-            verified.contains(&full.name) && context.plausible_fulls.contains(&full.name)
-        };
-        let collected = match prefix::collectable(context, &context.store, &context.origins).await {
-            Ok(listing) => {
-                let listing = without_recent_predecessors(context, &context.origins, listing);
-                let policy = &context.settings.retention;
-                report_oldest(context, &plan(&listing, policy, is_verified, Timestamp::now()));
-                Ok(collect(&store, &listing, policy, is_verified, Timestamp::now()).await)
-            }
-            Err(error) => Err(error),
-        };
+        let collected = delete_expired(context, &store).await;
         if let Ok(collected) = &collected {
             report_deleted(context, collected);
         }
@@ -66,40 +51,29 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     }
 }
 
-pub(super) fn without_recent_predecessors(
-    context: &BackupContext,
-    origins: &Origins,
-    listing: Listing,
-) -> Listing {
-    match context.origin() {
-        Some(own) if Timestamp::now().duration_since(own.since) < PREDECESSOR_RETENTION => {
-            origins.without_others(listing, &own.cluster, |_| false)
-        }
-        _ => listing,
-    }
-}
-
-/// Whether the first store has backups that [`without_recent_predecessors`] protects.
-pub(super) async fn has_recent_predecessors(context: &BackupContext) -> Result<bool, Error> {
-    let age = context
-        .origin()
-        .map(|own| Timestamp::now().duration_since(own.since));
-    if age.is_none_or(|age| age >= PREDECESSOR_RETENTION) {
-        return Ok(false);
-    }
-    let listing = prefix::collectable(context, &context.store, &context.origins).await?;
-    let all = listing.snapshots.len();
-    Ok(without_recent_predecessors(context, &context.origins, listing)
-        .snapshots
-        .len()
-        < all)
+async fn delete_expired(context: &BackupContext, store: &dyn ObjectStore) -> Result<RetentionSummary, Error> {
+    let verified = context.verified.names();
+    let is_verified =
+        |full: &StoredSnapshot| verified.contains(&full.name) && context.plausible_fulls.contains(&full.name);
+    let (listing, manifests) = context.manifests.list(&context.store).await?;
+    let now = Timestamp::now();
+    let decisions = plan(
+        &listing,
+        &manifests,
+        &context.retention_rules()?,
+        is_verified,
+        now,
+    );
+    report_oldest(context, &decisions);
+    Ok(collect(store, &decisions, now).await)
 }
 
 /// Reports how far back the backups reach.
 fn report_oldest(context: &BackupContext, decisions: &[Decision<'_>]) {
     let kept = decisions
         .iter()
-        .filter(|decision| decision.action != Action::Delete);
+        .filter(|decision| decision.action != Action::Delete)
+        .filter(|decision| !matches!(decision.rule, Rule::OtherEtcd | Rule::UnknownCluster));
     let fulls = kept
         .filter_map(|decision| decision.name)
         .filter(|name| name.kind == SnapshotKind::Full);

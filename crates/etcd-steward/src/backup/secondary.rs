@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use api::{
     conditions::{backup_ready, member as condition},
-    v1alpha1::ConditionStatus,
+    v1alpha1::{ChainIdentity, ConditionStatus},
 };
 use etcd_backup::verify::{Verdict, verify_snapshot};
 use jiff::Timestamp;
@@ -13,7 +13,7 @@ use service::{Backoff, backoff::jitter, error_chain};
 use snapstore::{
     Error, ErrorKind, Listing, SnapshotName, StoredSnapshot,
     copy::{self, Comparison, ComparisonCache, CopyOptions},
-    retention::collect,
+    retention::{Rules, collect, plan},
 };
 use tokio::{
     runtime::Handle,
@@ -26,9 +26,8 @@ use super::{
     deduplicator::EventDeduplicator,
     fence::Fence,
     fenced_store::FencedStore,
-    findings::{origins::Origins, verified::VerifiedSnapshots},
-    prefix,
-    retention::{has_recent_predecessors, without_recent_predecessors},
+    findings::{manifests::ManifestCache, verified::VerifiedSnapshots},
+    secrets,
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
@@ -48,6 +47,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let mut backoff = Backoff::new(FIRST_RETRY, secondary.interval);
     loop {
         let start = Instant::now();
+        let chain = identity_of_copy(context);
         let result = sync.run(context, fence, secondary).await;
         context.metrics.secondary_synced(result.is_ok(), start.elapsed());
         let delay = if result.is_ok() {
@@ -57,7 +57,28 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
             backoff.next_wait()
         };
         sync.report(context, result).await;
-        sleep(delay).await;
+        let _ = timeout(delay, superseded(context, chain.as_ref())).await;
+    }
+}
+
+/// The identity that the newest chain gets in the second store. A copy needs the keys of its original.
+fn identity_of_copy(context: &BackupContext) -> Option<ChainIdentity> {
+    Some(ChainIdentity {
+        keys: context.chain_identity()?.keys,
+        ..context.settings.mounts.secondary()?.any_chain()
+    })
+}
+
+/// Waits until the pod's Secrets no longer open the `copied` chain, and would open a new copy.
+async fn superseded(context: &BackupContext, copied: Option<&ChainIdentity>) {
+    loop {
+        sleep(secrets::CHECK_INTERVAL).await;
+        if let Some(access) = context.settings.mounts.secondary()
+            && copied.is_some_and(|copied| access.opens(copied).is_err())
+            && identity_of_copy(context).is_some_and(|next| access.opens(&next).is_ok())
+        {
+            return;
+        }
     }
 }
 
@@ -98,8 +119,8 @@ struct SecondarySync {
     /// Full snapshots that were read back from the second store.
     verified: VerifiedSnapshots,
     compared: ComparisonCache,
-    /// Of the snapshots in the second store. Other Etcds may store theirs there, too.
-    origins: Origins,
+    /// The manifests in the second store. Other Etcds may store their snapshots there, too.
+    manifests: ManifestCache,
     reported: EventDeduplicator,
 }
 
@@ -117,14 +138,16 @@ impl SecondarySync {
             return Ok(());
         }
         let store = FencedStore::new(&secondary.store, fence);
-        let listing = prefix::collectable(context, &secondary.store, &self.origins)
-            .await
-            .map_err(|error| SyncFailure::new("look for old backups in the second store", &error))?;
-        let listing = without_recent_predecessors(context, &self.origins, listing);
+        let unlisted = |error: Error| SyncFailure::new("look for old backups in the second store", &error);
+        let rules = Rules {
+            is_second_store: true,
+            ..context.retention_rules().map_err(unlisted)?
+        };
+        let (listing, manifests) = self.manifests.list(&secondary.store).await.map_err(unlisted)?;
         let base = self.verify_base(context, secondary, &listing).await?;
         let is_verified = |full: &StoredSnapshot| base == Some(&full.name);
-        let policy = &context.settings.retention;
-        let collected = collect(&store, &listing, policy, is_verified, Timestamp::now()).await;
+        let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
+        let collected = collect(&store, &decisions, Timestamp::now()).await;
         match collected.failed.first() {
             Some(failed) if !store.is_closed() => {
                 let action = format!("delete {} in the second store", failed.key);
@@ -169,17 +192,11 @@ impl SecondarySync {
     }
 
     async fn copy(&self, context: &BackupContext, secondary: &SecondaryStore) -> Result<(), SyncFailure> {
-        let settings = &context.settings;
-        let has_predecessors = has_recent_predecessors(context).await;
-        let has_predecessors =
-            has_predecessors.map_err(|error| SyncFailure::new("copy to the second store", &error))?;
+        let chain = identity_of_copy(context);
+        let uncopied = |error: Error| SyncFailure::new("copy to the second store", &error);
+        let (_, manifests) = context.manifests.list(&context.store).await.map_err(uncopied)?;
         let options = CopyOptions {
-            // Without a retention period nothing is deleted, so all snapshots are copied. The policy doesn't
-            // apply to the backups of recent predecessors either.
-            policy: settings
-                .retention_period
-                .filter(|_| !has_predecessors)
-                .map(|_| settings.retention.clone()),
+            retention: Some((context.retention_rules().map_err(uncopied)?, manifests)),
             unverified: context.plausible_fulls.implausible(),
             // Comparing content at every run would cost too much: snapshots with manifests are compared by
             // these, once.
@@ -194,7 +211,7 @@ impl SecondarySync {
             Arc::new(|_| {}),
         )
         .await
-        .map_err(|error| SyncFailure::new("copy to the second store", &error))?;
+        .map_err(uncopied)?;
         if copied.snapshots > 0 {
             info!(
                 snapshots = copied.snapshots,
@@ -203,7 +220,12 @@ impl SecondarySync {
             );
         }
         match copied.failed.first() {
-            None => Ok(()),
+            None => {
+                context
+                    .status
+                    .update(|status| status.snapshots.secondary_chain = chain);
+                Ok(())
+            }
             Some((name, error)) => {
                 let others = copied.failed.len() - 1;
                 let action = format!("copy {name} and {others} others to the second store");

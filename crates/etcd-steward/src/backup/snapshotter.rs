@@ -15,7 +15,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use etcd_client::WatchResponse;
 use jiff::Timestamp;
 use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, MissedTickBehavior, interval},
+};
 use tracing::{debug, info, warn};
 
 pub use self::offline::OfflineSnapshots;
@@ -30,6 +33,7 @@ use self::{
 use super::{
     context::BackupContext,
     fence::Fence,
+    secrets,
     settings::BackupSettings,
     upload::{UploadResult, store_delta, take_full},
 };
@@ -133,6 +137,8 @@ impl Snapshotter {
         mut requests: mpsc::Receiver<SnapshotRequest>,
         mut external_snapshots: mpsc::Receiver<StoredSnapshot>,
     ) -> Result<Infallible, BackupError> {
+        let mut secret_checks = interval(secrets::CHECK_INTERVAL);
+        secret_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.start_full();
             self.start_delta().await?;
@@ -145,7 +151,15 @@ impl Snapshotter {
                 request = requests.recv() => self.accept(request.ok_or(BackupError::NotLeader)?).await?,
                 due = self.schedule.next_due() => self.handle_due(due).await?,
                 Some(full) = external_snapshots.recv() => self.adopt(&full),
+                _ = secret_checks.tick() => self.follow_secrets(),
             }
+        }
+    }
+
+    /// Has a new chain begun if the Secrets no longer open the newest one.
+    fn follow_secrets(&mut self) {
+        if !self.jobs.fulls.is_running() && self.status.needs_new_chain() {
+            self.jobs.fulls.set_due();
         }
     }
 
@@ -242,7 +256,8 @@ impl Snapshotter {
     }
 
     async fn accept(&mut self, request: SnapshotRequest) -> Result<(), BackupError> {
-        if request.kind == SnapshotKind::Full {
+        // A delta is of no use after snapshots that can't be opened.
+        if request.kind == SnapshotKind::Full || self.status.needs_new_chain() {
             self.jobs.fulls.request(request);
             return Ok(());
         }
@@ -260,7 +275,7 @@ impl Snapshotter {
         self.context.update_state(|state| state.next_full = next);
         match due {
             Due::Full => {
-                self.jobs.fulls.set_due();
+                self.jobs.fulls.set_scheduled();
                 Ok(())
             }
             Due::Check => {

@@ -6,6 +6,7 @@ mod throttle;
 
 use std::{sync::Arc, time::Duration};
 
+use api::v1alpha1::ChainIdentity;
 use etcd_backup::full;
 use etcd_storage::full::FullSummary;
 use jiff::{SignedDuration, Timestamp};
@@ -56,6 +57,7 @@ pub(super) type UploadResult = Result<Uploaded, BackupError>;
 #[derive(Debug)]
 pub(super) struct Uploaded {
     pub(super) snapshot: StoredSnapshot,
+    pub(super) identity: Option<ChainIdentity>,
     /// Bytes before compression.
     pub(super) size: u64,
     /// The snapshot has everything that was written before this time.
@@ -102,6 +104,7 @@ pub(super) async fn take_full(
     let metadata = SnapshotMetadata {
         keys: count_keys(&context, &spooled.summary).await,
         auth_state,
+        scheduled: Some(marks.is_scheduled),
         fewer_keys_accepted: marks.accepts_fewer_keys,
         database_sha256: Some(spooled.summary.sha256.to_string()),
         last_event: Box::pin(last_event::last_event(&context.connector, revision)).await,
@@ -115,10 +118,12 @@ pub(super) async fn take_full(
         content: Body::from_file(&path).await?,
         read_back,
     };
-    let snapshot = Box::pin(upload(&context, &fence, full, body)).await?;
+    let uploading = Box::pin(upload(&context, &fence, full, body));
+    let (snapshot, identity) = settings.mounts.identify(uploading).await?;
     context.update_state(|state| state.own_full_auth = auth_state.map(|auth| (snapshot.name.clone(), auth)));
     Ok(Uploaded {
         snapshot,
+        identity,
         size: spooled.summary.db_size,
         as_of,
     })
@@ -179,12 +184,14 @@ pub(super) async fn store_delta(
         read_back: ReadBack::Always,
     };
     let begin = Instant::now();
-    let snapshot = Box::pin(upload(&context, &fence, object, body)).await?;
+    let uploading = Box::pin(upload(&context, &fence, object, body));
+    let (snapshot, identity) = context.settings.mounts.identify(uploading).await?;
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
         Box::pin(remove_if_orphaned(&context, &fence, &snapshot, &unnamed_fulls)).await?;
     }
     Ok(Uploaded {
         snapshot,
+        identity,
         size: delta.summary.len,
         as_of: delta.closed_at,
     })

@@ -9,7 +9,7 @@ use testkit::age;
 use crate::{
     common::{
         generated::files,
-        program::{CommandOutput, on},
+        program::{CommandOutput, on, run},
     },
     manifests::{origin, put_all, restored},
 };
@@ -68,6 +68,26 @@ async fn a_copy_is_verified_compacted_and_restored() {
 }
 
 #[tokio::test]
+async fn a_listing_names_the_key_of_each_snapshot() {
+    let (folder, keys) = rotated().await;
+    let (folder, first) = (folder.path(), flag("encryption-keys", &keys.path().join("k1")));
+    let listed = on(folder, "list", &[&first, "-o=json"]).ok().json();
+    let snapshots = listed["snapshots"].as_array().unwrap();
+    assert_eq!(snapshots.len(), OLDER.len() + NEWER.len());
+    for snapshot in snapshots {
+        let is_older = OLDER.iter().any(|name| snapshot["name"] == *name);
+        assert_eq!(
+            snapshot["encryptionKey"]["name"],
+            if is_older { "k1" } else { "k2" }
+        );
+        assert_eq!(snapshot["encryptionKey"]["available"], is_older);
+    }
+    on(folder, "list", &[&first])
+        .ok()
+        .prints(&["KEY", "k1", "k2", "key missing"]);
+}
+
+#[tokio::test]
 async fn a_missing_key_is_named_and_is_no_damage() {
     let (folder, keys) = rotated().await;
     let (folder, first) = (folder.path(), flag("encryption-keys", &keys.path().join("k1")));
@@ -121,4 +141,16 @@ async fn a_snapshot_beyond_the_size_limit_is_named_and_is_no_damage() {
     )
     .exits(1);
     assert_eq!(files(folder), before);
+}
+
+#[tokio::test]
+async fn a_downloaded_snapshot_is_restored_with_its_key() {
+    let ((folder, keys), scratch) = (rotated().await, tempdir().unwrap());
+    let db = flag("db", &folder.path().join("v2").join(NEWER[0]));
+    let data_dir = flag("data-dir", &scratch.path().join("data"));
+    let restore = |more: &[&str]| run([&["restore", "-o=json", &db, &data_dir], more].concat());
+    let key = |name| flag("encryption-keys", &keys.path().join(name));
+    restore(&[]).exits(2).prints(&["--encryption-keys"]);
+    restore(&[&key("k1")]).exits(1).prints(&["EncryptionKeyMissing"]);
+    assert_eq!(restore(&[&key("k2")]).ok().json()["revision"], 30);
 }

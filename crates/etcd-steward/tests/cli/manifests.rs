@@ -164,6 +164,33 @@ async fn a_forged_manifest_does_not_bring_an_earlier_cluster_back() {
 }
 
 #[tokio::test]
+async fn prune_deletes_what_explain_announces() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path(), None);
+    put_all(&store, &["Full-00000000-00000005-50"], origin("v", "c", 50)).await;
+    put_all(&store, &EARLIER, origin("u", "a", 100)).await;
+    put_all(&store, &LATER, origin("u", "b", 200)).await;
+    let flags = ["--etcd-uid=u", "--max-backups=1", "-o=json"];
+    // The second snapshot comes more than a week after the earlier cluster was abandoned.
+    for (newest, abandoned) in [
+        ("Full-00000000-00000140-220", EARLIER.len()),
+        ("Full-00000000-00000140-700000", 0),
+    ] {
+        put_all(&store, &[newest], origin("u", "b", 200)).await;
+        let explained = on(folder.path(), "explain", &flags).ok().json();
+        on(folder.path(), "prune", &flags).ok();
+        let left = store.list().await.unwrap().snapshots;
+        assert_eq!(left.len(), abandoned + 2, "{explained}");
+        for object in explained["objects"].as_array().unwrap() {
+            let is_left = left
+                .iter()
+                .any(|stored| object["name"] == stored.name.to_string());
+            assert_eq!(object["action"] == "keep", is_left, "{object}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn verify_and_restore_agree_about_a_shared_prefix() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path(), None);

@@ -4,10 +4,12 @@ use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 use tracing::{debug, info, warn};
 
-use super::{Action, Decision, Policy, plan};
+use super::{
+    decision::{Action, Decision},
+    policy::LEFTOVER_AGE,
+};
 use crate::{
     error::{Error, ErrorKind},
-    listing::{Listing, StoredSnapshot},
     name::SnapshotName,
     store::ObjectStore,
 };
@@ -33,19 +35,16 @@ pub struct DeletionFailure {
     pub error: Error,
 }
 
-/// Deletes what [`plan`] says of a listing of `store`, and aborts unfinished uploads. `is_verified`: see
-/// [`plan`].
+/// Carries out the decisions about the objects of `store`, and aborts unfinished uploads.
 pub async fn collect(
     store: &dyn ObjectStore,
-    listing: &Listing,
-    policy: &Policy,
-    is_verified: impl Fn(&StoredSnapshot) -> bool,
+    decisions: &[Decision<'_>],
     now: Timestamp,
 ) -> RetentionSummary {
     let mut summary = RetentionSummary::default();
     // Whether a later snapshot of the chain was to be deleted and still exists.
     let mut is_needed = false;
-    for decision in plan(listing, policy, is_verified, now).iter().rev() {
+    for decision in decisions.iter().rev() {
         let stays = match decision.action {
             Action::Delete if !is_needed => !summary.delete(store, decision).await,
             Action::Locked => {
@@ -60,9 +59,7 @@ pub async fn collect(
             Some(SnapshotKind::Full) | None => false,
         };
     }
-    let started_before = now
-        .saturating_sub(policy.leftovers_after)
-        .unwrap_or(Timestamp::MIN);
+    let started_before = now.saturating_sub(LEFTOVER_AGE).unwrap_or(Timestamp::MIN);
     match store.abort_stale_uploads(started_before).await {
         Ok(uploads) => summary.uploads = uploads,
         Err(error) if error.kind() == ErrorKind::Unsupported => {}

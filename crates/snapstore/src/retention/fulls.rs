@@ -1,10 +1,15 @@
-//! The policies for full snapshots, which depend only on their creation times.
+//! The policies for full snapshots. Each applies separately to scheduled snapshots, to unscheduled ones, and to those
+//! whose cause isn't known, so that only the schedule moves the oldest one forward.
 
 use std::collections::BTreeMap;
 
 use jiff::{Timestamp, ToSpan as _, Zoned, civil::Date, tz::TimeZone};
 
-use super::{Disposition, KeepFulls, Rule};
+use super::{
+    decision::Disposition,
+    policy::{DEFAULT_MAX_BACKUPS, KeepFulls, Policy},
+    rule::Rule,
+};
 
 /// Maximum age in calendar days for keeping the last snapshot of each day.
 const MAX_DAILY_AGE: i64 = 7;
@@ -12,24 +17,49 @@ const MAX_DAILY_AGE: i64 = 7;
 /// Maximum age in calendar days for keeping the last snapshot of each week.
 const MAX_WEEKLY_AGE: i64 = 35;
 
-/// Decides about each snapshot. `created` ascends.
-pub(super) fn dispositions(created: &[Timestamp], keep: KeepFulls, now: Timestamp) -> Vec<Disposition> {
-    match keep {
-        KeepFulls::LimitBased { max_backups } => limit_based(created.len(), max_backups),
-        KeepFulls::Exponential => exponential(created, now),
+/// What the policies know of a full snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct Full {
+    pub(super) taken_at: Timestamp,
+    /// Whether the schedule has caused it, if its manifest says.
+    pub(super) scheduled: Option<bool>,
+}
+
+/// Decides about each snapshot. `fulls` ascend by time.
+pub(super) fn dispositions(fulls: &[Full], policy: &Policy, now: Timestamp) -> Vec<Disposition> {
+    match policy.fulls {
+        KeepFulls::LimitBased => limit_based(
+            fulls,
+            policy.max_backups.unwrap_or(DEFAULT_MAX_BACKUPS).max(1) as usize,
+        ),
+        KeepFulls::Exponential => exponential(fulls, now),
+        KeepFulls::All => vec![Disposition::keep(Rule::RetentionOff, None); fulls.len()],
     }
 }
 
-fn limit_based(count: usize, max_backups: u32) -> Vec<Disposition> {
-    let surplus = count.saturating_sub(usize::try_from(max_backups).unwrap_or(usize::MAX));
-    let disposition = |rank| {
-        if rank < surplus {
-            Disposition::delete(Rule::OverLimit)
-        } else {
-            Disposition::keep(Rule::WithinLimit, None)
+/// The positions of the snapshots with this cause.
+fn ranks(fulls: &[Full], scheduled: Option<bool>) -> impl DoubleEndedIterator<Item = usize> {
+    (0..fulls.len()).filter(move |rank| fulls[*rank].scheduled == scheduled)
+}
+
+fn limit_based(fulls: &[Full], limit: usize) -> Vec<Disposition> {
+    let mut dispositions = vec![Disposition::delete(Rule::OverLimit); fulls.len()];
+    // The places that the schedule hasn't filled yet go to the oldest snapshots.
+    let filled = fulls.len() - ranks(fulls, Some(false)).count();
+    for rank in ranks(fulls, Some(false)).take(limit.saturating_sub(filled)) {
+        dispositions[rank] = Disposition::keep(Rule::ReachesFurthest, None);
+    }
+    let oldest = ranks(fulls, Some(true)).nth_back(limit - 1).unwrap_or(0);
+    for cause in [Some(true), Some(false), None] {
+        for rank in ranks(fulls, cause)
+            .rev()
+            .take(limit)
+            .filter(|rank| *rank >= oldest)
+        {
+            dispositions[rank] = Disposition::keep(Rule::WithinLimit, None);
         }
-    };
-    (0..count).map(disposition).collect()
+    }
+    dispositions
 }
 
 /// A period of which the last snapshot is kept. Periods are fixed by the calendar: if they were relative to
@@ -55,20 +85,42 @@ impl Period {
     }
 }
 
-fn exponential(created: &[Timestamp], now: Timestamp) -> Vec<Disposition> {
+fn exponential(fulls: &[Full], now: Timestamp) -> Vec<Disposition> {
     let utc = |time: Timestamp| time.to_zoned(TimeZone::UTC);
     let now = utc(now);
-    let last: BTreeMap<Period, usize> = created
+    let periods = |full: &Full| Period::all_of(&utc(full.taken_at)).map(|period| (full.scheduled, period));
+    let last: BTreeMap<_, usize> = fulls
         .iter()
         .enumerate()
-        .flat_map(|(rank, time)| Period::all_of(&utc(*time)).map(|period| (period, rank)))
+        .flat_map(|(rank, full)| periods(full).map(|period| (period, rank)))
         .collect();
-    let disposition = |(rank, time): (usize, &Timestamp)| {
-        let created = utc(*time);
-        let is_last = Period::all_of(&created).map(|period| last.get(&period) == Some(&rank));
-        decide(&created, &now, is_last)
+    // Without unscheduled snapshots this one would be the newest, and stay at any age.
+    let anchor = ranks(fulls, Some(true))
+        .next_back()
+        .or_else(|| ranks(fulls, None).next_back())
+        .unwrap_or(0);
+    let disposition = |(rank, full): (usize, &Full)| {
+        let created = utc(full.taken_at);
+        let own = decide(
+            &created,
+            &now,
+            periods(full).map(|period| last.get(&period) == Some(&rank)),
+        );
+        if rank == anchor {
+            Disposition::keep(Rule::ReachesFurthest, None)
+        } else if rank == 0 && full.scheduled == Some(false) {
+            // The first snapshot of a cluster is unscheduled, and the next one of its hour must not replace it.
+            let alone = decide(&created, &now, [true; 3]);
+            own.or_kept(
+                alone
+                    .is_kept()
+                    .then_some(Disposition::keep(Rule::ReachesFurthest, alone.until)),
+            )
+        } else {
+            own
+        }
     };
-    created.iter().enumerate().map(disposition).collect()
+    fulls.iter().enumerate().map(disposition).collect()
 }
 
 /// The last argument: whether the snapshot is the last one of its hour, of its day and of its week.

@@ -1,7 +1,11 @@
+mod lives;
 mod properties;
+
+use std::time::Duration;
 
 use super::{Rule::*, *};
 use crate::{
+    chain,
     listing::{Chunk, Layout},
     name::SnapshotName,
 };
@@ -62,11 +66,32 @@ fn fulls_at(times: impl IntoIterator<Item = i64>) -> Listing {
     listing((1..).zip(times).map(|(revision, at)| full(revision, at)))
 }
 
+const EXPONENTIAL: Policy = Policy {
+    fulls: KeepFulls::Exponential,
+    max_backups: None,
+    delta_retention: Some(Duration::ZERO),
+};
+
 fn limit(max_backups: u32) -> Policy {
     Policy {
-        fulls: KeepFulls::LimitBased { max_backups },
-        ..Policy::default()
+        fulls: KeepFulls::LimitBased,
+        max_backups: Some(max_backups),
+        ..EXPONENTIAL
     }
+}
+
+/// The plan for a store without manifests.
+fn plan<'a>(
+    listing: &'a Listing,
+    policy: &Policy,
+    is_verified: impl Fn(&StoredSnapshot) -> bool,
+    now: Timestamp,
+) -> Vec<Decision<'a>> {
+    let rules = Rules {
+        policy: *policy,
+        ..Rules::default()
+    };
+    super::plan(listing, &Manifests::default(), &rules, is_verified, now)
 }
 
 /// Each snapshot's last revision with what becomes of it.
@@ -136,7 +161,7 @@ fn exponential_keeps_hours_days_and_weeks() {
     // Today: the last of each hour, and all of the current one.
     expected.extend((0..13).map(hour));
     expected.extend([hour(13) - HOUR / 2, hour(13)]);
-    assert_eq!(kept(&history, &Policy::default(), NOW), expected);
+    assert_eq!(kept(&history, &EXPONENTIAL, NOW), expected);
 }
 
 /// With hourly collections there are still weekly snapshots. Periods that are relative to the present would
@@ -150,7 +175,7 @@ fn exponential_keeps_weekly_snapshots_over_time() {
             times.push(now);
         }
         let history = fulls_at(times);
-        times = kept(&history, &Policy::default(), now);
+        times = kept(&history, &EXPONENTIAL, now);
     }
     let today = NOW + 70 * DAY;
     let days_ago: Vec<_> = times.iter().map(|t| today / DAY - t / DAY).collect();
@@ -165,7 +190,7 @@ fn exponential_keeps_weekly_snapshots_over_time() {
 #[test]
 fn kept_snapshots_are_deleted_at_the_announced_time() {
     let history = fulls_at((0..40).map(|n| NOW - n * 7 * HOUR));
-    let policy = Policy::default();
+    let policy = EXPONENTIAL;
     for decision in plan(&history, &policy, |_| true, time(NOW)) {
         let (Action::Keep, Some(until)) = (decision.action, decision.until) else {
             continue;
@@ -189,7 +214,7 @@ fn names_from_the_future_do_not_share_one_hour() {
         full
     });
     let history = listing(days);
-    assert_eq!(kept(&history, &Policy::default(), NOW).len(), 5);
+    assert_eq!(kept(&history, &EXPONENTIAL, NOW).len(), 5);
 }
 
 /// A later cluster with lower revisions doesn't count as older than a snapshot with a name from the future.
@@ -225,7 +250,7 @@ fn deltas_are_deleted_with_their_chain() {
     };
     let names = |retention_hours| {
         let policy = Policy {
-            delta_retention: SignedDuration::from_hours(retention_hours),
+            delta_retention: Some(Duration::from_hours(retention_hours)),
             ..limit(2)
         };
         let outcome = outcome(&listing(history()), &policy);
@@ -346,16 +371,6 @@ fn keeps_the_newest_snapshots_of_old_and_new_clusters() {
             (6000, Action::Keep, NewestChain),
         ]
     );
-    let since = Policy {
-        history_start: Some(time(NOW - DAY)),
-        ..limit(1)
-    };
-    let rules: Vec<_> = outcome(&history, &since)
-        .iter()
-        .filter(|o| o.0 >= 5000)
-        .map(|o| o.2)
-        .collect();
-    assert_eq!(rules, [EarlierHistory, EarlierHistory]);
 }
 
 #[test]
@@ -420,8 +435,8 @@ fn deletes_old_chunks_but_no_unknown_objects() {
 /// A copy must not include snapshots that retention deletes at the target: it would copy them again each
 /// time.
 #[test]
-fn retain_kept_removes_what_would_be_deleted() {
-    let mut listing = listing([
+fn a_copy_lacks_what_would_be_deleted() {
+    let listing = listing([
         full(10, NOW - 3 * DAY),
         delta(11, 15, NOW - 3 * DAY + 60),
         full(20, NOW - 2 * DAY),
@@ -429,23 +444,19 @@ fn retain_kept_removes_what_would_be_deleted() {
         full(30, NOW - DAY),
         delta(31, 35, NOW - DAY + 60),
     ]);
-    let policy = Policy {
-        fulls: KeepFulls::LimitBased { max_backups: 2 },
-        ..Policy::default()
-    };
+    let policy = limit(2);
     let kept = |listing: &Listing| {
         let names = listing.snapshots.iter().map(|stored| stored.name.last_revision);
         names.collect::<Vec<_>>()
     };
-    let mut unverified = listing.clone();
     let is_verified = |full: &StoredSnapshot| full.name.last_revision < 20;
-    retain_kept(&mut unverified, &policy, is_verified, time(NOW));
+    let unverified = without_expired(&listing, &plan(&listing, &policy, is_verified, time(NOW)));
     assert_eq!(
         kept(&unverified),
         [10, 15, 20, 25, 30, 35],
         "unverified snapshots replace nothing"
     );
-    retain_kept(&mut listing, &policy, |_| true, time(NOW));
+    let listing = without_expired(&listing, &plan(&listing, &policy, |_| true, time(NOW)));
     assert_eq!(kept(&listing), [20, 30, 35]);
     let decisions = plan(&listing, &policy, |_| true, time(NOW));
     assert!(decisions.iter().all(|decision| decision.action == Action::Keep));

@@ -23,6 +23,7 @@ fn setup(etcd: &'static str, size: usize) -> Setup {
         backup: json!({
             "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "maxBackupsLimitBasedGC": 1,
             "garbageCollectionPeriod": "1s", "secondary": {"syncPeriod": "1s"},
+            "deltaSnapshotRetentionPeriod": "0s",
         }),
         options: json!({"max-txn-ops": 1000}),
         ..Setup::default()
@@ -35,6 +36,8 @@ async fn start(setup: Setup) -> anyhow::Result<(Rig, KubeApi)> {
     api.connect(&mut rig)?;
     fs::create_dir(rig.secondary_store())?;
     rig.start_all()?;
+    // The first full snapshot is empty. It stays, since no scheduled one replaces it.
+    rig.wait_until_reported(1).await?;
     rig.wait_until_ready().await?;
     Ok((rig, api))
 }
@@ -129,12 +132,12 @@ async fn deleted_keys_are_accounted_for() -> anyhow::Result<()> {
         let revision = deleted.header().context("a header")?.revision();
         rig.wait_until_stored(revision).await?;
         take_full_snapshot(&rig, "").await?;
-        wait_for_full_snapshots(&rig, 1).await?;
+        wait_for_full_snapshots(&rig, 2).await?;
         let message = wait_for_key_count_reason(&rig, "KeysAccountedFor").await?;
         let events = api.events(&rig.members[0].name);
         ensure!(!events.contains(&"KeysCollapsed".to_owned()), "{events:?}");
         ensure!(!rig.members[0].steward_log().contains("etcd may have lost keys"));
-        println!("etcd {etcd}: {KEYS} keys deleted, 1 full snapshot left: {message}");
+        println!("etcd {etcd}: {KEYS} keys deleted, 2 full snapshots left: {message}");
     }
     Ok(())
 }
@@ -162,7 +165,7 @@ async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
         let revision = recreate(&rig).await?;
         rig.wait_until_stored(revision).await?;
         take_full_snapshot(&rig, "").await?;
-        wait_for_full_snapshots(&rig, 1).await?;
+        wait_for_full_snapshots(&rig, 2).await?;
         let mut client = rig.client().await?;
         put_key(&mut client, "/other", "x").await?;
         let last = put_key(&mut client, "/other", "y").await?;
@@ -201,8 +204,8 @@ async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
 
         take_full_snapshot(&rig, "?acceptFewerKeys=true").await?;
         wait_for_key_count_reason(&rig, "KeysAccountedFor").await?;
-        wait_for_full_snapshots(&rig, 1).await?;
-        let gone = chain
+        wait_for_full_snapshots(&rig, 2).await?;
+        let gone = chain[1..]
             .iter()
             .all(|name| !rig.snapshots().is_ok_and(|stored| stored.contains(name)));
         ensure!(gone, "{:?}", rig.snapshots()?);

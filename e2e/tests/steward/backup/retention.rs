@@ -3,10 +3,12 @@
 use std::{fs, path::Path, process::Output, time::Duration};
 
 use anyhow::{Context as _, ensure};
+use jiff::Timestamp;
 use serde_json::json;
 use testkit::{
+    chain::read_manifest,
     member::run_steward,
-    rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
+    rig::{Rig, Setup, last_revision, restore_and_dump, revisions, snapshots_in},
 };
 use tokio::time::sleep;
 
@@ -19,12 +21,14 @@ async fn retention_keeps_the_newest_chain() -> anyhow::Result<()> {
         size: 1,
         backup: json!({
             "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "maxBackupsLimitBasedGC": 2,
-            "garbageCollectionPeriod": "1s",
+            "garbageCollectionPeriod": "1s", "deltaSnapshotRetentionPeriod": "0s",
         }),
         ..Setup::default()
     })
     .await?;
-    for round in 0..5 {
+    rig.wait_until_stored(1).await?;
+    let first = rig.full_snapshots()?.remove(0);
+    for round in 0..6 {
         let revision = rig.put(&format!("/round-{round}/"), 3).await?;
         rig.wait_until_stored(revision).await?;
         rig.take_full_snapshot().await?;
@@ -33,10 +37,10 @@ async fn retention_keeps_the_newest_chain() -> anyhow::Result<()> {
     }
     let last = rig.put("/after/", 3).await?;
     rig.wait_until_stored(last).await?;
-    rig.wait_until("two full snapshots are left", async || {
+    rig.wait_until("the two oldest and the two newest are left", async || {
         let stored = rig.snapshots()?;
         let fulls = stored.iter().filter(|name| name.starts_with("Full-")).count();
-        ensure!(fulls == 2, "{stored:?}");
+        ensure!(fulls == 4 && stored.contains(&first), "{stored:?}");
         Ok(())
     })
     .await?;
@@ -56,8 +60,45 @@ async fn retention_keeps_the_newest_chain() -> anyhow::Result<()> {
         .iter()
         .filter(|record| record["key"].as_str().is_some())
         .count();
-    ensure!(keys >= 18, "{keys} records are restored");
+    ensure!(keys >= 21, "{keys} records are restored");
     Ok(())
+}
+
+/// The first snapshot and requested ones expire in both stores when the schedule has replaced them.
+#[tokio::test]
+async fn only_the_schedule_replaces_the_oldest_snapshot() -> anyhow::Result<()> {
+    let mut backup = json!({
+        "fullSnapshotSchedule": "0 0 1 1 *", "maxBackupsLimitBasedGC": 1, "garbageCollectionPeriod": "1s",
+        "secondary": {"syncPeriod": "1s"},
+    });
+    let mut rig = Rig::new(Setup {
+        backup: backup.clone(),
+        ..Setup::single()
+    })?;
+    fs::create_dir(rig.secondary_store())?;
+    rig.start_all()?;
+    rig.wait_until_reported(1).await?;
+    rig.take_full_snapshot().await?;
+    let unscheduled = rig.full_snapshots()?;
+    ensure!(unscheduled.len() == 2, "{unscheduled:?}");
+    for name in &unscheduled {
+        ensure!(read_manifest(&rig, name)?["scheduled"] == false, "{name}");
+    }
+    backup["fullSnapshotSchedule"] = json!("* * * * *");
+    rig.change_backup(backup)?;
+    rig.restart_stewards()?;
+    // A schedule has whole minutes.
+    sleep(Duration::from_secs(
+        60 - Timestamp::now().as_second().unsigned_abs() % 60,
+    ))
+    .await;
+    rig.wait_until("only a scheduled snapshot is left", async || {
+        let (one, other) = (rig.snapshots()?, snapshots_in(&rig.secondary_store())?);
+        ensure!(one.len() == 1 && one == other, "{one:?}, {other:?}");
+        ensure!(read_manifest(&rig, &one[0])?["scheduled"] == true);
+        Ok(())
+    })
+    .await
 }
 
 /// Verification finds a damaged full snapshot, and a new chain replaces it. This also covers zstd, which no
@@ -120,15 +161,13 @@ async fn a_taken_port_is_a_failure() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Old delta snapshots are kept for their retention time, with the full snapshot that they need. Those
-/// of the newest chain are always kept.
+/// All that a restore to a time of the last day needs is kept by default, whatever the number of snapshots.
 #[tokio::test]
 async fn deltas_stay_for_their_time() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {
         size: 1,
         backup: json!({
-            "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "0s", "maxBackupsLimitBasedGC": 1,
-            "garbageCollectionPeriod": "1s", "deltaSnapshotRetentionPeriod": "1h",
+            "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "0s", "garbageCollectionPeriod": "1s",
         }),
         ..Setup::default()
     })
@@ -146,23 +185,13 @@ async fn deltas_stay_for_their_time() -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
-        // Retention may delete the unneeded one before the last round.
         let new = rig.snapshots()?.into_iter().filter(|name| !taken.contains(name));
         taken.extend(new.collect::<Vec<_>>());
     }
     ensure!(taken.len() == 5, "{taken:?}");
     taken.sort_by_cached_key(|name| (revisions(name), name.clone()));
-    let mut kept = taken;
-    // The second full snapshot has no deltas.
-    kept.remove(1);
-    rig.wait_until("the unneeded full snapshot is deleted", async || {
-        let stored = rig.snapshots()?;
-        ensure!(stored == kept, "{stored:?}");
-        Ok(())
-    })
-    .await?;
     sleep(Duration::from_secs(3)).await;
-    ensure!(rig.snapshots()? == kept, "{:?}", rig.snapshots()?);
+    ensure!(rig.snapshots()? == taken, "{:?}", rig.snapshots()?);
     Ok(())
 }
 

@@ -7,12 +7,13 @@ use serde_json::json;
 use testkit::rig::{Rig, Setup, restore_and_dump, revisions, snapshots_in};
 use tokio::time::sleep;
 
-/// Retention keeps one full snapshot.
+/// Retention keeps the first full snapshot, which no scheduled one replaces, and the newest chain.
 fn setup(retention_period: &str) -> Setup {
     Setup {
         backup: json!({
             "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "maxBackupsLimitBasedGC": 1,
             "garbageCollectionPeriod": retention_period, "secondary": {"syncPeriod": "1s"},
+            "deltaSnapshotRetentionPeriod": "0s",
         }),
         ..Setup::single()
     }
@@ -130,7 +131,10 @@ async fn the_secondary_store_is_kept_in_sync() -> anyhow::Result<()> {
         let (one, other) = (rig.snapshots()?, snapshots_in(&rig.secondary_store())?);
         ensure!(one == other && !one.is_empty(), "{one:?}, {other:?}");
         let fulls = one.iter().filter(|name| name.starts_with("Full-")).count();
-        ensure!(fulls == 1, "{one:?}");
+        let has_old_deltas = one
+            .iter()
+            .any(|name| name.starts_with("Incr-") && revisions(name).1 <= second);
+        ensure!(fulls == 2 && !has_old_deltas, "{one:?}");
         Ok(())
     })
     .await?;

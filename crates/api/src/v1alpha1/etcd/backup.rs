@@ -73,7 +73,8 @@ pub struct BackupSpec {
     /// weeks before those, in UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub garbage_collection_policy: Option<GarbageCollectionPolicy>,
-    /// How many full snapshots `LimitBased` keeps. Default: 7.
+    /// How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never
+    /// replace these. Default: 7.
     #[serde(rename = "maxBackupsLimitBasedGC", default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_backups_limit_based_gc: Option<i32>,
@@ -88,8 +89,8 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
     pub delta_snapshot_memory_limit: Option<Quantity>,
-    /// How long delta snapshots are kept that no restore needs any more. Default: until the next garbage
-    /// collection.
+    /// How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they
+    /// need. Default: 24h, but no further than `maxBackupsLimitBasedGC` reaches, if that is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta_snapshot_retention_period: Option<GoDuration>,
     /// How snapshots are compressed.

@@ -15,13 +15,16 @@ use etcd_storage::{
     full::Scanner,
 };
 use jiff::Timestamp;
-use snapstore::{SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata, name::next_time};
+use snapstore::{Listing, SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
 use tokio::runtime::Handle;
 
 use super::Args;
 use crate::{
-    catalog::{Catalog, RemoteChain, RestorePlan},
-    cli::{error::CliError, interrupt::Interrupt, progress::ProgressBar, upload::Upload},
+    cli::{
+        error::CliError, interrupt::Interrupt, progress::ProgressBar, snapshot::next_full_time,
+        upload::Upload,
+    },
+    restore::{Plan, RemoteChain},
 };
 
 const COMPRESSION_THREADS: usize = 2;
@@ -45,28 +48,23 @@ impl CompactionJob {
     pub(super) fn new(
         args: &Args,
         store: &Arc<SnapshotStore>,
-        catalog: &Catalog,
-        plan: &RestorePlan,
+        listing: &Listing,
+        plan: &Plan,
+        chain: RemoteChain,
     ) -> Self {
-        let runtime = Handle::current();
-        let chain = catalog.open(store, &plan.chain, &runtime);
-        let newest = catalog.snapshots(&plan.chain).last();
-        let newest_compression = newest.map(|stored| stored.name.compression);
+        let newest = &plan.last().stored.name;
         Self {
             bar: ProgressBar::new(chain.size, "compacting"),
             chain,
             options: Options {
                 work_dir: args.temp_dir.clone(),
                 revision: args.revision,
-                drop_last_tombstone: false,
             },
             store: Arc::clone(store),
-            runtime,
-            compression: args.compression.or(newest_compression).unwrap_or_default(),
-            is_final: newest.is_some_and(|stored| stored.name.is_final),
-            time: newest
-                .and_then(|stored| catalog.newest_full_time(stored.name.last_revision))
-                .map_or_else(Timestamp::now, next_time),
+            runtime: Handle::current(),
+            compression: args.compression.unwrap_or(newest.compression),
+            is_final: newest.is_final,
+            time: next_full_time(listing, newest.last_revision),
         }
     }
 
@@ -97,6 +95,7 @@ impl CompactionJob {
             Ok((made, keys)) => {
                 let metadata = SnapshotMetadata {
                     keys,
+                    scheduled: Some(false),
                     database_sha256: Some(made.sha256.to_string()),
                     ..metadata
                 };

@@ -7,9 +7,9 @@ use std::{
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
-use snapstore::{Error, Listing, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot};
+use snapstore::{Error, Listing, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot, lineage::Origin};
 
-use super::precedence::{ClusterBackups, Origin, stored_at};
+use super::precedence::{ClusterBackups, stored_at};
 use crate::member::whole_seconds;
 
 const MAX_CONCURRENT_READS: usize = 16;
@@ -53,9 +53,12 @@ impl Origins {
 
     /// Adds a snapshot of this cluster, whose manifest needn't be read.
     pub(in crate::backup) fn insert_own(&self, name: &SnapshotName, own: &Origin) {
-        self.lock()
-            .entry(name.clone())
-            .or_insert_with(|| Some(own.clone()));
+        self.lock().entry(name.clone()).or_insert_with(|| {
+            Some(Origin {
+                until: name.created_on,
+                ..own.clone()
+            })
+        });
     }
 
     /// The origin of a snapshot. `None` if its manifest wasn't read, or doesn't name the cluster.
@@ -98,7 +101,7 @@ impl Origins {
                 // The manifest may still be written.
                 continue;
             }
-            let origin = metadata.and_then(|metadata| Origin::new(metadata, &stored.name));
+            let origin = metadata.and_then(|metadata| metadata.origin(&stored.name));
             by_name.insert(stored.name, origin);
         }
         Ok(())
@@ -153,16 +156,11 @@ impl Origins {
         clusters
     }
 
-    /// Removes the snapshots of other clusters from a listing, except those for which `keep` returns true.
-    pub(in crate::backup) fn without_others(
-        &self,
-        listing: Listing,
-        own_cluster: &str,
-        keep: impl Fn(&Origin) -> bool,
-    ) -> Listing {
+    /// Removes the snapshots of other clusters from a listing.
+    pub(in crate::backup) fn without_others(&self, listing: Listing, own_cluster: &str) -> Listing {
         let is_kept = |stored: &StoredSnapshot| {
             let origin = self.get(&stored.name);
-            origin.is_none_or(|origin| origin.cluster == own_cluster || keep(&origin))
+            origin.is_none_or(|origin| origin.cluster == own_cluster)
         };
         Listing {
             snapshots: listing.snapshots.into_iter().filter(is_kept).collect(),
@@ -186,7 +184,7 @@ fn new_since(others: &[ClusterBackups], etcd_uid: Option<&str>, now: Timestamp) 
 mod tests {
     use super::*;
     use crate::backup::{
-        findings::precedence::Relation,
+        findings::precedence::{Relation, relation},
         testing::{cluster_backups, origin, second},
     };
 
@@ -220,7 +218,7 @@ mod tests {
             assert_eq!(since, second(expected), "{uid:?} {now}");
             if uid == Some("u1") {
                 let new = origin("a", "u1", since.as_second());
-                assert_eq!(new.relation(&earlier[0].origin), Relation::Predecessor);
+                assert_eq!(relation(&new, &earlier[0].origin), Relation::Predecessor);
             }
         }
     }

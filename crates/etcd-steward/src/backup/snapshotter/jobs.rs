@@ -87,17 +87,25 @@ fn fail_waiters(waiters: impl IntoIterator<Item = Waiter>, error: BackupError) -
     error
 }
 
+/// Why a full snapshot is due without a request. Of two causes, the greater one counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// The store has no chain that can be continued.
+    NoChain,
+    Schedule,
+}
+
 /// Full snapshots, when they are due or requested.
 #[derive(Debug)]
 pub(super) struct FullJobs {
     job: Option<Job>,
-    /// Whether the running job was due, and not only requested.
-    job_was_due: bool,
+    /// Why the running job was due, unless it was only requested.
+    job_cause: Option<Cause>,
     /// Who waits for the running job.
     waiters: Vec<Waiter>,
     /// The span of the first waiter, until the job starts.
     span: Option<Span>,
-    is_due: bool,
+    due: Option<Cause>,
     /// Requests for the next snapshot. The running one may not have what was written just before the request.
     requests: Vec<SnapshotRequest>,
     /// When the next try may begin after a failure. Requests don't wait for it.
@@ -109,18 +117,23 @@ impl FullJobs {
     pub(super) fn new(is_due: bool) -> Self {
         Self {
             job: None,
-            job_was_due: false,
+            job_cause: None,
             waiters: Vec::new(),
             span: None,
-            is_due,
+            due: is_due.then_some(Cause::NoChain),
             requests: Vec::new(),
             retry_at: None,
             backoff: Backoff::new(FIRST_FULL_RETRY, MAX_FULL_RETRY),
         }
     }
 
+    /// Has a new chain begun outside the schedule.
     pub(super) fn set_due(&mut self) {
-        self.is_due = true;
+        self.due.get_or_insert(Cause::NoChain);
+    }
+
+    pub(super) fn set_scheduled(&mut self) {
+        self.due = Some(Cause::Schedule);
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -134,12 +147,13 @@ impl FullJobs {
     /// Returns the marks of the next snapshot if it has to be taken now. `is_needed`: no delta can be stored
     /// before.
     pub(super) fn next(&mut self, is_needed: bool) -> Option<SnapshotMarks> {
-        let is_due = (self.is_due || is_needed) && self.retry_at.is_none();
+        let is_due = (self.due.is_some() || is_needed) && self.retry_at.is_none();
         if self.job.is_some() || (!is_due && self.requests.is_empty()) {
             return None;
         }
-        self.job_was_due = std::mem::take(&mut self.is_due);
+        self.job_cause = self.due.take();
         let marks = SnapshotMarks {
+            is_scheduled: self.job_cause == Some(Cause::Schedule),
             is_final: self.requests.iter().any(|request| request.marks.is_final),
             accepts_fewer_keys: self
                 .requests
@@ -188,7 +202,7 @@ impl FullJobs {
     }
 
     pub(super) fn failed(&mut self, error: BackupError) {
-        self.is_due |= self.job_was_due;
+        self.due = self.due.max(self.job_cause);
         drop(fail_waiters(self.waiters.drain(..), error));
         self.retry_at = Some(Instant::now() + self.backoff.next_wait());
     }

@@ -3,6 +3,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use api::v1alpha1::MemberSnapshots;
 use etcd_backup::{
     delta::{MAX_EVENT_KEY_BYTES, last_event, manifest_event},
     full::{self, FullError, StoreAhead},
@@ -10,6 +11,7 @@ use etcd_backup::{
 use etcd_storage::{auth::AuthState, delta::Event, validate::StoredDatabase};
 use futures::future::{join, join_all};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use service::error_chain;
 use snapstore::{
     Body, SnapshotKind, SnapshotName, StoredSnapshot,
@@ -35,7 +37,7 @@ use crate::{
     },
     backup_handle::{BackupError, NewestChain, SnapshotMarks},
     etcd::hex_id,
-    member::{MemberContext, rewind},
+    member::{MemberContext, rewind, whole_seconds},
 };
 
 /// A store that doesn't answer delays the next pod by this time.
@@ -80,9 +82,16 @@ impl OfflineSnapshots {
             return Ok(stored);
         }
         tokio::select! {
-            () = Box::pin(secondary::copy_before_hibernation(&self.context)) => Ok(stored),
-            () = self.member.etcd.released() => Err(BackupError::Abandoned("etcd starts again")),
+            () = Box::pin(secondary::copy_before_hibernation(&self.context)) => {}
+            () = self.member.etcd.released() => return Err(BackupError::Abandoned("etcd starts again")),
         }
+        // The pod is deleted next, and the conditions of a hibernated Etcd are judged by this record.
+        if let Some(kubernetes) = &self.context.kubernetes
+            && let Err(error) = Box::pin(kubernetes.report_now(&self.context.status)).await
+        {
+            warn!(error = error_chain(&error), "failed to record the final snapshot");
+        }
+        Ok(stored)
     }
 
     /// Stores what the backups lack when the pod ends, unless another member still runs. The kubelet stops the steward
@@ -208,6 +217,7 @@ impl OfflineSnapshots {
             name: name.with_final(marks.is_final),
             metadata: SnapshotMetadata {
                 keys: spooled.summary.keys.filter(|_| may_replace_older),
+                scheduled: Some(false),
                 fewer_keys_accepted: marks.accepts_fewer_keys,
                 database_sha256: Some(spooled.summary.sha256.to_string()),
                 last_event: last_event_in(&database).map_err(FullError::Database)?,
@@ -217,11 +227,20 @@ impl OfflineSnapshots {
             read_back: ReadBack::Always,
         };
         let body = || async { Ok(Body::from_file(path).await?) };
-        let stored = Box::pin(upload(context, &Fence::Stopped(database), object, body)).await?;
+        let fence = Fence::Stopped(database);
+        let uploading = Box::pin(upload(context, &fence, object, body));
+        let (stored, identity) = settings.mounts.identify(uploading).await?;
         info!(name = %stored.name, "stored a snapshot of the stopped etcd");
-        context
-            .status
-            .update(|status| status.snapshots.last_full = Some(snapshot_info(&stored)));
+        context.status.update(|status| {
+            status.snapshots = MemberSnapshots {
+                chain: identity,
+                last_full: Some(snapshot_info(&stored)),
+                uncovered_revisions: Some(0),
+                covered_until: Some(Time(whole_seconds(Timestamp::now()))),
+                oldest_full_time: status.snapshots.oldest_full_time.take(),
+                ..MemberSnapshots::default()
+            };
+        });
         Ok(stored)
     }
 }

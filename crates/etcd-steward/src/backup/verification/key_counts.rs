@@ -13,11 +13,11 @@ use api::{
 };
 use etcd_backup::key_counts::{CountedFull, KeyCountReader, KeyCountVerdict, KeyLoss};
 use jiff::{SignedDuration, Timestamp};
-use snapstore::SnapshotName;
+use snapstore::{SnapshotName, retention::own_snapshots};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::backup::{context::BackupContext, findings::plausible_fulls::Plausibility, prefix};
+use crate::backup::{context::BackupContext, findings::plausible_fulls::Plausibility};
 
 /// Time until the next comparison: while deltas that may explain a loss are still being stored, while the
 /// result may change, and when it is final. A new full snapshot is compared at once.
@@ -54,7 +54,13 @@ pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
 /// Compares the key counts of the full snapshots, reports the result, and returns the time until the next
 /// comparison.
 async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapstore::Result<Duration> {
-    let listing = prefix::collectable(context, &context.store, &context.origins).await?;
+    let (listing, manifests) = context.manifests.list(&context.store).await?;
+    let listing = own_snapshots(
+        &listing,
+        &manifests,
+        &context.retention_rules()?,
+        Timestamp::now(),
+    );
     let compared = match reader.compare(&context.store, listing).await {
         Err(error) if error.kind().needs_setting() => {
             let message = format!("old backups aren't deleted, because their keys can't be counted: {error}");
@@ -63,7 +69,7 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
         }
         compared => compared?,
     };
-    let names_cluster = |full: &SnapshotName| context.origins.get(full).is_some();
+    let names_cluster = |full: &SnapshotName| manifests.cluster_of(full).is_some();
     context
         .plausible_fulls
         .replace(plausibility(&compared, names_cluster));
@@ -73,6 +79,7 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
         .set_keys_collapsed(matches!(newest, Some((_, KeyCountVerdict::Lost(_)))));
     Ok(match newest {
         Some((_, KeyCountVerdict::Lost(loss))) => {
+            let loss = first_loss(&compared).unwrap_or(loss);
             if may_be_explained(context, loss) {
                 return Ok(PENDING_DELTAS_INTERVAL);
             }
@@ -89,6 +96,15 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
         }
         // The manifest may still be written.
         Some((_, KeyCountVerdict::Unknown)) | None => UNSETTLED_INTERVAL,
+    })
+}
+
+/// The first loss since the last plausible full snapshot. The revision to go back to lies before this one.
+fn first_loss(compared: &[(CountedFull, KeyCountVerdict)]) -> Option<&KeyLoss> {
+    let mut runs = compared.rsplit(|(_, verdict)| *verdict == KeyCountVerdict::Plausible);
+    runs.next()?.iter().find_map(|(_, verdict)| match verdict {
+        KeyCountVerdict::Lost(loss) => Some(loss),
+        _ => None,
     })
 }
 

@@ -53,10 +53,9 @@ impl SnapshotsService for Api {
         let marks = SnapshotMarks {
             is_final: request.r#final,
             accepts_fewer_keys: request.accept_fewer_keys,
+            is_scheduled: false,
         };
-        let operation = self
-            .start_snapshot(&request.store, kind, marks, &request.request_id)
-            .await?;
+        let operation = self.start_snapshot(&request, kind, marks).await?;
         let operation = Some(self.finish(operation, &options).await?);
         Ok(Response::new(CreateSnapshotResponse { operation }))
     }

@@ -37,7 +37,7 @@ proptest! {
         let now = NOW - NOW % DAY + into_day;
         let times: Vec<_> = ages.iter().rev().map(|age| now - age).collect();
         let history = fulls_at(times.iter().copied());
-        let kept: BTreeSet<_> = kept(&history, &Policy::default(), now).into_iter().collect();
+        let kept: BTreeSet<_> = kept(&history, &EXPONENTIAL, now).into_iter().collect();
         prop_assert_eq!(kept, reference(&times, now));
     }
 }
@@ -64,14 +64,10 @@ fn listings() -> impl Strategy<Value = Listing> {
 }
 
 fn policies() -> impl Strategy<Value = Policy> {
-    let fulls = prop_oneof![
-        Just(KeepFulls::Exponential),
-        (0..5_u32).prop_map(|max_backups| KeepFulls::LimitBased { max_backups })
-    ];
-    (fulls, 0..20 * DAY).prop_map(|(fulls, retention)| Policy {
-        fulls,
-        delta_retention: SignedDuration::from_secs(retention),
-        ..Policy::default()
+    let fulls = prop_oneof![Just(EXPONENTIAL), (0..5_u32).prop_map(limit)];
+    (fulls, 0..20 * DAY.unsigned_abs()).prop_map(|(policy, retention)| Policy {
+        delta_retention: Some(Duration::from_secs(retention)),
+        ..policy
     })
 }
 

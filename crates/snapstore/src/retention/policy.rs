@@ -1,0 +1,60 @@
+//! What users ask of retention, and what they get if they ask for nothing.
+
+use std::time::Duration;
+
+pub(super) const DEFAULT_MAX_BACKUPS: u32 = 7;
+const DEFAULT_WINDOW: Duration = Duration::from_hours(24);
+/// Age at which the remains of unfinished uploads are deleted.
+pub(super) const LEFTOVER_AGE: Duration = Duration::from_hours(24);
+
+/// By which policy whose snapshots are deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rules {
+    pub policy: Policy,
+    /// ID of the Etcd's present cluster. `None` takes all snapshots for one history, as in a store without manifests.
+    pub cluster: Option<String>,
+    /// Nobody watches who else writes to a second store, so only snapshots that name the Etcd are deleted there.
+    pub is_second_store: bool,
+}
+
+/// The retention settings as the user has given them. The default is that of an Etcd that sets none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub fulls: KeepFulls,
+    /// The limit of [`KeepFulls::LimitBased`].
+    pub max_backups: Option<u32>,
+    /// How far back any second can be restored.
+    pub delta_retention: Option<Duration>,
+}
+
+/// Which full snapshots to keep besides those that a restore to a time needs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum KeepFulls {
+    /// A fixed number, which includes the newest.
+    #[default]
+    LimitBased,
+    /// All of the current hour, the last of each hour of today, the last of each of the previous 7 days, and
+    /// the last of each calendar week in the 28 days before these. Hours, days and weeks (from Monday) are in
+    /// UTC.
+    Exponential,
+    /// Retention is off, and deletes no object.
+    All,
+}
+
+impl Policy {
+    /// How long a superseded chain stays. Names have whole seconds, so it also answers for the second in which the next one began.
+    pub(super) fn window(&self) -> Duration {
+        let wanted = self.delta_retention.unwrap_or(DEFAULT_WINDOW);
+        if wanted.is_zero() {
+            wanted
+        } else {
+            wanted.saturating_add(Duration::from_secs(1))
+        }
+    }
+
+    /// Whether the window ends at the oldest full snapshot within the limit: a default doesn't override what the user
+    /// has set.
+    pub(super) fn limit_cuts_window(&self) -> bool {
+        self.fulls == KeepFulls::LimitBased && self.max_backups.is_some() && self.delta_retention.is_none()
+    }
+}
