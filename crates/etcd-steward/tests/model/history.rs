@@ -1,0 +1,50 @@
+//! The states that clients have seen. Each knows the one before it, so histories share their beginning.
+
+use std::{fmt, iter, rc::Rc};
+
+use jiff::Timestamp;
+
+pub(crate) fn time(second: i64) -> Timestamp {
+    Timestamp::from_second(1_800_000_000 + second).unwrap()
+}
+
+/// The keys of a cluster at a revision. No two states have the same `time`.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) cluster: u64,
+    pub(crate) revision: i64,
+    pub(crate) time: i64,
+    /// Stands for all keys and values. A restore keeps it.
+    pub(crate) content: i64,
+    pub(crate) keys: i64,
+    /// `None` in the first state of a cluster.
+    pub(crate) previous: Option<Rc<Self>>,
+}
+
+impl State {
+    pub(crate) fn write(self: &Rc<Self>, time: i64, added_keys: i64) -> Rc<Self> {
+        Rc::new(Self {
+            cluster: self.cluster,
+            revision: self.revision + 1,
+            time,
+            content: time,
+            keys: (self.keys + added_keys).max(0),
+            previous: Some(Rc::clone(self)),
+        })
+    }
+
+    /// This state, and then the earlier ones of its cluster.
+    pub(crate) fn history(self: &Rc<Self>) -> impl Iterator<Item = &Rc<Self>> {
+        iter::successors(Some(self), |state| state.previous.as_ref())
+    }
+
+    pub(crate) fn includes(self: &Rc<Self>, other: &Rc<Self>) -> bool {
+        self.history().any(|state| Rc::ptr_eq(state, other))
+    }
+}
+
+impl fmt::Debug for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "revision {} of cluster {:x}", self.revision, self.cluster)
+    }
+}

@@ -1,0 +1,327 @@
+//! Takes the steps of a life. A step that Druid's controllers would refuse or hold up does nothing.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::{v1alpha1::Etcd, voters};
+use etcd_backup::restore::{OnDamage, Purpose, Replaces, RestorePoint, Rules};
+use etcd_steward::etcd::hex_id;
+use serde_json::json;
+use snapstore::retention::{KeepFulls, Policy};
+use testkit::rng::Rng;
+
+use crate::{
+    backups::Full,
+    history::time,
+    judge::is_same,
+    member::{Database, Member, Record, Volume},
+    step::{Life, Point, Retention, Step, Volumes},
+    store::Store,
+    world::{Seen, Spec, World},
+};
+
+/// How often a steward tries to start its etcd after a step. In the last attempts it no longer leaves the election to others.
+const ATTEMPTS: usize = 5;
+
+/// Returns what was put to the test, or the first violation.
+pub(crate) fn live(life: &Life) -> Result<Vec<Seen>> {
+    let spec = Spec {
+        store: Some(0),
+        ..Spec::default()
+    };
+    let mut world = World {
+        uid: "first".to_owned(),
+        replicas: life.replicas,
+        mounted: spec.clone(),
+        spec,
+        ..World::default()
+    };
+    world.settle(&mut Rng(0))?;
+    world.back_up(Full::IfNeeded);
+    for &(step, seed) in &life.steps {
+        let chance = &mut Rng(seed);
+        world.tick();
+        world.take(step)?;
+        // Secrets and snapshots often lag behind.
+        if chance.below(3) > 0 {
+            world.mounted = world.spec.clone();
+        }
+        world.settle(chance)?;
+        if world.is_over {
+            return Ok(world.seen);
+        }
+        if chance.below(4) > 0 {
+            world.back_up(Full::IfNeeded);
+        }
+        match chance.below(6) {
+            0 => world.judge_backups()?,
+            1 | 2 => world.judge_a_second(chance)?,
+            _ => {}
+        }
+    }
+    world.judge_backups()?;
+    Ok(world.seen)
+}
+
+impl World {
+    fn take(&mut self, step: Step) -> Result<()> {
+        let now = self.now;
+        match step {
+            Step::Write => self.write(1),
+            Step::Lease => {
+                self.leased_keys += 1;
+                self.write(1);
+            }
+            Step::AddUser => self.change(|database| database.auth.revision += 1),
+            Step::EnableAuth => {
+                self.spec.has_password = true;
+                self.change(|database| database.auth.enabled = true);
+            }
+            Step::Snapshots(count) => self.take_snapshots(count)?,
+            Step::WaitHours(hours) => self.wait(hours * 3600),
+            Step::Retention(retention) => self.end_coverage().retention = policy(retention),
+            Step::AddKey => self.spec.keys.push(now.to_string()),
+            Step::ReplaceKeys => self.end_coverage().keys = vec![now.to_string()],
+            Step::DropOldKeys => self.end_coverage().keys = self.spec.keys.pop().into_iter().collect(),
+            Step::Store(store) => self.end_coverage().store = store,
+            Step::ToggleOutage => self.has_outage = !self.has_outage,
+            Step::Quota(keys) => self.spec.quota = Some(keys),
+            Step::Scale(replicas) => self.scale(replicas),
+            Step::ToggleGuests if self.healthy().is_some() => self.change(|database| database.guests ^= 3),
+            Step::ToggleHibernation if self.guests.is_none() => self.toggle_hibernation(),
+            Step::Rehearse(point) => self.rehearse(point)?,
+            Step::Rewind(point) => self.rewind(point)?,
+            Step::Recover => self.recover()?,
+            Step::Recreate(volumes) if self.guests.is_none() => self.recreate(volumes),
+            Step::Volumes(volumes) => self.harm(volumes),
+            Step::CopyVolumes => self
+                .members
+                .iter_mut()
+                .for_each(|member| member.copy = member.volume.clone()),
+            Step::Silence(ordinals) => {
+                for (ordinal, member) in self.members.iter_mut().enumerate() {
+                    member.is_silent = ordinals.contains(&ordinal);
+                }
+                self.members
+                    .iter_mut()
+                    .filter(|member| member.is_silent)
+                    .for_each(Member::stop);
+            }
+            Step::ToggleGuests | Step::ToggleHibernation | Step::Recreate(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Lets the stewards start their members, in an order of chance.
+    fn settle(&mut self, chance: &mut Rng) -> Result<()> {
+        let (first, stride) = (chance.below(3), 1 + chance.below(2));
+        self.elect()?;
+        for turn in 0..ATTEMPTS * self.replicas {
+            let ordinal = (first + turn * stride) % self.replicas;
+            let member = &self.members[ordinal];
+            if !(member.runs_etcd || member.is_silent || self.hibernates || self.is_over) {
+                self.mounted = self.spec.clone();
+                self.start(ordinal, turn / self.replicas + 2 >= ATTEMPTS)?;
+                self.elect()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn elect(&mut self) -> Result<()> {
+        self.judge_leaders()?;
+        if let Some(leader) = self.serving() {
+            self.replicate(&leader);
+        }
+        Ok(())
+    }
+
+    /// The spec, for an edit with which the user gives up earlier times.
+    fn end_coverage(&mut self) -> &mut Spec {
+        self.covered_since = None;
+        &mut self.spec
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Database)) {
+        if let Some(mut database) = self.serving() {
+            change(&mut database);
+            self.commit(database);
+        }
+    }
+
+    fn write(&mut self, added_keys: i64) {
+        let now = self.tick();
+        self.change(|database| database.state = database.state.write(now, added_keys));
+    }
+
+    /// The schedule causes two full snapshots meanwhile.
+    fn wait(&mut self, seconds: i64) {
+        self.back_up(Full::IfNeeded);
+        for _ in 0..2 {
+            self.now += seconds / 2;
+            let expired = std::mem::take(&mut self.leased_keys);
+            if expired > 0 {
+                self.write(-expired);
+            }
+            self.back_up(Full::Scheduled);
+        }
+    }
+
+    fn take_snapshots(&mut self, count: usize) -> Result<()> {
+        // After the first one, what has expired by now is gone.
+        self.save();
+        let oldest = self.store().and_then(Store::oldest);
+        for _ in 0..count {
+            self.save();
+        }
+        ensure!(
+            self.store().and_then(Store::oldest) == oldest,
+            "unscheduled snapshots have pushed one out: {}",
+            oldest.unwrap()
+        );
+        Ok(())
+    }
+
+    fn scale(&mut self, replicas: usize) {
+        if self.healthy().is_none() {
+            return;
+        }
+        self.change(|database| database.voters.retain(|ordinal, _| *ordinal < replicas));
+        for member in &mut self.members[replicas.min(self.replicas)..] {
+            member.stop();
+            (member.volume, member.record) = (
+                Volume::default(),
+                Record {
+                    joins_as_learner: true,
+                    ..Record::default()
+                },
+            );
+        }
+        self.replicas = replicas;
+    }
+
+    fn toggle_hibernation(&mut self) {
+        self.hibernates =
+            !self.hibernates && (self.spec.store.is_none() || self.serving().is_none() || self.save());
+        if self.hibernates {
+            self.members.iter_mut().for_each(Member::stop);
+        }
+    }
+
+    fn rehearse(&mut self, point: Point) -> Result<()> {
+        self.mounted = self.spec.clone();
+        let Some(database) = self.healthy().filter(|_| self.back_up(Full::IfNeeded)) else {
+            return Ok(());
+        };
+        let (Point::Revision(back) | Point::Time(back)) = point;
+        let at = self.served.len().saturating_sub(back + 1);
+        let mut rules = Rules {
+            point: match point {
+                Point::Revision(_) => RestorePoint::Revision(self.served[at].revision),
+                Point::Time(_) => RestorePoint::Time(time(
+                    self.served.get(at + 1).map_or(self.now, |next| next.time - 1),
+                )),
+            },
+            running_cluster: Some(hex_id(database.state.cluster)),
+            ..self.rules(Purpose::Check, Replaces::Serving(database.auth))
+        };
+        self.rehearsed = self
+            .store()
+            .unwrap()
+            .restore(&rules, &self.spec.keys)?
+            .ok()
+            .map(|(plan, shown)| {
+                rules.point = RestorePoint::Revision(shown.state.revision);
+                rules.pinned = Some(plan.pin(shown.state.revision, Some(shown.state.keys)));
+                (rules, shown)
+            });
+        Ok(())
+    }
+
+    fn rewind(&mut self, point: Point) -> Result<()> {
+        if self.rehearsed.is_none() {
+            self.rehearse(point)?;
+        }
+        if let Some((rules, shown)) = self.rehearsed.take()
+            && self.healthy().is_some()
+            && self.may_make_cluster()
+            && self.save()
+            && let Ok((_, restored)) = self.store().unwrap().restore(&rules, &self.spec.keys)?
+        {
+            ensure!(
+                is_same(&restored, &shown),
+                "a rewind differs from its rehearsal: {restored:?}, not {shown:?}"
+            );
+            self.replace_cluster(&restored);
+            self.seen.push(Seen::Rewind);
+        }
+        Ok(())
+    }
+
+    fn recover(&mut self) -> Result<()> {
+        let rules = Rules {
+            on_damage: OnDamage::FallBack { min_revision: 0 },
+            ..self.rules(Purpose::Restore, Replaces::LostData)
+        };
+        if self.serving().is_none()
+            && !self.hibernates
+            && self.may_make_cluster()
+            && let Some(store) = self.store().filter(|_| !self.has_outage)
+            && let Ok((_, restored)) = store.restore(&rules, &self.spec.keys)?
+        {
+            self.covered_since = None;
+            self.replace_cluster(&restored);
+            self.seen.push(Seen::Recovery);
+        }
+        Ok(())
+    }
+
+    fn may_make_cluster(&self) -> bool {
+        let etcd = Etcd::new(
+            "main",
+            serde_json::from_value(json!({"replicas": self.replicas})).unwrap(),
+        );
+        voters::objection_to_new_cluster(&etcd, self.wanted().iter().map(|member| &member.record.status))
+            .is_none()
+    }
+
+    fn recreate(&mut self, volumes: Volumes) {
+        (self.uid, self.hibernates, self.rehearsed) = (self.now.to_string(), false, None);
+        for member in &mut self.members {
+            member.stop();
+            member.record = Record::default();
+        }
+        self.harm(volumes);
+    }
+
+    fn harm(&mut self, volumes: Volumes) {
+        let (Volumes::Lost(ordinals) | Volumes::PutBack(ordinals)) = volumes;
+        for &ordinal in ordinals {
+            let member = &mut self.members[ordinal];
+            member.stop();
+            member.volume = match volumes {
+                Volumes::Lost(_) => Volume::default(),
+                Volumes::PutBack(_) => member.copy.clone(),
+            };
+        }
+    }
+}
+
+fn policy(retention: Retention) -> Policy {
+    let unset = Policy::default();
+    match retention {
+        Retention::Unset => unset,
+        Retention::Limit(limit) => Policy {
+            max_backups: Some(limit),
+            ..unset
+        },
+        Retention::NoWindow => Policy {
+            delta_retention: Some(Duration::ZERO),
+            ..unset
+        },
+        Retention::Exponential => Policy {
+            fulls: KeepFulls::Exponential,
+            ..unset
+        },
+    }
+}

@@ -1,0 +1,139 @@
+//! The steps that a seed chooses.
+
+use std::fmt;
+
+use testkit::rng::Rng;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Life {
+    pub(crate) replicas: usize,
+    /// Each step with the seed of what chance decides after it, so that leaving one out doesn't change the others.
+    pub(crate) steps: Vec<(Step, u64)>,
+}
+
+pub(crate) type Ordinals = &'static [usize];
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Step {
+    Write,
+    /// Writes a key that is deleted during the next wait.
+    Lease,
+    AddUser,
+    EnableAuth,
+    /// So many full snapshots that the schedule doesn't cause.
+    Snapshots(usize),
+    WaitHours(i64),
+    Retention(Retention),
+    AddKey,
+    ReplaceKeys,
+    DropOldKeys,
+    Store(Option<usize>),
+    /// The store fails, or works again.
+    ToggleOutage,
+    /// In keys.
+    Quota(u64),
+    Scale(usize),
+    /// Three voters of another Etcd join, or leave again.
+    ToggleGuests,
+    /// The Etcd hibernates, or wakes up.
+    ToggleHibernation,
+    /// Rehearses a rewind, for the next [`Step::Rewind`].
+    Rehearse(Point),
+    /// Consents to the last rehearsal, or else to one of this point.
+    Rewind(Point),
+    /// A person restores the backups of a cluster that is down.
+    Recover,
+    /// The Etcd is deleted and created again, and meanwhile this happens to its volumes.
+    Recreate(Volumes),
+    Volumes(Volumes),
+    CopyVolumes,
+    /// These members are down, and the others aren't.
+    Silence(Ordinals),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Volumes {
+    Lost(Ordinals),
+    /// They are as at the last [`Step::CopyVolumes`].
+    PutBack(Ordinals),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Retention {
+    Unset,
+    Limit(u32),
+    NoWindow,
+    Exponential,
+}
+
+/// A state that was served so many changes ago.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Point {
+    Revision(usize),
+    Time(usize),
+}
+
+impl Life {
+    pub(crate) fn from_seed(seed: u64) -> Self {
+        // The generator needs a seed with high bits.
+        let rng = &mut Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let replicas = one_of(rng, &[1, 3]);
+        // Features meet more often in a life that has only a few of them.
+        let kinds: Vec<_> = (0..7).map(|_| rng.below(KINDS)).chain([0]).collect();
+        let mut steps = vec![(Step::Write, rng.next_u64()), (Step::CopyVolumes, rng.next_u64())];
+        for _ in 0..8 + rng.below(12) {
+            let kind = one_of(rng, &kinds);
+            steps.push((step(kind, rng), rng.next_u64()));
+        }
+        Self { replicas, steps }
+    }
+}
+
+impl fmt::Display for Life {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let steps: Vec<_> = self.steps.iter().map(|(step, _)| step).collect();
+        write!(f, "{} members, {steps:?}", self.replicas)
+    }
+}
+
+const KINDS: usize = 22;
+
+fn step(kind: usize, rng: &mut Rng) -> Step {
+    let some = one_of::<Ordinals>(rng, &[&[], &[0], &[2], &[0, 1], &[1, 2], &[0, 1, 2], &[0, 1, 2]]);
+    let volumes = one_of(rng, &[Volumes::Lost(some), Volumes::PutBack(some)]);
+    let back = rng.below(4);
+    let point = one_of(rng, &[Point::Revision(back), Point::Time(back)]);
+    let retentions = [
+        Retention::Unset,
+        Retention::Limit(2),
+        Retention::NoWindow,
+        Retention::Exponential,
+    ];
+    match kind {
+        0 => one_of(rng, &[Step::Write, Step::Write, Step::Lease]),
+        1 => one_of(rng, &[Step::AddUser, Step::AddUser, Step::EnableAuth]),
+        2 => Step::Snapshots(one_of(rng, &[1, 3])),
+        3 | 4 => Step::WaitHours(one_of(rng, &[1, 9, 23, 200])),
+        5 => Step::Retention(one_of(rng, &retentions)),
+        6 => one_of(rng, &[Step::AddKey, Step::ReplaceKeys, Step::DropOldKeys]),
+        7 => Step::Store(one_of(rng, &[None, Some(0), Some(1), Some(1)])),
+        8 => Step::ToggleOutage,
+        9 => Step::Quota(one_of(rng, &[1, 3, 100])),
+        10 => Step::Scale(one_of(rng, &[1, 3])),
+        11 => Step::ToggleGuests,
+        12 => Step::ToggleHibernation,
+        13 | 14 => one_of(
+            rng,
+            &[Step::Rehearse(point), Step::Rewind(point), Step::Rewind(point)],
+        ),
+        15 => Step::Recover,
+        16 | 17 => Step::Recreate(volumes),
+        18 | 19 => Step::Volumes(volumes),
+        20 => Step::CopyVolumes,
+        _ => Step::Silence(one_of::<Ordinals>(rng, &[&[], &[], &[0], &[2], &[1, 2]])),
+    }
+}
+
+fn one_of<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.below(choices.len())]
+}

@@ -1,0 +1,185 @@
+//! A store with real names and manifests, whose snapshots hold states of the model.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use anyhow::{Context as _, Result, ensure};
+use etcd_backup::restore::{self, Plan, ReadManifest, Refusal, Rules};
+use etcd_storage::{auth::AuthState, object::RestoreTarget};
+use snapstore::{
+    Layout, Listing, Object, SnapshotName, StoredSnapshot,
+    lineage::Origin,
+    manifest::{Manifest, SnapshotMetadata},
+    retention::{self, Action, Manifests},
+};
+
+use crate::history::{State, time};
+
+#[derive(Default)]
+pub(crate) struct Store {
+    snapshots: BTreeMap<SnapshotName, Snapshot>,
+    /// By cluster. Retention doesn't change this.
+    pub(crate) reached: BTreeMap<u64, Reach>,
+}
+
+/// When a cluster has stored its first and its last snapshot, and what that has.
+pub(crate) struct Reach {
+    pub(crate) since: i64,
+    pub(crate) until: i64,
+    pub(crate) last: Rc<State>,
+}
+
+struct Snapshot {
+    stored: StoredSnapshot,
+    manifest: Manifest,
+    last: Rc<State>,
+}
+
+/// What the storage engine makes of a plan.
+#[derive(Debug, Clone)]
+pub(crate) struct Restored {
+    pub(crate) state: Rc<State>,
+    pub(crate) auth: AuthState,
+}
+
+impl Store {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.snapshots.is_empty()
+    }
+
+    pub(crate) fn oldest(&self) -> Option<SnapshotName> {
+        self.snapshots.keys().min_by_key(|name| name.created_on).cloned()
+    }
+
+    pub(crate) fn origins(&self) -> Vec<Origin> {
+        Origin::by_cluster(
+            self.snapshots
+                .iter()
+                .filter_map(|(name, snapshot)| snapshot.manifest.metadata.origin(name)),
+        )
+    }
+
+    pub(crate) fn put(
+        &mut self,
+        name: SnapshotName,
+        mut metadata: SnapshotMetadata,
+        last: &Rc<State>,
+        now: i64,
+    ) {
+        let since = self.reached.get(&last.cluster).map_or(now, |reach| reach.since);
+        self.reached.insert(
+            last.cluster,
+            Reach {
+                since,
+                until: now,
+                last: Rc::clone(last),
+            },
+        );
+        metadata.owner_since = Some(time(since));
+        let object = Object {
+            key: name.to_string(),
+            size: 1000,
+            etag: None,
+            last_modified: Some(time(now)),
+            version: None,
+            immutable_until: None,
+        };
+        let manifest = Manifest {
+            snapshot: object.key.clone(),
+            size: object.size,
+            sha256: now.to_string(),
+            metadata,
+        };
+        let stored = StoredSnapshot {
+            name: name.clone(),
+            layout: Layout::V2,
+            manifest: Some(object.clone()),
+            object,
+            excluded: false,
+        };
+        self.snapshots.insert(
+            name,
+            Snapshot {
+                stored,
+                manifest,
+                last: Rc::clone(last),
+            },
+        );
+    }
+
+    /// Deletes what Druid's retention gives up.
+    pub(crate) fn collect(&mut self, rules: &retention::Rules, now: i64) {
+        let (listing, mut manifests) = (self.listing(), Manifests::default());
+        for (name, snapshot) in &self.snapshots {
+            manifests.insert(name.clone(), &snapshot.manifest.metadata);
+        }
+        for decision in retention::plan(&listing, &manifests, rules, |_| true, time(now)) {
+            if decision.action == Action::Delete {
+                self.snapshots.remove(decision.name.unwrap());
+            }
+        }
+    }
+
+    /// Druid's plan, for a reader with these keys.
+    pub(crate) fn plan(&self, rules: &Rules, keys: &[String]) -> Result<Plan, Refusal> {
+        restore::plan(self.listing(), rules, keys, |stored| {
+            ReadManifest::Unsigned(self.snapshots[&stored.name].manifest.clone())
+        })
+    }
+
+    /// Plans, runs and checks a restore. The inner error is a refusal, the outer one a violation.
+    pub(crate) fn restore(&self, rules: &Rules, keys: &[String]) -> Result<Result<(Plan, Restored)>> {
+        let plan = match self.plan(rules, keys) {
+            Ok(plan) => plan,
+            Err(refusal) => return Ok(Err(refusal.into())),
+        };
+        let mut last = &self.snapshots[&plan.full.stored.name].last;
+        for delta in &plan.deltas {
+            let (name, next) = (&delta.stored.name, &self.snapshots[&delta.stored.name].last);
+            ensure!(
+                name.start_revision <= last.revision + 1 && next.includes(last),
+                "a plan splices two histories: {:?}",
+                plan.names()
+            );
+            last = next;
+        }
+        ensure!(
+            plan.recipients()
+                .all(|needed| keys.iter().any(|key| key == needed)),
+            "a plan needs a missing key"
+        );
+        Ok(finish(plan, last, rules))
+    }
+
+    fn listing(&self) -> Listing {
+        Listing {
+            snapshots: self
+                .snapshots
+                .values()
+                .map(|snapshot| snapshot.stored.clone())
+                .collect(),
+            ..Listing::default()
+        }
+    }
+}
+
+fn finish(plan: Plan, last: &Rc<State>, rules: &Rules) -> Result<(Plan, Restored)> {
+    let state = last.history().find(|state| match plan.target {
+        RestoreTarget::Latest => true,
+        RestoreTarget::Revision(revision) => state.revision == revision,
+        // A full snapshot doesn't say when its revisions were written.
+        RestoreTarget::Time(until) => {
+            time(state.time) <= until || state.revision == plan.full.stored.name.last_revision
+        }
+    });
+    let (state, auth) = (
+        Rc::clone(state.context("the revision is compacted")?),
+        plan.auth().unwrap(),
+    );
+    if let Some(pinned) = &rules.pinned {
+        pinned.compare(&plan, state.revision, Some(state.keys))?;
+    }
+    if let Some(destination) = &rules.destination {
+        destination.check(&plan, auth, state.keys.cast_unsigned())?;
+    }
+    Ok((plan, Restored { state, auth }))
+}
