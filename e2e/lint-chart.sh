@@ -11,6 +11,12 @@ for controller in etcd-controller custodian compaction-controller opstask-contro
   if grep -qE "name: (druid-)?$controller\$" <<<"$objects"; then die "the $controller has objects although it is off"; fi
 done
 
+actions() { helm template druid "$chart" --kube-version 1.36 "$@" | grep -F validationActions; }
+[[ $(actions) != *Warn* && $(actions --set profile=null) == "$(actions)" ]] || die "the default profile makes kubectl print warnings"
+warning=$(actions --set profile=warn)
+[[ $(grep Deny <<<"$warning") == "$(actions)" ]] || die "the profile warn refuses more than the default one"
+[[ ${warning//Warn/Deny} == "$(actions --set profile=restricted)" ]] || die "the profile warn lacks a policy of the restricted one"
+
 digest=sha256:$(printf '%064d' 0)
 objects=$(helm template druid "$chart" --kube-version 1.36 --set "image.tag=a,image.digests.custodian=$digest,image.digests.etcd-steward=$digest")
 [[ $objects == *"custodian:a@$digest"* && $objects == *"etcd-steward:a@$digest"* ]] || die "image.digests has no effect"

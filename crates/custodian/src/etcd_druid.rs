@@ -75,7 +75,7 @@ fn holder(lease: &Lease) -> Option<&str> {
     lease.spec.as_ref()?.holder_identity.as_deref()
 }
 
-/// `ImagesAsSpecified`, if the spec names an image that stands for Druid's default.
+/// `ImagesAsSpecified`, if the spec names an image that stands for Druid's default. That is no fault, so it is True.
 pub(crate) fn replaced_images(spec: &EtcdSpec) -> Option<Condition> {
     let fields = [
         (spec.etcd.image.as_deref() != spec.etcd_image()).then_some("spec.etcd.image"),
@@ -86,7 +86,7 @@ pub(crate) fn replaced_images(spec: &EtcdSpec) -> Option<Condition> {
         let message = format!("Druid's pods run its default in place of etcd-druid's image in {fields}");
         Condition::new(
             images_as_specified::TYPE,
-            ConditionStatus::False,
+            ConditionStatus::True,
             images_as_specified::REPLACED,
             message,
         )

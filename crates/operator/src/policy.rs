@@ -1,5 +1,5 @@
 //! What tenants may ask for. Druid makes pods and certificates with its own rights, so the platform has to say which wishes
-//! of an Etcd or a task it passes on. The profile `restricted` refuses all others; by default they are only reported. Pure.
+//! of an Etcd or a task it passes on. The profile `restricted` refuses all others, and `warn` reports them. Pure.
 
 mod patterns;
 mod review;
@@ -14,9 +14,11 @@ pub use self::{patterns::Patterns, review::Review};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Profile {
-    /// Violations of the policy are reported.
+    /// The policy has no effect.
     #[default]
     Default,
+    /// Violations of the policy are reported.
+    Warn,
     /// Violations of the policy are refused.
     Restricted,
 }
@@ -25,7 +27,7 @@ pub enum Profile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Policy {
-    /// `restricted` refuses what this section doesn't allow, `default` reports it.
+    /// `restricted` refuses what this section doesn't allow, `warn` reports it, and `default` ignores this section.
     pub profile: Profile,
     /// Folders of the nodes for provider Local. The `hostPath` of a store must be `<root>/<namespace>`.
     pub local_roots: Vec<String>,

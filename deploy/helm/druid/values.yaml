@@ -19,7 +19,7 @@ etcd:
   # etcd 3.5, for clusters that are taken over from etcd-druid.
   takeoverImage: registry.k8s.io/etcd:3.5.35-0
 
-# `restricted` refuses what `policy` doesn't allow, `default` only reports it. See docs/security.md.
+# `restricted` refuses what `policy` doesn't allow, `warn` only reports that, and `default` does neither. See docs/security.md.
 profile: default
 
 # What tenants may ask for.

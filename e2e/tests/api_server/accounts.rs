@@ -43,7 +43,7 @@ async fn accounts_write_only_what_is_theirs() -> Result<()> {
     let plane = ControlPlane::start().await?;
     plane.kubectl("create namespace team").await?;
     plane.kubectl("label namespace team tenant=a").await?;
-    plane.install("druid", "profile=default").await?;
+    plane.install("druid", "profile=warn").await?;
     let values =
         "profile=restricted,scope.class=strict,scope.namespaceSelector.tenant=a,policy.localRoots={/backups}";
     plane.install("strict", values).await?;

@@ -1,5 +1,5 @@
-# Requests of Druid's accounts, and what the chart's admission policies say. `druid` is an installation with the default
-# values, `strict` one with the restricted profile for the namespace `team`.
+# Requests of Druid's accounts, and what the chart's admission policies say. `druid` is an installation with the profile
+# `warn`, `strict` one with the restricted profile for the namespace `team`.
 
 # Each gets the name at the end of its path.
 objects:

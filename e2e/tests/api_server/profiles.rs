@@ -1,4 +1,5 @@
-//! An installation changes from the default profile, which reports violations of its policy, to the restricted one.
+//! An installation changes from the quiet default profile to `warn`, which reports violations of its policy, and then to
+//! the restricted one.
 
 use anyhow::{Result, ensure};
 use api::{
@@ -8,7 +9,7 @@ use api::{
 };
 use e2e::{
     TestNamespace,
-    installation::ControlPlane,
+    installation::{ControlPlane, eventually},
     namespace::observed,
     tasks::task,
     tenant::{TENANTS, Tenant, ordinary_etcd},
@@ -40,7 +41,12 @@ async fn violations_are_reported_and_then_refused() -> Result<()> {
 
     let controllers = plane.start_controllers("druid-system").await?;
     ns.apply::<Etcd>(&as_root).await?;
-    ns.wait_until("t1", "be applied", observed).await?;
+    let applied: Etcd = ns.wait_until("t1", "be applied", observed).await?;
+    ensure!(applied.condition(TYPE).is_none(), "{:?}", applied.status);
+    drop(controllers);
+
+    plane.upgrade("druid-system", "profile=warn").await?;
+    let controllers = plane.start_controllers("druid-system").await?;
     ns.wait_for_reason(TYPE, WOULD_REFUSE).await?;
     tenant
         .try_task(&json!({"quorumLossRecovery": {"source": "Backup"}}))
@@ -80,4 +86,23 @@ async fn violations_are_reported_and_then_refused() -> Result<()> {
         .expect_refusal("issued", "CertManagerMissing", "isn't installed")
         .await?;
     tenant.check_refusals(&store).await
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn the_first_example_only_gets_a_warning_on_request() -> Result<()> {
+    const APPLY: &str = "apply --dry-run=server --warnings-as-errors -f ../examples/etcd-single.yaml";
+    let plane = ControlPlane::start().await?;
+    plane.install("druid-system", "profile=warn").await?;
+    eventually(async || {
+        let answer = format!("{:?}", plane.kubectl(APPLY).await);
+        ensure!(
+            answer.contains("accepted, but the restricted profile requires TLS"),
+            "{answer}"
+        );
+        Ok(())
+    })
+    .await?;
+    plane.upgrade("druid-system", "profile=default").await?;
+    eventually(async || plane.kubectl(APPLY).await.map(drop)).await
 }

@@ -543,16 +543,16 @@ sections:
     next: Bring enough of the other members back. If they are lost, run `druidctl recover NAME`.
   - reasons: [MembersUnknown]
     with: "False"
-    meaning: "No member has recorded a cluster, this one has no data, and too few others have reported that they have none either: the rest may be a running cluster. The message shows what each has reported."
-    next: Start the other members. A volume that isn't mounted yet may have the data, so a restore waits for all. If one can't run, create the Etcd with one replica, and scale it out.
+    meaning: "No member has recorded a cluster, this one has no data, and not all others have reported that they have none either. The message shows what each has reported."
+    next: Start the other members. A volume that isn't mounted yet may have the data, so both a restore and an empty start wait for all. If one can't run, create the Etcd with one replica, and scale it out.
   - reasons: [DataUnconfirmed]
     with: "False"
-    meaning: "The data is intact, and could serve without the other members. But they have another cluster's data, or haven't reported their data. The message names the clusters. Or its cluster has never served, and the other members or the store don't answer. Or the Etcd was created again: its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), or members with newer data get two minutes to elect a leader."
+    meaning: "The data is intact, and could serve without the other members. But they have another cluster's data, or haven't reported their data. The message names the clusters. Or its cluster has never served, and the other members or the store don't answer. Or the Etcd was created again: its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data get two minutes to elect a leader."
     next: Start the other members, or repair the store. If they have data of different clusters, choose one, and give the others empty volumes.
   - reasons: [DataOfOtherCluster]
     with: "False"
-    meaning: The data is intact, but doesn't belong to the cluster that this Etcd has recorded, or that is running. It isn't changed. The message names both clusters.
-    next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, delete the EtcdMembers, and `identity.json` on the volumes."
+    meaning: The data is intact, but doesn't belong to the cluster that this Etcd has recorded, or that is running; or a restore, a rewind or a recovery has replaced its cluster. It isn't changed. The message names both clusters.
+    next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, give the store another prefix, and delete the EtcdMembers, and `identity.json` on the volumes."
   - reasons: [FirstMemberRestoring]
     with: "False"
     meaning: The member with ordinal 0 restores first.
@@ -563,15 +563,15 @@ sections:
     next: Correct what the message names.
   - reasons: [ExistingClusterNotFound]
     with: "False"
-    meaning: No endpoint of `bootstrapWithExistingCluster` leads to its members.
-    next: Check the network and certificates. If those members are gone for good, remove the field.
+    meaning: The cluster has voters that are no members of this Etcd, and no quorum answers at the endpoints of `bootstrapWithExistingCluster`, or at those in `status.foreignVoters` of the EtcdMembers.
+    next: Check the network and certificates. If those members are gone for good, remove the field, and delete the EtcdMembers and claims with outdated data. The backups are then restored.
   - reasons: [NoClusterToJoin]
     with: "False"
     meaning: The member was added by scaling out, and no cluster answers.
     next: Bring the other members back.
   - reasons: [ScaledIn]
     with: "False"
-    meaning: The Etcd is scaled in, and this member leaves the cluster.
+    meaning: The Etcd is scaled in or deleted, and this member leaves the cluster.
     next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd."
   - reasons: [Recovering]
     with: "False"
@@ -591,7 +591,7 @@ sections:
     next: Mount the newest volume, or [bring other members back](../usage/repairs.md#volumes-in-an-earlier-state).
   - reasons: [DataAhead]
     with: "False"
-    meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were put back to an earlier state."
+    meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were put back to an earlier state. Or they run a cluster that this member's has replaced."
     next: "[Choose](../usage/repairs.md#volumes-in-an-earlier-state) which data to keep. This member may have the only copy of later writes."
   - reasons: [WrongCluster]
     with: "False"

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Display, path::Path};
 
 use k8s_openapi::api::core::v1::{Toleration, Volume};
 
-use super::{Patterns, Policy, Refusal, Violations};
+use super::{Patterns, Policy, Profile, Refusal, Violations};
 
 /// Kubernetes leaves keys without a prefix to users, but these choose an identity in Azure and a revision of a StatefulSet.
 const ORDERS_WITHOUT_PREFIX: [&str; 2] = ["aadpodidbinding", api::labels::POD_REVISION];
@@ -30,9 +30,9 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Ends the review. Violations are an error in the restricted profile, and are otherwise returned for a warning.
+    /// Ends the review. Violations are an error in the restricted profile, and are returned in the profile `warn`.
     pub fn verdict(self) -> Result<Option<Violations>, Refusal> {
-        if self.violations.is_empty() {
+        if self.violations.is_empty() || self.policy.profile == Profile::Default {
             Ok(None)
         } else if self.policy.is_restricted() {
             Err(Refusal(Violations(self.violations)))

@@ -68,8 +68,8 @@ scope: {{ . }}
 platform: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- $policy := deepCopy (.root.Values.policy | default dict) }}
-{{- if include "druid.restricted" .root }}
-{{- $_ := set $policy "profile" "restricted" }}
+{{- if include "druid.onViolation" .root }}
+{{- $_ := set $policy "profile" .root.Values.profile }}
 {{- end }}
 {{- with $policy }}
 policy: {{- toYaml . | nindent 2 }}
@@ -79,6 +79,11 @@ policy: {{- toYaml . | nindent 2 }}
 {{/* Not empty in the restricted profile. Values that are reused from an earlier release have no profile. */}}
 {{- define "druid.restricted" -}}
 {{ if eq (.Values.profile | default "") "restricted" }}true{{ end }}
+{{- end }}
+
+{{/* What admission does with a request that the restricted profile refuses. Empty in the default profile: nothing. */}}
+{{- define "druid.onViolation" -}}
+{{ get (dict "warn" "Warn" "restricted" "Deny") (.Values.profile | default "") }}
 {{- end }}
 
 {{/* The image of one controller. The registry is replaced as the controllers do it for members and Jobs. */}}

@@ -1,4 +1,4 @@
-{{- if (index .Values.controllers "etcd-controller").enabled }}
+{{- if and (include "druid.onViolation" .) (index .Values.controllers "etcd-controller").enabled }}
 {{- $ctx := dict "root" $ "name" "limits" }}
 {{- $name := include "druid.clusterRole" $ctx }}
 {{- $isRestricted := ne (include "druid.restricted" $) "" }}
@@ -60,5 +60,5 @@ metadata:
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
 spec:
   policyName: {{ $name }}
-  validationActions: [{{ ternary "Deny" "Warn" $isRestricted }}]
+  validationActions: [{{ include "druid.onViolation" . }}]
 {{- end }}

@@ -1,5 +1,5 @@
 {{- $policy := dict "root" $ "name" "destructive-tasks" }}
-{{- if (index .Values.controllers "opstask-controller").enabled }}
+{{- if and (include "druid.onViolation" .) (index .Values.controllers "opstask-controller").enabled }}
 # RBAC has one right for all types of tasks. This adds one for each type that gives up data or stops clients.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -44,5 +44,5 @@ metadata:
   labels: {{- include "druid.labels" $policy | nindent 4 }}
 spec:
   policyName: {{ include "druid.clusterRole" $policy }}
-  validationActions: [{{ if include "druid.restricted" . }}Deny{{ else }}Warn{{ end }}]
+  validationActions: [{{ include "druid.onViolation" . }}]
 {{- end }}

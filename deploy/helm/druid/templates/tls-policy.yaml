@@ -1,4 +1,4 @@
-{{- if (index .Values.controllers "etcd-controller").enabled }}
+{{- if and (include "druid.onViolation" .) (index .Values.controllers "etcd-controller").enabled }}
 {{- $ctx := dict "root" $ "name" "tls" }}
 {{- $name := include "druid.clusterRole" $ctx }}
 {{- $isRestricted := ne (include "druid.restricted" $) "" }}
@@ -40,7 +40,7 @@ metadata:
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
 spec:
   policyName: {{ $name }}
-  validationActions: [{{ ternary "Deny" "Warn" $isRestricted }}]
+  validationActions: [{{ include "druid.onViolation" . }}]
 {{- if and $isRestricted (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy") }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

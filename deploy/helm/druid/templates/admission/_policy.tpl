@@ -10,7 +10,7 @@ those that Druid's accounts have to write.
 
 {{/*
 A binding, and its policy up to `spec`. What a mutating webhook adds to a request counts as the caller's. So a policy that
-a platform's webhooks may violate is `byProfile`: outside the restricted profile it only warns.
+a platform's webhooks may violate is `byProfile`: the profile `warn` only warns, and the default one leaves it out.
 */}}
 {{- define "druid.admissionPolicy" -}}
 apiVersion: admissionregistration.k8s.io/v1
@@ -20,7 +20,7 @@ metadata:
   labels: {{- include "druid.labels" . | nindent 4 }}
 spec:
   policyName: {{ include "druid.clusterRole" . }}
-  validationActions: [{{ if and .byProfile (not (include "druid.restricted" .root)) }}Warn{{ else }}Deny{{ end }}]
+  validationActions: [{{ if .byProfile }}{{ include "druid.onViolation" .root }}{{ else }}Deny{{ end }}]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

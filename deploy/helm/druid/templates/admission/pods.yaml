@@ -39,6 +39,7 @@ spec:
       && !(request.namespace == '{{ .Release.Namespace }}' && variables.account in {{ keys .Values.controllers | sortAlpha | toJson }})
     reason: Forbidden
     message: no pod of an Etcd or a task may have the Secrets or the accounts of Druid's controllers
+{{- if include "druid.onViolation" . }}
 ---
 {{ include "druid.admissionPolicy" (dict "root" $ "name" "pods" "byProfile" true) }}
 {{ include "druid.podRequests" . }}
@@ -74,7 +75,7 @@ spec:
         || has(volume.ephemeral) && !volume.ephemeral.volumeClaimTemplate.spec.exists(field, field in ['dataSource', 'dataSourceRef', 'volumeName']))
     reason: Forbidden
     message: in the restricted profile, Druid's Jobs may only mount Secrets, scratch space and Local stores
-  {{- /* The default profile has no grants of `use`, and its controllers report folders themselves. */}}
+  {{- /* The profile `warn` has no grants of `use`, and its controllers report folders themselves. */}}
   {{- if include "druid.restricted" . }}
   {{- $roots := list }}
   {{- range (.Values.policy).localRoots }}{{ $roots = append $roots (trimSuffix "/" .) }}{{ end }}
@@ -107,4 +108,5 @@ spec:
       'the etcd-controller has not granted Secret ' + variables.secrets[{{ . }}] + ' for the Jobs of an Etcd or a copy'
   {{- end }}
   {{- end }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if include "druid.bindsAccounts" . }}
+{{- if and (include "druid.bindsAccounts" .) (include "druid.onViolation" .) }}
 # What no controller changes. A webhook may, on any update: for example, it replaces an image when a finalizer is removed.
 {{ include "druid.admissionPolicy" (dict "root" $ "name" "updates" "byProfile" true) }}
 spec:
