@@ -57,6 +57,34 @@ fn only_the_driver_has_methods_of_the_etcd_controller() {
     assert_eq!(with_impl, ["controller"]);
 }
 
+/// A plan follows from its arguments alone, and can't make a request.
+#[test]
+fn planning_has_no_client() {
+    const IMPURE: [&str; 9] = [
+        "async",
+        "await",
+        "tokio",
+        "Api",
+        "Client",
+        "Context",
+        "StepContext",
+        "Caches",
+        "steward_client",
+    ];
+    let code = Code::read(&Path::new(ROOT).join("crates/etcd-controller/src"));
+    let plan = ["plan".to_owned()];
+    assert!(code.modules[&plan[..]].contains("fn plan"));
+    for (module, text) in code
+        .modules
+        .iter()
+        .filter(|(module, _)| module.starts_with(&plan))
+    {
+        let mut words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        assert_eq!(words.find(|word| IMPURE.contains(word)), None, "in {module:?}");
+        assert!(!text.contains("::now()"), "{module:?} reads the clock");
+    }
+}
+
 /// Each row of the table may use the modules of the rows above it, and no other one.
 fn assert_layers(table: &str, source: &str) {
     let rows = documented(table);

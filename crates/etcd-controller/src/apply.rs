@@ -1,10 +1,10 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
+pub(crate) mod client_service;
 pub(crate) mod recovery;
-mod recreation;
 mod role;
 mod service_account;
-mod update;
+pub(crate) mod stateful_set;
 
 use api::{
     MemberOrders, Namespaced,
@@ -12,33 +12,29 @@ use api::{
     member_record, takeover,
     v1alpha1::Etcd,
 };
-use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease, networking::v1::NetworkPolicy};
-use kube::{
-    Api, ResourceExt as _,
-    api::{Patch, PatchParams},
-};
+use k8s_openapi::api::{coordination::v1::Lease, networking::v1::NetworkPolicy};
+use kube::ResourceExt as _;
 use operator::{
     Context, RequestError,
     apply::Change,
     cache::Cache,
     children::{delete_orphans, is_controlled_by},
-    request_error,
 };
-use serde_json::json;
 
-use self::{
-    recreation::delete_stateful_set_for_resize,
-    service_account::apply_service_account,
-    update::{keep_steward_file, mark_pending_update},
-};
+use self::service_account::apply_service_account;
 use crate::{
     build::Objects,
-    children::{Child, apply_child, existing_or_created, kind_and_name, mounts::refresh_mounts},
+    children::{
+        Child, apply_child, apply_secret, existing_or_created, kind_and_name, mounts::refresh_mounts,
+        refuse_takeover,
+    },
+    cluster::{Layout, Tls},
+    compat,
     context::StepContext,
     error::{ChildError, ReconcileError},
     grants::grant_name,
-    observe::caches::Caches,
-    plan::Planned,
+    observe::{caches::Caches, stateful_set::replicas},
+    tls::{druid_ca::DruidCa, secrets},
 };
 
 /// The objects that an apply has changed, each as kind and name.
@@ -62,22 +58,31 @@ impl Changes {
     }
 }
 
-/// Applies the objects that were built for a plan, and returns which of them have changed.
-pub(crate) async fn apply(
+/// Applies the Secrets with certificates. They come before the pods that mount them: a Secret that is missing when a pod
+/// starts appears in it only a minute later.
+pub(crate) async fn certificates(
     ctx: StepContext<'_>,
+    druid_ca: &DruidCa,
     etcd: &Etcd,
-    planned: &Planned,
-    mut objects: Objects,
-) -> Result<Changes, ReconcileError> {
-    let Planned { plan, update, .. } = planned;
-    keep_steward_file(&mut objects.config_map, ctx.caches.applied_config(etcd));
-    update.record(&mut objects.stateful_set, &plan.etcd_image);
-    mark_pending_update(ctx, etcd, &mut objects.stateful_set, update).await?;
-    Ok(apply_objects(ctx.operator, ctx.caches, etcd, &objects, plan.replicas).await?)
+    tls: &Tls,
+) -> Result<(), ReconcileError> {
+    refuse_takeover(ctx, etcd).await?;
+    if let Some(secret) = secrets::etcd_tls(etcd, tls) {
+        let change = apply_secret(ctx.operator, &secret, tls.applied.as_ref()).await?;
+        refresh_mounts(ctx.client(), etcd, .., change).await;
+    }
+    if let Some(secret) = secrets::client_tls(etcd, tls) {
+        apply_secret(ctx.operator, &secret, tls.applied_client_secret.as_ref()).await?;
+    }
+    if !tls.keeps_steward_secret {
+        let domain = &ctx.operator.platform.cluster_domain;
+        druid_ca.apply_for_cluster(etcd, tls, domain).await?;
+    }
+    Ok(())
 }
 
 /// Applies the NetworkPolicy, or deletes it if none is wanted. To be called before pods are created.
-pub(crate) async fn apply_network_policy(
+pub(crate) async fn network_policy(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     wanted: Option<NetworkPolicy>,
@@ -91,13 +96,15 @@ pub(crate) async fn apply_network_policy(
 
 /// Applies the objects and deletes those that aren't built any more. The StatefulSet comes last, because its
 /// pods need all others.
-async fn apply_objects(
-    context: &Context,
-    caches: &Caches,
+pub(crate) async fn objects(
+    ctx: StepContext<'_>,
     etcd: &Etcd,
-    objects: &Objects,
-    replicas: u32,
+    layout: &Layout,
+    mut objects: Objects,
 ) -> Result<Changes, ChildError> {
+    compat::keep_steward_file(&mut objects.config_map, ctx.caches.applied_config(etcd));
+    stateful_set::mark_update(ctx, etcd, &mut objects.stateful_set, layout).await?;
+    let (context, caches, objects) = (ctx.operator, ctx.caches, &objects);
     check_members_decodable(caches, etcd)?;
     // Destructured, so that a new kind can't be forgotten here.
     let Objects {
@@ -115,7 +122,7 @@ async fn apply_objects(
         stateful_set,
     } = objects;
     let mut changes = Changes::default();
-    changes.add(apply_service_account(context, caches, etcd, service_account).await?);
+    changes.add(apply_service_account(ctx, etcd, service_account).await?);
     // Leases that the cache lacks come before the Role that names them: only their creation shows that the names are free.
     role::check_names(caches, role)?;
     let namespace = etcd.namespace_any();
@@ -125,7 +132,7 @@ async fn apply_objects(
         .partition(|(_, lease)| caches.leases.get(&namespace, &lease.name_any()).is_some());
     let has_run = |ordinal| has_run(caches, etcd, objects, ordinal);
     for (ordinal, lease) in new_leases {
-        changes.add(apply_lease(context, caches, lease, has_run(ordinal)).await?);
+        changes.add(apply_lease(ctx, lease, has_run(ordinal)).await?);
     }
     for lease in snapshot_leases {
         changes.add(apply_child(context, &caches.leases, lease).await?);
@@ -135,23 +142,21 @@ async fn apply_objects(
     let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
     changes.add((config_name, config_change));
     // A steward exits on a configuration without its member, so pods that are about to go keep the old one.
-    refresh_mounts(&context.client, etcd, ..replicas, config_change).await;
-    for service in [peer_service, client_service] {
-        changes.add(apply_child(context, &caches.services, service).await?);
-    }
+    refresh_mounts(&context.client, etcd, ..layout.replicas, config_change).await;
+    changes.add(apply_child(context, &caches.services, peer_service).await?);
+    let change = client_service::write(ctx, etcd, layout.client_endpoints, Some(client_service)).await?;
+    changes.add((kind_and_name(client_service), change));
     if let Some(budget) = disruption_budget {
         changes.add(apply_child(context, &caches.disruption_budgets, budget).await?);
     }
     for (ordinal, lease) in known_leases {
-        changes.add(apply_lease(context, caches, lease, has_run(ordinal)).await?);
+        changes.add(apply_lease(ctx, lease, has_run(ordinal)).await?);
     }
     for (ordinal, member) in members.iter().enumerate() {
-        changes.add(apply_record(context, caches, &caches.members, member, has_run(ordinal)).await?);
+        changes.add(apply_record(ctx, &caches.members, member, has_run(ordinal)).await?);
     }
-    end_rolling_updates(context, caches, etcd, stateful_set).await?;
-    delete_stateful_set_for_resize(context, caches, etcd, stateful_set).await?;
-    changes.add(apply_child(context, &caches.stateful_sets, stateful_set).await?);
-    remove_orphans(context, caches, etcd, objects).await?;
+    changes.add(stateful_set::write(ctx, etcd, stateful_set).await?);
+    remove_orphans(ctx, etcd, objects).await?;
     Ok(changes)
 }
 
@@ -174,23 +179,21 @@ fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildErro
 
 /// Applies the Lease of a member, which may report there.
 async fn apply_lease(
-    context: &Context,
-    caches: &Caches,
+    ctx: StepContext<'_>,
     wanted: &Lease,
     has_run: bool,
 ) -> Result<(String, Change), ChildError> {
     if member_record::is_record(wanted) {
-        apply_record(context, caches, &caches.leases, wanted, has_run).await
+        apply_record(ctx, &ctx.caches.leases, wanted, has_run).await
     } else {
-        apply_child(context, &caches.leases, wanted).await
+        apply_child(ctx.operator, &ctx.caches.leases, wanted).await
     }
 }
 
 /// Applies an object in which a member reports. The annotation that makes the member join as a learner is only set when
 /// scaling out creates the member; its steward removes it.
 async fn apply_record<K: Child>(
-    context: &Context,
-    caches: &Caches,
+    ctx: StepContext<'_>,
     store: &Cache<K>,
     wanted: &K,
     has_run: bool,
@@ -201,61 +204,28 @@ async fn apply_record<K: Child>(
         // learns that from the other members.
         MemberOrders::edit(&mut wanted, |orders| orders.joins_as_learner = false);
     }
-    let change = match existing_or_created(context, store, &wanted).await? {
+    let change = match existing_or_created(ctx.operator, store, &wanted).await? {
         Some(existing) => {
             // The member may report in its other object.
-            let record = caches.member(&wanted.namespace_any(), &wanted.name_any());
+            let record = ctx.caches.member(&wanted.namespace_any(), &wanted.name_any());
             let known = record
                 .as_deref()
                 .map_or_else(|| MemberOrders::of(&existing), MemberOrders::of);
             MemberOrders::edit(&mut wanted, |orders| {
-                orders.joins_as_learner = known.joins_as_learner
+                orders.joins_as_learner = known.joins_as_learner;
             });
-            context.applier.apply(&wanted, Some(&existing)).await?
+            ctx.operator.applier.apply(&wanted, Some(&existing)).await?
         }
         None => Change::Created,
     };
     Ok((kind_and_name(&wanted), change))
 }
 
-/// Ends the rolling updates of a StatefulSet that an earlier version has created, before its template changes.
-/// Server-side apply alone can't: it leaves the defaults of `RollingUpdate`, which the API server refuses beside
-/// `OnDelete`.
-async fn end_rolling_updates(
-    context: &Context,
-    caches: &Caches,
-    etcd: &Etcd,
-    wanted: &StatefulSet,
-) -> Result<(), RequestError> {
-    let (namespace, name) = (wanted.namespace_any(), wanted.name_any());
-    let is_rolling = caches
-        .stateful_sets
-        .get(&namespace, &name)
-        .filter(|set| is_controlled_by(&**set, etcd))
-        .and_then(|set| set.0.as_ref().ok()?.spec.as_ref()?.update_strategy.clone())
-        .is_some_and(|strategy| strategy.rolling_update.is_some());
-    if is_rolling {
-        let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
-        let patch = Patch::Merge(json!({"spec": {"updateStrategy": strategy}}));
-        Api::<StatefulSet>::namespaced(context.client.clone(), &namespace)
-            .patch(&name, &PatchParams::default(), &patch)
-            .await
-            .map_err(request_error("end the rolling updates of the StatefulSet"))?;
-    }
-    Ok(())
-}
-
 /// Whether a member has run before, even if its EtcdMember is gone. Scaling out creates EtcdMembers before
 /// pods, and only a member that has run has a holder in its Lease.
 fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> bool {
-    let set = &objects.stateful_set;
-    let namespace = set.namespace_any();
-    let had_pod = caches
-        .stateful_sets
-        .get(&namespace, &set.name_any())
-        .filter(|set| is_controlled_by(&**set, etcd))
-        .and_then(|set| set.0.as_ref().ok()?.spec.as_ref()?.replicas)
-        .is_some_and(|replicas| usize::try_from(replicas).is_ok_and(|replicas| ordinal < replicas));
+    let (namespace, set) = (etcd.namespace_any(), caches.stateful_set(etcd));
+    let had_pod = set.is_some_and(|set| ordinal < replicas(&set) as usize);
     let has_holder = objects.leases.get(ordinal).is_some_and(|lease| {
         caches
             .leases
@@ -269,54 +239,29 @@ fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> b
 
 /// Deletes objects of the Etcd that aren't built any more. Those of members stay: they hold what members have recorded,
 /// which a cluster that hibernates needs when it wakes up. EtcdMembers are deleted when all members report in Leases.
-async fn remove_orphans(
-    context: &Context,
-    caches: &Caches,
-    etcd: &Etcd,
-    objects: &Objects,
-) -> Result<(), RequestError> {
-    let services = [&objects.peer_service, &objects.client_service];
+async fn remove_orphans(ctx: StepContext<'_>, etcd: &Etcd, objects: &Objects) -> Result<(), RequestError> {
+    let (client, of_etcd) = (ctx.client(), labels::of_etcd(&etcd.name_any()));
     if !objects.member_objects.include_etcd_members() {
-        keep_only(context, etcd, &caches.members, []).await?;
+        keep_only(ctx.operator, etcd, &ctx.caches.members, []).await?;
     }
     if objects.snapshot_leases.is_empty() {
-        let mut labels = labels::of_etcd(&etcd.name_any());
+        let mut labels = of_etcd.clone();
         labels.insert(COMPONENT.to_owned(), component::SNAPSHOT_LEASE.to_owned());
-        delete_orphans(&context.client, &caches.leases, etcd, &labels, &[]).await?;
+        delete_orphans(client, &ctx.caches.leases, etcd, &labels, &[]).await?;
     }
-    keep_only(
-        context,
-        etcd,
-        &caches.disruption_budgets,
-        &objects.disruption_budget,
-    )
-    .await?;
-    keep_only(context, etcd, &caches.services, services).await?;
+    let (budget, account) = (&objects.disruption_budget, &objects.service_account);
+    keep_only(ctx.operator, etcd, &ctx.caches.disruption_budgets, budget).await?;
+    let services = [&objects.peer_service, &objects.client_service];
+    keep_only(ctx.operator, etcd, &ctx.caches.services, services).await?;
     let config_maps = [
         objects.config_map.name_any(),
         takeover::object_name(&etcd.name_any()),
     ];
-    delete_orphans(
-        &context.client,
-        &caches.config_maps,
-        etcd,
-        &labels::of_etcd(&etcd.name_any()),
-        &config_maps,
-    )
-    .await?;
-    let (of_etcd, roles) = (
-        labels::of_etcd(&etcd.name_any()),
-        [objects.role.name_any(), grant_name(etcd)],
-    );
-    delete_orphans(&context.client, &caches.role_bindings, etcd, &of_etcd, &roles).await?;
-    delete_orphans(&context.client, &caches.roles, etcd, &of_etcd, &roles).await?;
-    keep_only(
-        context,
-        etcd,
-        &caches.service_accounts,
-        [&objects.service_account],
-    )
-    .await
+    delete_orphans(client, &ctx.caches.config_maps, etcd, &of_etcd, &config_maps).await?;
+    let roles = [objects.role.name_any(), grant_name(etcd)];
+    delete_orphans(client, &ctx.caches.role_bindings, etcd, &of_etcd, &roles).await?;
+    delete_orphans(client, &ctx.caches.roles, etcd, &of_etcd, &roles).await?;
+    keep_only(ctx.operator, etcd, &ctx.caches.service_accounts, [account]).await
 }
 
 /// Deletes all objects of a kind that the Etcd controls, but for the wanted ones.

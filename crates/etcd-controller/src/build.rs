@@ -1,4 +1,4 @@
-//! Builds all objects of a cluster from the validated cluster and the plan. Pure.
+//! Builds all objects of a cluster from the validated cluster and the layout. Pure.
 
 pub mod config;
 pub mod disruption_budget;
@@ -22,7 +22,7 @@ use k8s_openapi::api::{
 use kube::api::ObjectMeta;
 
 use crate::{
-    cluster::{MemberObjects, Plan, ValidatedCluster},
+    cluster::{Layout, MemberObjects, ValidatedCluster},
     error::EncodeError,
 };
 
@@ -51,30 +51,31 @@ pub struct Objects {
 }
 
 /// Builds all objects.
-pub fn build(cluster: &ValidatedCluster, plan: &Plan) -> Result<Objects, EncodeError> {
+pub fn build(cluster: &ValidatedCluster, layout: &Layout) -> Result<Objects, EncodeError> {
     Ok(Objects {
         service_account: rbac::service_account(cluster),
-        role: rbac::role(cluster, plan),
+        role: rbac::role(cluster, layout),
         role_binding: rbac::role_binding(cluster),
-        config_map: pod_defaults::record(cluster, config::planned_config_map(cluster, plan)?),
+        config_map: pod_defaults::record(cluster, config::planned_config_map(cluster, layout)?),
         peer_service: services::peer(cluster),
-        client_service: services::client(cluster, plan),
-        disruption_budget: disruption_budget::disruption_budget(cluster, plan),
-        leases: (0..plan.replicas)
-            .map(|ordinal| members::lease(cluster, plan, ordinal))
+        client_service: services::client(cluster, layout),
+        disruption_budget: disruption_budget::disruption_budget(cluster, layout),
+        leases: (0..layout.replicas)
+            .map(|ordinal| members::lease(cluster, layout, ordinal))
             .collect(),
-        snapshot_leases: members::snapshot_leases(cluster, plan),
-        member_objects: plan.member_objects,
-        members: (0..plan.replicas)
-            .filter(|_| plan.member_objects.include_etcd_members())
-            .map(|ordinal| members::member(cluster, plan, ordinal))
+        snapshot_leases: members::snapshot_leases(cluster, layout),
+        member_objects: layout.member_objects,
+        members: (0..layout.replicas)
+            .filter(|_| layout.member_objects.include_etcd_members())
+            .map(|ordinal| members::member(cluster, layout, ordinal))
             .collect(),
-        stateful_set: pod_defaults::record(cluster, stateful_set::stateful_set(cluster, plan)),
+        stateful_set: pod_defaults::record(cluster, stateful_set::stateful_set(cluster, layout)),
     })
 }
 
-/// Metadata of an object that the Etcd controls.
-fn meta(cluster: &ValidatedCluster, component: &str, name: String) -> ObjectMeta {
+/// Metadata of an object that the Etcd controls. `name` gets the Etcd's name.
+fn meta(cluster: &ValidatedCluster, component: &str, name: impl FnOnce(&str) -> String) -> ObjectMeta {
+    let name = name(&cluster.name);
     ObjectMeta {
         labels: Some(labels::of_component(&cluster.name, component, &name)),
         name: Some(name),

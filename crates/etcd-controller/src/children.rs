@@ -15,16 +15,17 @@ use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Secret};
 use kube::{Api, Resource as _, ResourceExt as _, api::ObjectMeta, core::DeserializeGuard};
 use operator::{
     Context,
-    apply::{APPLIED_HASH, Applicable, Change},
+    apply::{Applicable, Change},
     cache::{Cache, Cacheable},
     children::{Deletion, delete},
     request_error,
 };
 
 use crate::{
+    context::StepContext,
     error::ChildError,
-    observe::{caches::Caches, stateful_set::has_template_of_etcd_druid},
-    ownership::{Ownership, ownership},
+    observe::stateful_set::has_template_of_etcd_druid,
+    ownership::{Ownership, is_applied, ownership},
 };
 
 /// An object that an Etcd can control.
@@ -32,8 +33,9 @@ pub(crate) trait Child: Applicable + Cacheable {}
 
 impl<K: Applicable + Cacheable> Child for K {}
 
-/// Metadata of an object that the Etcd controls.
-pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: String) -> ObjectMeta {
+/// Metadata of an object that the Etcd controls. `name` gets the Etcd's name.
+pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: impl FnOnce(&str) -> String) -> ObjectMeta {
+    let name = name(&etcd.name_any());
     ObjectMeta {
         labels: Some(labels::of_component(&etcd.name_any(), component, &name)),
         name: Some(name),
@@ -71,22 +73,17 @@ pub(crate) async fn apply_secret(
 /// Refuses a StatefulSet that neither Druid nor etcd-druid has created. To be called before anything is written:
 /// server-side apply would leave the other program's containers and volumes beside Druid's, and no pod of
 /// such a mixture can run.
-pub(crate) async fn refuse_takeover(
-    context: &Context,
-    caches: &Caches,
-    etcd: &Etcd,
-) -> Result<(), ChildError> {
-    let name = names::stateful_set(&etcd.name_any());
+pub(crate) async fn refuse_takeover(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ChildError> {
     let wanted = &StatefulSet {
-        metadata: child_meta(etcd, component::STATEFUL_SET, name),
+        metadata: child_meta(etcd, component::STATEFUL_SET, names::stateful_set),
         ..StatefulSet::default()
     };
-    let existing = match cached_child(&caches.stateful_sets, wanted)? {
+    let existing = match cached_child(&ctx.caches.stateful_sets, wanted)? {
         Some(existing) => Some(existing),
-        None => read(context, wanted).await?,
+        None => read(ctx.operator, wanted).await?,
     };
     let existing = match existing {
-        Some(existing) => without_predecessor(context, existing, wanted).await?,
+        Some(existing) => without_predecessor(ctx.operator, existing, wanted).await?,
         None => None,
     };
     match existing {
@@ -96,9 +93,7 @@ pub(crate) async fn refuse_takeover(
         {
             Ok(())
         }
-        Some(set) if !set.annotations().contains_key(APPLIED_HASH) => {
-            Err(ChildError::TakeoverUnsupported(wanted.name_any()))
-        }
+        Some(set) if !is_applied(&set) => Err(ChildError::TakeoverUnsupported(wanted.name_any())),
         _ => Ok(()),
     }
 }

@@ -5,15 +5,20 @@ use kube::Client;
 use operator::Context;
 use steward_client::StewardCalls;
 
-use crate::{cluster::MemberObjects, observe::caches::Caches};
+use crate::{
+    cluster::MemberObjects, config::Config, observe::caches::Caches, snapshot_attempts::SnapshotAttempts,
+};
 
-/// A step's access to the API server, the caches and the stewards. State that a step keeps between reconciles is a
-/// separate argument, so that no other step can reach it.
+/// What all steps may use. State that only one step keeps between reconciles is a separate argument, so that no other
+/// step can reach it.
 #[derive(Clone, Copy)]
 pub(crate) struct StepContext<'a> {
     pub(crate) operator: &'a Context,
+    pub(crate) config: &'a Config,
     pub(crate) caches: &'a Caches,
     pub(crate) stewards: &'a dyn StewardCalls,
+    /// Hibernation, a change of version and a hand-back all wait for a snapshot.
+    pub(crate) attempts: &'a SnapshotAttempts,
 }
 
 impl<'a> StepContext<'a> {

@@ -10,13 +10,14 @@ use api::{
     names,
     v1alpha1::{Etcd, EtcdCopyBackupsConfig, StoreProvider, StoreSpec},
 };
-use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
+use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
 use operator::{Context, children::delete_orphans};
 use service::error_chain;
 use tracing::warn;
 
 use crate::{
+    build::rbac::{bind, rule},
     children::apply_child,
     context::StepContext,
     error::ChildError,
@@ -100,13 +101,9 @@ impl Grant {
         }
         // A rule without names would be one for all objects.
         rights.retain(|(_, _, names)| !names.is_empty());
-        let rules = rights.into_iter().map(|(verb, resource, names)| PolicyRule {
-            api_groups: Some(vec![String::new()]),
-            resources: Some(vec![resource.to_owned()]),
-            resource_names: Some(names.iter().cloned().collect()),
-            verbs: vec![verb.to_owned()],
-            ..PolicyRule::default()
-        });
+        let rules = rights
+            .into_iter()
+            .map(|(verb, resource, names)| rule("", resource, &[verb], Some(&Vec::from_iter(names.clone()))));
         rules.collect()
     }
 
@@ -133,28 +130,10 @@ impl Grant {
             metadata: metadata.clone(),
             rules: Some(rules),
         };
-        let binding = RoleBinding {
-            metadata,
-            role_ref: RoleRef {
-                api_group: Some("rbac.authorization.k8s.io".to_owned()),
-                kind: "Role".to_owned(),
-                name,
-            },
-            subjects: Some(self.subjects(&context.namespace)),
-        };
+        let binding = bind(metadata, name, &context.namespace, self.controllers);
         apply_child(context, &caches.roles, &role).await?;
         apply_child(context, &caches.role_bindings, &binding).await?;
         Ok(())
-    }
-
-    fn subjects(&self, namespace: &str) -> Vec<Subject> {
-        let subjects = self.controllers.iter().map(|name| Subject {
-            kind: "ServiceAccount".to_owned(),
-            name: (*name).to_owned(),
-            namespace: Some(namespace.to_owned()),
-            ..Subject::default()
-        });
-        subjects.collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The etcd-controller creates the objects of each Etcd, and keeps them as its spec wants them.
 //!
-//! Start with `controller`, which calls the steps of a reconcile in their order: `observe`, `tls`, `validate`, `plan`,
-//! `build`, `apply`, `rollout`, `diagnose` and `report`. docs/architecture.md says which module may use which.
+//! Start with `controller`, which calls the steps of a reconcile in their order: `observation`, `certificates`, `target`,
+//! `plan`, `execute` and `report`. docs/architecture.md says which module may use which.
 
 pub mod build;
 pub mod cluster;
@@ -11,14 +11,20 @@ pub mod extra_options;
 pub mod pki;
 pub mod validate;
 
+mod actions;
 mod apply;
+mod backup_secrets;
+mod certificates;
 mod children;
+mod compat;
 mod config;
 mod context;
 mod controller;
 mod deletion;
 mod diagnose;
+mod execute;
 mod grants;
+mod observation;
 mod observe;
 mod operation;
 mod ownership;
@@ -27,10 +33,15 @@ mod per_etcd;
 mod plan;
 mod policy;
 mod progress;
+mod raft_snapshots;
 mod report;
+mod requests;
 mod requeue;
 mod rollout;
+mod snapshot;
+mod snapshot_attempts;
 mod takeover;
+mod target;
 mod tls;
 
 use std::sync::Arc;
@@ -41,12 +52,8 @@ use steward_client::{StewardCalls, StewardClient};
 
 use crate::{
     controller::EtcdController,
+    execute::Executor,
     observe::watches::watches,
-    plan::{
-        membership::MembershipChecks, snapshot::attempts::SnapshotAttempts,
-        version::raft_snapshots::RaftSnapshotProgress,
-    },
-    rollout::{Rollouts, limit::RolloutLimit},
     tls::{
         druid_ca::{DruidCa, replacement::CaReplacement},
         metrics::CertificateMetrics,
@@ -84,18 +91,15 @@ pub async fn run_with(
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
         context: context.clone(),
-        rollouts: Rollouts::new(RolloutLimit::new(config.max_concurrent_rollouts)),
+        executor: Executor::new(&config, druid_ca),
         config,
         caches,
-        druid_ca,
         stewards,
-        snapshot_attempts: SnapshotAttempts::default(),
-        membership: MembershipChecks::default(),
-        raft_snapshots: RaftSnapshotProgress::default(),
     };
     tokio::join!(
         reconcile::run("etcd", controller, reconciler, &context),
-        Box::pin(copy_grants)
+        Box::pin(copy_grants),
+        Box::pin(backup_secrets::run(&context))
     );
     rotation.abort();
     Ok(())

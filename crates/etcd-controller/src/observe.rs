@@ -1,5 +1,6 @@
 //! Reads the state of a cluster, from the caches and from the API server. Nothing here writes.
 
+pub(crate) mod backup_secrets;
 pub(crate) mod caches;
 pub(crate) mod certificate_sources;
 pub mod dereference;

@@ -37,13 +37,7 @@ fn annotation_with(etcd: &Etcd, operation: &str) -> Option<&'static str> {
         .find(|name| annotations.get(*name).is_some_and(|value| value == operation))
 }
 
-/// Removes the annotation after the reconcile that it requested. If the spec has changed since, the
-/// annotation stays for the next reconcile.
-pub(crate) async fn clear_operation_annotation(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
-    clear(client, etcd, OPERATION_RECONCILE).await
-}
-
-/// Removes the annotation if it still has this value.
+/// Removes the annotation if it still requests `operation`. If the spec has changed since, it stays for the next reconcile.
 pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Result<(), RequestError> {
     const ACTION: &str = "remove the operation annotation";
     let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());

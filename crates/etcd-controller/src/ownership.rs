@@ -7,7 +7,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use kube::{Resource, ResourceExt as _};
-use operator::children::controller_of;
+use operator::{apply::APPLIED_HASH, children::controller_of};
 
 /// An object doesn't belong to the Etcd, so nothing of it may be changed.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +93,11 @@ fn same_labels(existing: &ObjectMeta, wanted: &ObjectMeta) -> bool {
     [labels::MANAGED_BY, labels::PART_OF]
         .into_iter()
         .all(|key| label(wanted, key).is_some() && label(existing, key) == label(wanted, key))
+}
+
+/// Whether Druid has applied a child of an Etcd. One without the hash is another operator's.
+pub(crate) fn is_applied(child: &impl Resource) -> bool {
+    child.annotations().contains_key(APPLIED_HASH)
 }
 
 /// Whether Druid's finalizer holds the Etcd. It is added before the StatefulSet is created.

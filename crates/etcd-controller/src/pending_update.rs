@@ -17,7 +17,7 @@ use operator::apply::hash;
 use crate::operation::requested_operation;
 
 /// What users have requested, and the StatefulSet may not have yet.
-#[derive(Debug)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct RequestedUpdate {
     /// The generation of the Etcd.
     generation: i64,
@@ -202,7 +202,7 @@ mod tests {
         ] {
             let mut wanted = set(template, false, 0);
             let request = RequestedUpdate {
-                generation: "2".to_owned(),
+                generation: 2,
                 spec_hash: String::new(),
                 is_new,
                 etcd_image: None,

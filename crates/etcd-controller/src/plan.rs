@@ -1,106 +1,195 @@
-//! Decides what to apply now for changes that take several reconciles: the number of members, the minor version of etcd,
-//! and the size of the volumes.
+//! The fourth step of a reconcile: what to do now about changes that take several reconciles. Pure.
 //!
-//! Planning also does what has to happen before the objects may change: it has stewards take a snapshot, remove a member
-//! or convert data, and it enlarges and deletes claims.
+//! The layout holds back what the cluster isn't prepared for. An action prepares it, and releases that part of the layout
+//! when it has succeeded. So the layout is safe to apply wherever the actions end.
 
-pub(crate) mod broken_spec;
-mod capabilities;
-pub(crate) mod endpoints;
-pub(crate) mod membership;
-mod resize;
+pub(crate) mod capabilities;
 mod scaling;
-pub(crate) mod snapshot;
 pub(crate) mod version;
+pub(crate) mod volumes;
 
-use api::{capability::Capability, v1alpha1::Etcd};
+use api::capability::Capability;
+use k8s_openapi::api::core::v1::Pod;
 
-use self::{
-    resize::resize_volumes,
-    scaling::scale,
-    snapshot::attempts::SnapshotAttempts,
-    version::{change_version, raft_snapshots::RaftSnapshotProgress},
-};
+use self::version::VersionChange;
 use crate::{
-    cluster::{Plan, ValidatedCluster},
-    context::StepContext,
-    error::ReconcileError,
-    observe::stateful_set::capacity,
+    certificates::Certificates,
+    cluster::{ClientEndpoints, Layout, Tls, ValidatedCluster},
+    error::{ReconcileError, ValidateError},
+    observation::Observed,
+    observe::{
+        pods::running_container,
+        stateful_set::{capacity, replicas},
+    },
     operation::is_observed,
+    ownership::is_applied,
     pending_update::RequestedUpdate,
     progress::Progress,
+    takeover::Move,
+    target::Target,
 };
 
-/// The result of planning.
-pub(crate) struct Planned {
-    pub(crate) plan: Plan,
-    /// Which changes of the pod template a user has asked for.
-    pub(crate) update: RequestedUpdate,
-    /// How far the cluster is from its spec once the plan is applied.
-    pub(crate) progress: Progress,
+pub(crate) struct Plan<'a> {
+    pub(crate) target: Target<'a>,
+    /// What is done before the objects are written, in this order.
+    pub(crate) actions: Vec<Action>,
+    pub(crate) layout: Layout,
+    /// The certificates that the members get; `None` if they keep theirs.
+    pub(crate) tls: Option<Tls>,
+    /// Whether pods are on their way into hibernation, which goes on even if the spec can't be applied.
+    pub(crate) hibernates: bool,
 }
 
-/// Takes the next step of each change. The plan starts from the spec, and each change holds back what the cluster isn't
-/// prepared for yet.
-pub(crate) async fn plan(
-    ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
-    raft_snapshots: &RaftSnapshotProgress,
-    etcd: &Etcd,
-    cluster: &ValidatedCluster,
-) -> Result<Planned, ReconcileError> {
-    let mut plan = Plan {
-        member_objects: ctx.member_objects(etcd),
-        ..Plan::settled(cluster)
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// A change needs nothing but the layout, and has come this far.
+    Wait(Progress),
+    /// Takes the next step of a hibernation. While clients are served, they get these endpoints.
+    Hibernate(ClientEndpoints),
+    /// Lets etcd start again after a hibernation, and gives clients these endpoints.
+    Resume(ClientEndpoints),
+    /// Removes the last member from the cluster. Its records and its claim are deleted once it has no pod.
+    RemoveMember {
+        ordinal: u32,
+        has_pod: bool,
+        then: Progress,
+    },
+    ChangeVersion(VersionChange),
+    /// The next change of version has to take its own snapshots of the raft logs.
+    ForgetRaftSnapshots,
+    /// Brings the claims to the size in the spec, unless an earlier action [holds them](Self::holds_volumes).
+    ResizeVolumes,
+}
+
+impl Action {
+    /// Whether volumes have to wait for this action. A change that is stuck may wait for members whose volumes are full.
+    pub(crate) fn holds_volumes(&self, progress: &Progress) -> bool {
+        match progress {
+            Progress::UnderWay(_) | Progress::Preparing(_) => true,
+            Progress::WaitingForMembers(_) => matches!(self, Self::ChangeVersion(_)),
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn plan<'a>(seen: &Observed<'_>, certificates: &Certificates, target: Target<'a>) -> Plan<'a> {
+    let set = seen.set.as_ref();
+    let steers = seen.is_own
+        && set.is_some_and(|set| replicas(set) > 0 && is_applied(set))
+        && match &target {
+            Target::Keep(error) => error.as_ref().is_some_and(ReconcileError::is_lasting),
+            _ => true,
+        };
+    let ((layout, actions), tls) = match &target {
+        Target::Spec(cluster, issuer) => match follow(seen, cluster, issuer) {
+            Ok(planned) => (planned, Some(&cluster.tls)),
+            Err(error) => return plan(seen, certificates, Target::Keep(Some(error.into()))),
+        },
+        Target::Move(cluster, moving) => ((of_move(seen, cluster, moving), vec![]), Some(&cluster.tls)),
+        Target::Keep(_) => (keep(seen, steers), certificates.renewal.as_ref()),
     };
-
-    let mut progress = scale(ctx, attempts, etcd, cluster, &mut plan).await?;
-    endpoints::keep_clients_connected(ctx, etcd, cluster.applied.as_ref(), &mut plan).await?;
-    // Without members, TLS is switched when the cluster wakes up.
-    if plan.replicas > 0 && cluster.tls.peer != cluster.tls.wanted_peer {
-        let waiting = capabilities::wait_for(ctx, etcd, Capability::SwitchPeerTls, "a switch of peer TLS");
-        progress = progress.and(waiting.unwrap_or_else(|| cluster.tls.peer_progress()));
+    Plan {
+        tls: tls.cloned(),
+        target,
+        actions,
+        layout,
+        hibernates: steers && seen.etcd.spec.replicas == 0,
     }
-
-    let set = ctx.caches.stateful_set(etcd);
-    let update = RequestedUpdate::of(etcd, is_observed(etcd), &cluster.images.etcd, set.as_ref());
-    let version_change = change_version(
-        ctx,
-        attempts,
-        raft_snapshots,
-        etcd,
-        cluster,
-        &mut plan,
-        update.has_etcd_image(),
-    )
-    .await?;
-
-    let may_grow = may_grow(cluster, &plan, &progress, &version_change);
-    progress = progress.and(version_change);
-    if may_grow {
-        progress = progress.and(resize_volumes(ctx, etcd, cluster, &mut plan).await?);
-    } else if let Some(current) = ctx.caches.stateful_set(etcd).as_ref().and_then(capacity) {
-        // The API server would refuse the StatefulSet with another size.
-        plan.capacity = current;
-    }
-
-    if plan.replicas > 0 {
-        progress = progress.and(cluster.tls.rotation_progress());
-    }
-    Ok(Planned {
-        plan,
-        update,
-        progress,
-    })
 }
 
-/// Whether volumes can grow now. Other changes may wait for members that are down because their volumes are full.
-fn may_grow(cluster: &ValidatedCluster, plan: &Plan, progress: &Progress, version_change: &Progress) -> bool {
-    // The StatefulSet is created again for it, and must not forget with how many members the cluster forms.
-    let keeps_founders = !cluster.has_formed && plan.replicas != cluster.wanted_replicas;
-    let is_possible = matches!(
-        progress,
-        Progress::Done | Progress::WaitingForMembers(_) | Progress::Blocked { .. }
-    );
-    !keeps_founders && is_possible && matches!(version_change, Progress::Done | Progress::Blocked { .. })
+/// Plans the next step of each change that the spec asks for.
+fn follow(
+    seen: &Observed<'_>,
+    cluster: &ValidatedCluster,
+    issuer: &Progress,
+) -> Result<(Layout, Vec<Action>), ValidateError> {
+    let (etcd, tls, set) = (seen.etcd, &cluster.tls, cluster.applied.as_ref());
+    let mut layout = Layout {
+        member_objects: seen.member_objects,
+        // The API server would refuse the StatefulSet with another size.
+        capacity: set.and_then(capacity).unwrap_or(cluster.volume.capacity),
+        update: RequestedUpdate::of(etcd, is_observed(etcd), &cluster.images.etcd, set),
+        ..Layout::settled(cluster)
+    };
+    let scaling = scaling::scale(seen, cluster, &mut layout)?;
+    let mut actions = Vec::from_iter(route_clients(seen, &mut layout));
+    actions.extend(scaling);
+    // Without members, TLS is switched when the cluster wakes up.
+    if layout.replicas > 0 && tls.peer != tls.wanted_peer {
+        let (capability, change) = (Capability::SwitchPeerTls, "a switch of peer TLS");
+        let waiting = capabilities::wait_for(etcd, &seen.formed_members, capability, change);
+        actions.push(Action::Wait(waiting.unwrap_or_else(|| tls.peer_progress())));
+    }
+    version::change(seen, &mut layout, &mut actions);
+    // The StatefulSet is created again for a resize, and must not forget with how many members the cluster forms.
+    if cluster.has_formed || layout.replicas == cluster.wanted_replicas {
+        actions.push(Action::ResizeVolumes);
+    }
+    if layout.replicas > 0 {
+        actions.push(Action::Wait(tls.rotation_progress()));
+    }
+    actions.push(Action::Wait(issuer.clone()));
+    Ok((layout, actions))
+}
+
+/// The cluster keeps its members and volumes during a move, whatever the spec wants.
+fn of_move(seen: &Observed<'_>, cluster: &ValidatedCluster, moving: &Move) -> Layout {
+    Layout {
+        replicas: replicas(&moving.set),
+        voters: replicas(&moving.set),
+        client_endpoints: ClientEndpoints::Ready,
+        capacity: capacity(&moving.set).unwrap_or(cluster.volume.capacity),
+        member_objects: seen.member_objects,
+        // The label is a request, so the pods don't wait for the maintenance window.
+        update: RequestedUpdate::of(seen.etcd, false, &cluster.images.etcd, None),
+        ..Layout::settled(cluster)
+    }
+}
+
+/// Plans replicas and endpoints without a valid spec. If `spec.replicas` still `steers`, the Etcd can hibernate.
+fn keep(seen: &Observed<'_>, steers: bool) -> (Layout, Vec<Action>) {
+    let mut layout = Layout {
+        replicas: seen.set.as_ref().map_or(0, replicas),
+        client_endpoints: seen.endpoints.unwrap_or_default(),
+        ..Layout::default()
+    };
+    let mut actions = Vec::new();
+    if steers {
+        if seen.etcd.spec.replicas == 0 && !seen.has_formed() {
+            layout.replicas = 0;
+        }
+        actions.extend(route_clients(seen, &mut layout));
+    } else if layout.client_endpoints != ClientEndpoints::None && (layout.replicas > 1 || seen.is_unready()) {
+        layout.client_endpoints = serving_endpoints(seen, &layout);
+    }
+    (layout, actions)
+}
+
+/// Sets where the client Service leads. Only the returned action cuts clients off from running members, or lets them
+/// back in.
+fn route_clients(seen: &Observed<'_>, layout: &mut Layout) -> Option<Action> {
+    let serving = serving_endpoints(seen, layout);
+    let (endpoints, action) = match (seen.etcd.spec.replicas, seen.endpoints) {
+        (0, _) if layout.replicas == 0 => (ClientEndpoints::None, None),
+        (0, current) => (current.unwrap_or_default(), Some(Action::Hibernate(serving))),
+        (_, Some(ClientEndpoints::None)) => (ClientEndpoints::None, Some(Action::Resume(serving))),
+        _ => (serving, None),
+    };
+    layout.client_endpoints = endpoints;
+    action
+}
+
+/// The kubelet calls no pod ready whose steward is down, however well its etcd serves. So the client Service ignores
+/// readiness where that can only cut clients off: with a single member, and while no pod is ready although an etcd serves.
+fn serving_endpoints(seen: &Observed<'_>, layout: &Layout) -> ClientEndpoints {
+    let serves_without_steward = |pod: &Pod| {
+        let is_ready = |name| running_container(pod, name).is_some_and(|container| container.ready);
+        is_ready("etcd") && !is_ready("etcd-steward")
+    };
+    let is_single = layout.replicas == 1 && layout.leaving.is_none();
+    if is_single || (seen.is_unready() && seen.pods.iter().flatten().any(serves_without_steward)) {
+        ClientEndpoints::All
+    } else {
+        ClientEndpoints::Ready
+    }
 }

@@ -46,7 +46,7 @@ pub(crate) fn allows_certificates(context: &Context, etcd: &Etcd) -> bool {
     review.verdict().is_ok()
 }
 
-/// The condition `PolicyMet`, for an Etcd that has or had a violation. `error` has the code and the description with which
+/// The condition `PolicyMet`, for an Etcd that has or had a violation outside the default profile. `error` has the code and the description with which
 /// the reconcile has ended.
 pub(crate) fn condition(
     context: &Context,
@@ -73,7 +73,7 @@ pub(crate) fn condition(
             (
                 ConditionStatus::True,
                 policy_met::ALLOWED,
-                "the policy allows this spec".to_owned(),
+                "the installation's profile allows this spec".to_owned(),
             )
         }
     };

@@ -1,43 +1,100 @@
-//! Reports the outcome of a reconcile in the status of the Etcd, and in Events.
+//! The last step of a reconcile: reports its outcome in the status of the Etcd, and in Events.
 
 pub(crate) mod status;
 mod warnings;
 
 use api::{
     capability::Capability,
+    labels::annotation::OPERATION_RECONCILE,
     v1alpha1::{Condition, Etcd},
 };
-use kube::ResourceExt as _;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{ResourceExt as _, runtime::controller::Action};
 use operator::{Context, cache::decoded};
+use serde_json::json;
 use service::{Reason as _, error_chain};
 use tracing::info;
 
 use self::status::ReconcileOutcome;
 use crate::{
     apply::Changes,
-    config::Config,
+    certificates::Certificates,
     context::StepContext,
-    diagnose::Diagnosis,
+    diagnose::{Diagnosis, diagnose},
     error::ReconcileError,
     etcd_version::MemberVersions,
-    operation::is_observed,
+    execute::Executed,
+    observation::{Mandate, Observed},
+    operation::{clear, is_observed, observed_generation},
     policy,
     progress::{Blockage, Progress},
+    requeue::{no_later_than, requeue_after},
+    rollout::{may_roll_out, stage},
     takeover::held_image,
+    tls::{condition, metrics::CertificateMetrics, renewal::reread_after},
     validate::version::target,
 };
 
-/// Writes the status, and publishes an Event for an error that the status doesn't have yet.
+/// Writes the status, publishes Events for what is new, and returns when to reconcile again.
 pub(crate) async fn report(
     ctx: StepContext<'_>,
-    config: &Config,
-    etcd: &Etcd,
-    result: &Result<Progress, ReconcileError>,
-    blockage: Option<Blockage>,
-    diagnosis: &Diagnosis,
-    tls_ready: Option<Condition>,
-) -> Result<(), ReconcileError> {
-    let outcome = match result {
+    metrics: &CertificateMetrics,
+    seen: &Observed<'_>,
+    certificates: &Certificates,
+    done: Executed,
+) -> Result<Action, ReconcileError> {
+    if let Mandate::Watch(pause) = seen.mandate {
+        // The status is etcd-druid's.
+        return Ok(Action::requeue(pause));
+    }
+    let (etcd, is_due) = (seen.etcd, !matches!(seen.mandate, Mandate::Deferred));
+    let (mut tls_status, mut has_tls_fault, mut reread) = (None, false, None);
+    if let Some(referenced) = &certificates.referenced {
+        let tls_ready = condition::assess(etcd, referenced, done.tls.as_ref());
+        has_tls_fault = certificates.awaits_issuer || tls_ready.iter().any(|ready| !ready.is_true());
+        let mut expiries = vec![condition::first_expiry(etcd, referenced)];
+        if let Some(tls) = &done.tls {
+            metrics.set_expiries(etcd, &tls.validities);
+            expiries.extend(tls.validities.iter().map(|(_, validity)| validity.end));
+        }
+        let first = expiries.iter().min().filter(|_| tls_ready.is_some());
+        let first = first.and_then(|second| Timestamp::from_second(*second).ok());
+        tls_status = Some((tls_ready, first.map(Time)));
+        reread = reread_after(expiries, referenced.read_at.as_second());
+    }
+    report_changes(ctx.operator, etcd, &done.changes).await;
+    let (outcome, regrant) = (outcome(ctx, etcd, is_due, &done), done.regrant_after);
+    let delay = async {
+        let mut diagnosis = diagnose(ctx, etcd).await?;
+        let has_new_spec = is_due && !is_observed(etcd);
+        let of_rollout = || stage::description(etcd, &ctx.caches.stateful_set(etcd)?, has_new_spec);
+        diagnosis.delay = diagnosis.delay.or_else(of_rollout);
+        if let Some((code, description)) = outcome.error() {
+            report_error(ctx.operator, etcd, code, description).await;
+        }
+        // An Etcd that was suspended from the start has nothing to report.
+        let has_begun = observed_generation(etcd).is_some() || certificates.referenced.is_some();
+        if has_begun || outcome != ReconcileOutcome::Skipped {
+            write_status(ctx, etcd, &outcome, &diagnosis, tls_status).await?;
+        }
+        if is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. })) {
+            clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
+        }
+        let pauses = [done.rollout.next_step?, done.compare_after];
+        let next_step = pauses.into_iter().flatten().min();
+        let delay = |progress: Progress| requeue_after(etcd, &progress, has_tls_fault, next_step);
+        no_later_than(done.result.map(delay), diagnosis.recheck_after)
+    };
+    no_later_than(no_later_than(delay.await, regrant), reread).map(Action::requeue)
+}
+
+/// Unless the spec `is_due`, the status keeps the outcome of the last one, and only the rollout has news.
+fn outcome(ctx: StepContext<'_>, etcd: &Etcd, is_due: bool, done: &Executed) -> ReconcileOutcome {
+    let blockage = done.rollout.blockage.clone();
+    let outcome = match &done.result {
+        Ok(_) if !is_due && may_roll_out(etcd) => return status::outcome_of_rollout(etcd, blockage),
+        _ if !is_due => ReconcileOutcome::Skipped,
         Ok(Progress::Done) if hibernates_unproven(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
         Ok(Progress::Done) => status::outcome_of_members(&decoded(ctx.caches.members_of(etcd))),
         Ok(progress) => ReconcileOutcome::Unfinished(progress.clone()),
@@ -46,11 +103,7 @@ pub(crate) async fn report(
             description: error_chain(error),
         },
     };
-    let outcome = outcome.with(blockage);
-    if let Some((code, description)) = outcome.error() {
-        report_error(ctx.operator, etcd, code, description).await;
-    }
-    write_status(ctx, config, etcd, &outcome, diagnosis, tls_ready).await
+    outcome.with(blockage)
 }
 
 fn hibernates_unproven(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
@@ -71,17 +124,15 @@ pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, des
 
 /// Publishes an Event if objects were missing although the spec had been reconciled before, and for the unwise settings of
 /// a new spec.
-pub(crate) async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
+async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
     if !changes.is_empty() {
         info!(created = ?changes.created, updated = ?changes.updated, "applied");
     }
     if !is_observed(etcd) && !changes.is_empty() {
         let note = warnings::unwise_settings(&etcd.spec).join(". ");
         if !note.is_empty() {
-            context
-                .events
-                .warning(etcd, "Reconcile", "UnwiseSetting", &note)
-                .await;
+            let events = &context.events;
+            events.warning(etcd, "Reconcile", "UnwiseSetting", &note).await;
         }
     }
     if is_observed(etcd) && !changes.created.is_empty() {
@@ -91,43 +142,45 @@ pub(crate) async fn report_changes(context: &Context, etcd: &Etcd, changes: &Cha
     }
 }
 
+/// `tls` has `TLSReady` and the first expiry. Without it, the status keeps both.
 pub(crate) async fn write_status(
     ctx: StepContext<'_>,
-    config: &Config,
     etcd: &Etcd,
     outcome: &ReconcileOutcome,
     diagnosis: &Diagnosis,
-    tls_ready: Option<Condition>,
+    tls: Option<(Option<Condition>, Option<Time>)>,
 ) -> Result<(), ReconcileError> {
+    let reported_expiry = || etcd.status.as_ref()?.certificates_expire_at.clone();
+    let (tls_ready, expiry) = tls.unwrap_or_else(|| (condition::reported(etcd), reported_expiry()));
     let members = ctx.member_objects(etcd).include_etcd_members().then(|| {
         let members = ctx.caches.etcd_members_of(etcd);
         members.iter().map(|member| member.name_any()).collect()
     });
-    let image = held_image(ctx.caches, config, etcd)
+    let image = held_image(ctx, etcd)
         .or_else(|| etcd.spec.etcd_image())
-        .unwrap_or(&config.images.etcd);
+        .unwrap_or(&ctx.config.images.etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
     let target = versions.and_then(|running| target(&running, image));
     // Descriptions of faults may count attempts, so only a new code gets an Event.
+    let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
     if let Some(Blockage { code, description }) = diagnosis.faults.first()
-        && etcd
-            .status
-            .iter()
-            .flat_map(|status| &status.last_errors)
-            .all(|error| error.code != *code)
+        && reported.all(|error| error.code != *code)
     {
         report_error(ctx.operator, etcd, code, description).await;
     }
     let applied = ctx.caches.stateful_set(etcd);
     let policy_met = policy::condition(
         ctx.operator,
-        &config.images,
+        &ctx.config.images,
         etcd,
         applied.as_ref(),
         outcome.error(),
     );
     let conditions = tls_ready.into_iter().chain(policy_met);
-    let status = status::status(etcd, members, outcome, diagnosis, target, conditions);
+    let mut status = status::status(etcd, members, outcome, diagnosis, target, conditions);
+    if let Some(expiry) = expiry {
+        status["certificatesExpireAt"] = json!(expiry);
+    }
     let applier = &ctx.operator.applier;
     applier.apply_status(etcd, &status, status::STATUS_FIELDS).await?;
     Ok(())

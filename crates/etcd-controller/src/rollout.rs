@@ -27,8 +27,8 @@ use api::{
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
-use kube::{Api, Resource as _, ResourceExt as _};
-use operator::{Context, RequestError, cache::decoded, children::is_controlled_by, request_error};
+use kube::{Resource as _, ResourceExt as _};
+use operator::{Context, RequestError, cache::decoded, children::is_controlled_by};
 use service::{backoff, error_chain};
 use steward_client::{StewardCalls, StewardError, locator, members::list_members};
 use tracing::info;
@@ -42,18 +42,19 @@ use self::{
     preflight::Verdict,
 };
 use crate::{
-    children::members::{annotate_member, delete_pod},
+    actions::version::can_run_template,
+    children::members::annotate_member,
     context::StepContext,
     error::{ReconcileError, ValidateError},
     observe::{
         caches::Caches,
         member_objects::read_records,
-        pods::{is_ready, list_pods, runs_steward, waiting_reason},
+        pods::{is_ready, list_pods, pod_of, runs_steward, waiting_reason},
     },
     operation::{is_observed, is_suspended},
     pending_update::{Due, due, has_outdated_pods},
-    plan::version::can_run_template,
     progress::{Blockage, Progress},
+    requests::{delete_unchanged, get},
 };
 
 /// The pause after a step: the next one is possible at once if another pod is broken.
@@ -214,7 +215,7 @@ async fn take_step(
     }
     let step = next_step(&members);
     if let RolloutStep::ReplaceBroken(member) | RolloutStep::ReplaceServing(member) = step
-        && let Some(pod) = pod_of(etcd, &pods, member)
+        && let Some(pod) = pod_of(etcd, &pods, member.ordinal)
         && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
     {
         pause_rollout(ctx.caches, limit, etcd);
@@ -234,12 +235,12 @@ async fn take_step(
                 ASK_AGAIN_AFTER
             };
             Ok(Attempt::HeldUp(
-                Obstacle::member(other, pod_of(etcd, &pods, other)),
+                Obstacle::member(other, pod_of(etcd, &pods, other.ordinal)),
                 pause,
             ))
         }
         RolloutStep::ReplaceBroken(member) => {
-            let why = why_broken(pod_of(etcd, &pods, member), member);
+            let why = why_broken(pod_of(etcd, &pods, member.ordinal), member);
             replace(ctx.operator, etcd, &pods, member, &why).await?;
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
@@ -262,7 +263,7 @@ async fn replace_only(
     pods: &[Pod],
     member: &Member,
 ) -> Result<Attempt, ReconcileError> {
-    let Some(old) = pod_of(etcd, pods, member) else {
+    let Some(old) = pod_of(etcd, pods, member.ordinal) else {
         return Ok(Attempt::Continue(None));
     };
     let new = successor::successor(set, member.ordinal);
@@ -354,21 +355,12 @@ fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
 /// Reads the StatefulSet and its pods; `None` if the cached StatefulSet shows no outdated pod. Both come from the
 /// API server, since a cache may not have the last deletion yet.
 async fn observe_rollout(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Observed>, RequestError> {
-    let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
-    let name = names::stateful_set(&name);
-    let has_work = ctx
-        .caches
-        .stateful_sets
-        .get(&namespace, &name)
-        .is_some_and(|set| set.0.as_ref().is_ok_and(|set| is_rolling(etcd, set)));
-    if !has_work {
+    let name = names::stateful_set(&etcd.name_any());
+    let cached = ctx.caches.stateful_sets.get(&etcd.namespace_any(), &name);
+    if !cached.is_some_and(|set| set.0.as_ref().is_ok_and(|set| is_rolling(etcd, set))) {
         return Ok(None);
     }
-    let sets = Api::<StatefulSet>::namespaced(ctx.client().clone(), &namespace);
-    let set = sets
-        .get_opt(&name)
-        .await
-        .map_err(request_error("read the StatefulSet"))?;
+    let set: Option<StatefulSet> = get(ctx.client(), etcd, &name).await?;
     let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(etcd, set)) else {
         return Ok(None);
     };
@@ -413,7 +405,7 @@ async fn hand_over(
     member: &Member,
 ) -> Result<String, StewardError> {
     // Without a steward that can do it, etcd moves the leadership itself when it is stopped.
-    let steward = pod_of(etcd, pods, member)
+    let steward = pod_of(etcd, pods, member.ordinal)
         .filter(|pod| member.is_leader() && runs_steward(pod))
         .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
     Ok(match steward {
@@ -432,10 +424,10 @@ async fn replace(
     member: &Member,
     why: &str,
 ) -> Result<(), RequestError> {
-    let Some(pod) = pod_of(etcd, pods, member) else {
+    let Some(pod) = pod_of(etcd, pods, member.ordinal) else {
         return Ok(());
     };
-    if delete_pod(&context.client, pod).await? {
+    if delete_unchanged(&context.client, pod).await? {
         let name = pod.name_any();
         info!(pod = name, why, "replacing an outdated pod");
         let note = format!("replacing pod {name}, which is outdated: {why}");
@@ -455,11 +447,6 @@ fn is_rolling(etcd: &Etcd, set: &StatefulSet) -> bool {
         .is_some_and(|status| status.observed_generation >= set.metadata.generation);
     let has_work = has_outdated_pods(set) || (is_current && offline_resize::is_due(etcd));
     is_on_delete && set.metadata.deletion_timestamp.is_none() && has_work
-}
-
-fn pod_of<'a>(etcd: &Etcd, pods: &'a [Pod], member: &Member) -> Option<&'a Pod> {
-    let name = names::pod(&etcd.name_any(), member.ordinal);
-    pods.iter().find(|pod| pod.name_any() == name)
 }
 
 fn why_broken(pod: Option<&Pod>, member: &Member) -> String {

@@ -1,6 +1,5 @@
 //! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
 
-mod applied_options;
 mod peer_urls;
 mod quota;
 mod restore_source;
@@ -8,18 +7,18 @@ mod steward;
 mod store;
 pub(crate) mod version;
 
-use api::{Namespaced, schedule::CronSchedule, v1alpha1::Etcd};
+use api::{Namespaced, v1alpha1::Etcd};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Map, Value};
 
 use crate::{
     cluster::{EtcdOptions, PodDefaults, PodOptions, Ports, StewardOptions, ValidatedCluster, VolumeOptions},
+    compat::{self, portable},
     config::Images,
     error::ValidateError,
     etcd_version::{EtcdVersion, MemberVersions},
     extra_options,
     observe::dereference::Referenced,
-    operation::is_observed,
     tls::{material::tls_material, renewal},
 };
 
@@ -35,7 +34,7 @@ pub fn validate(
         version::check_change(&running, wanted)?;
     }
     let mut cluster = complete(etcd, referenced, images)?;
-    applied_options::keep(&mut cluster.etcd, etcd, referenced.applied_config.as_ref());
+    compat::keep_etcd_options(&mut cluster.etcd, etcd, referenced.applied_config.as_ref());
     quota::check_change(referenced, cluster.etcd.quota)?;
     Ok(cluster)
 }
@@ -50,8 +49,7 @@ fn complete(
     let replicas = u32::try_from(spec.replicas).unwrap_or(0);
     let etcd_image = spec.etcd_image().unwrap_or(&images.etcd);
     steward::check_settings(etcd)?;
-    // Members of an earlier release may run with this spec.
-    if !is_observed(etcd) {
+    if compat::gets_newer_checks(etcd) {
         peer_urls::check(&spec.etcd)?;
     }
     Ok(ValidatedCluster {
@@ -143,8 +141,7 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
     let options = converted.collect::<Result<_, _>>()?;
     let refused = |(name, source)| ValidateError::Option { name, source };
     extra_options::check(&options, version).map_err(refused)?;
-    // Members that an earlier release has started with this spec may have files that a webhook adds.
-    if !is_observed(etcd) {
+    if compat::gets_newer_checks(etcd) {
         extra_options::in_pod::check(&options, &etcd.spec).map_err(refused)?;
     }
     Ok(options)
@@ -152,8 +149,6 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
 
 fn steward_options(etcd: &Etcd) -> StewardOptions {
     let config = &etcd.spec.etcd;
-    // Stewards of earlier releases exit on a range that wraps around.
-    let portable = |schedule: Option<&CronSchedule>| schedule.map(CronSchedule::without_wrapping_ranges);
     let mut backup = etcd.spec.backup.clone();
     // Stewards don't need this, and would restart for each change of it.
     backup.proof = None;

@@ -1,58 +1,56 @@
 //! Applies the members' ServiceAccount, or uses one that was prepared for a cloud identity. A prepared one gets neither
 //! an owner nor Druid's labels, so nothing deletes it.
 
-use api::{Namespaced, conditions::policy_met, labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
+use api::{conditions::policy_met, labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ServiceAccount};
-use kube::{
-    Api, ResourceExt as _,
-    api::{Patch, PatchParams},
-};
-use operator::{Context, account::is_prepared, apply::Change, request_error};
+use kube::ResourceExt as _;
+use operator::{Context, account::is_prepared, apply::Change, policy::Profile};
 use serde_json::json;
 
 use crate::{
     children::{apply_child, cached_child, kind_and_name, read},
+    context::StepContext,
     error::ChildError,
-    observe::caches::Caches,
     operation::{is_observed, observed_generation, requested_operation},
     ownership::ownership,
+    requests::patch,
 };
 
 pub(super) async fn apply_service_account(
-    context: &Context,
-    caches: &Caches,
+    ctx: StepContext<'_>,
     etcd: &Etcd,
     wanted: &ServiceAccount,
 ) -> Result<(String, Change), ChildError> {
-    let mut existing = cached_child(&caches.service_accounts, wanted)?;
+    let mut existing = cached_child(&ctx.caches.service_accounts, wanted)?;
     if existing.is_none() {
         // A new Etcd probably has none yet: creating it saves a read.
-        if observed_generation(etcd).is_none() && context.applier.create(wanted).await? {
+        if observed_generation(etcd).is_none() && ctx.operator.applier.create(wanted).await? {
             return Ok((kind_and_name(wanted), Change::Created));
         }
-        existing = read(context, wanted).await?;
+        existing = read(ctx.operator, wanted).await?;
     }
     let wanted = ServiceAccount {
         image_pull_secrets: pull_secrets(existing.as_ref(), wanted),
         ..wanted.clone()
     };
     match existing.filter(|existing| ownership(existing, &wanted).is_err()) {
-        None => apply_child(context, &caches.service_accounts, &wanted).await,
-        Some(account) if is_prepared(&account, &context.policy) => {
-            if (!is_observed(etcd) || requested_operation(etcd).is_some())
+        None => apply_child(ctx.operator, &ctx.caches.service_accounts, &wanted).await,
+        Some(account) if is_prepared(&account, &ctx.operator.policy) => {
+            if ctx.operator.policy.profile == Profile::Warn
+                && (!is_observed(etcd) || requested_operation(etcd).is_some())
                 && !account.annotations().contains_key(PREPARED_ACCOUNT)
             {
                 let note = format!(
                     "the restricted profile would refuse the ServiceAccount without the annotation {PREPARED_ACCOUNT}"
                 );
-                context
-                    .events
+                let events = &ctx.operator.events;
+                events
                     .warning(etcd, "Reconcile", policy_met::WOULD_REFUSE, note)
                     .await;
             }
             Ok((
                 kind_and_name(&wanted),
-                complete(context, &account, &wanted).await?,
+                complete(ctx.operator, &account, &wanted).await?,
             ))
         }
         Some(account) => Err(ChildError::UnpreparedAccount(account.name_any())),
@@ -89,10 +87,8 @@ async fn complete(
         return Ok(Change::None);
     }
     let metadata = json!({"resourceVersion": account.resource_version(), "annotations": annotations});
-    let patch = Patch::Merge(json!({"metadata": metadata, "imagePullSecrets": secrets}));
-    Api::<ServiceAccount>::namespaced(context.client.clone(), &account.namespace_any())
-        .patch(&account.name_any(), &PatchParams::default(), &patch)
-        .await
-        .map_err(request_error("complete the prepared ServiceAccount"))?;
+    let fields = json!({"metadata": metadata, "imagePullSecrets": secrets});
+    let action = "complete the prepared ServiceAccount";
+    patch(&context.client, account, &fields, action).await?;
     Ok(Change::Updated)
 }

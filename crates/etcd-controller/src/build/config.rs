@@ -14,29 +14,32 @@ use serde_json::{Map, Value, json};
 
 use super::meta;
 use crate::{
-    cluster::{PeerTls, Plan, ValidatedCluster},
+    cluster::{Layout, PeerTls, ValidatedCluster},
     error::EncodeError,
 };
 
 /// The ConfigMap of a cluster in which no change is under way.
 pub fn config_map(cluster: &ValidatedCluster) -> Result<ConfigMap, EncodeError> {
-    planned_config_map(cluster, &Plan::settled(cluster))
+    planned_config_map(cluster, &Layout::settled(cluster))
 }
 
-/// The ConfigMap for the members that the plan runs.
-pub(super) fn planned_config_map(cluster: &ValidatedCluster, plan: &Plan) -> Result<ConfigMap, EncodeError> {
+/// The ConfigMap for the members that the layout runs.
+pub(super) fn planned_config_map(
+    cluster: &ValidatedCluster,
+    layout: &Layout,
+) -> Result<ConfigMap, EncodeError> {
     let mut data = BTreeMap::new();
-    data.insert(FILE.to_owned(), yaml(FILE, &steward(cluster, plan))?);
-    for ordinal in 0..plan.replicas {
+    data.insert(FILE.to_owned(), yaml(FILE, &steward(cluster, layout))?);
+    for ordinal in 0..layout.replicas {
         let file = etcd_file(&cluster.member_name(ordinal));
-        let text = yaml(&file, &etcd(cluster, plan, ordinal))?;
+        let text = yaml(&file, &etcd(cluster, layout, ordinal))?;
         data.insert(file, text);
     }
     let sources = cluster.certificate_sources.clone();
     Ok(ConfigMap {
         metadata: ObjectMeta {
             annotations: Some([(annotation::CERTIFICATE_SOURCES.to_owned(), sources)].into()),
-            ..meta(cluster, component::CONFIG_MAP, names::config_map(&cluster.name))
+            ..meta(cluster, component::CONFIG_MAP, names::config_map)
         },
         data: Some(data),
         ..ConfigMap::default()
@@ -45,8 +48,8 @@ pub(super) fn planned_config_map(cluster: &ValidatedCluster, plan: &Plan) -> Res
 
 /// Hash of a member's configuration. The member reports the same hash of the configuration that its etcd runs
 /// with.
-pub fn hash(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> String {
-    let config = etcd(cluster, plan, ordinal);
+pub fn hash(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> String {
+    let config = etcd(cluster, layout, ordinal);
     config.as_object().map(etcd_config_hash).unwrap_or_default()
 }
 
@@ -57,7 +60,7 @@ pub(crate) fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, 
     })
 }
 
-fn steward(cluster: &ValidatedCluster, plan: &Plan) -> StewardConfig {
+fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
     let options = cluster.steward.clone();
     StewardConfig {
         cluster: ClusterConfig {
@@ -65,7 +68,7 @@ fn steward(cluster: &ValidatedCluster, plan: &Plan) -> StewardConfig {
             namespace: cluster.namespace.clone(),
             uid: cluster.uid.clone(),
             token: cluster.uid.clone(),
-            members: (0..plan.replicas)
+            members: (0..layout.replicas)
                 .map(|ordinal| member(cluster, ordinal))
                 .collect(),
             client_tls: cluster.tls.client,
@@ -78,7 +81,7 @@ fn steward(cluster: &ValidatedCluster, plan: &Plan) -> StewardConfig {
         comparison_period: None,
         heartbeat: options.heartbeat,
         learner_timeout: None,
-        reports_in_leases: plan.member_objects.are_leases(),
+        reports_in_leases: layout.member_objects.are_leases(),
     }
 }
 
@@ -93,33 +96,19 @@ fn scheme(tls: bool) -> &'static str {
 pub(crate) fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember {
     let host = names::pod_host(&cluster.name, &cluster.namespace, ordinal);
     let name = cluster.member_name(ordinal);
-    let mut peer_urls = vec![format!(
-        "{}://{host}:{}",
-        scheme(serves_peers_with_tls(cluster)),
-        cluster.ports.peer
-    )];
-    let additional = &cluster.etcd.additional_peer_urls;
-    peer_urls.extend(
-        additional
-            .iter()
-            .filter(|extra| extra.member_name == name)
-            .flat_map(|extra| &extra.urls)
-            .map(|url| {
-                // While TLS is being switched, the spec has the new scheme already.
-                let address = url
-                    .as_str()
-                    .split_once("://")
-                    .map_or(url.as_str(), |(_, address)| address);
-                format!("{}://{address}", scheme(serves_peers_with_tls(cluster)))
-            }),
-    );
+    let (peers, clients) = (scheme(serves_peers_with_tls(cluster)), scheme(cluster.tls.client));
+    let mut peer_urls = vec![format!("{peers}://{host}:{}", cluster.ports.peer)];
+    let additional = cluster.etcd.additional_peer_urls.iter();
+    let own = additional.filter(|extra| extra.member_name == name);
+    for url in own.flat_map(|extra| &extra.urls) {
+        // While TLS is being switched, the spec has the new scheme already.
+        let url = url.as_str();
+        let address = url.split_once("://").map_or(url, |(_, address)| address);
+        peer_urls.push(format!("{peers}://{address}"));
+    }
     ClusterMember {
         pod: names::pod(&cluster.name, ordinal),
-        client_urls: vec![format!(
-            "{}://{host}:{}",
-            scheme(cluster.tls.client),
-            cluster.ports.client
-        )],
+        client_urls: vec![format!("{clients}://{host}:{}", cluster.ports.client)],
         steward_url: format!("https://{host}:{}", cluster.ports.steward),
         peer_urls,
         name,
@@ -143,7 +132,7 @@ pub(crate) fn initial_cluster_of(members: impl IntoIterator<Item = ClusterMember
 }
 
 /// etcd's configuration file. The steward adds the options that are only known when etcd starts.
-fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
+fn etcd(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Value {
     let options = &cluster.etcd;
     let this = member(cluster, ordinal);
     let mut config = json!({
@@ -156,7 +145,7 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
         "auto-compaction-mode": options.auto_compaction_mode.as_str(),
         "auto-compaction-retention": options.auto_compaction_retention,
         "initial-cluster-token": cluster.uid,
-        "initial-cluster": initial_cluster(cluster, plan.replicas),
+        "initial-cluster": initial_cluster(cluster, layout.replicas),
         "initial-advertise-peer-urls": this.peer_urls.join(","),
         "advertise-client-urls": this.client_urls.join(","),
         "listen-peer-urls": format!("{}://0.0.0.0:{}", scheme(serves_peers_with_tls(cluster)), cluster.ports.peer),
@@ -181,24 +170,21 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Value {
 
 fn add_tls(cluster: &ValidatedCluster, config: &mut Map<String, Value>) {
     let file = |key: &str| format!("{}/{key}", path::ETCD_TLS);
-    if cluster.tls.client {
-        let section = json!({
-            "cert-file": file(tls::CLIENT_SERVER_CERT),
-            "key-file": file(tls::CLIENT_SERVER_KEY),
-            "trusted-ca-file": file(tls::CLIENT_CA),
+    let section = |certificate, key, ca| {
+        json!({
+            "cert-file": file(certificate),
+            "key-file": file(key),
+            "trusted-ca-file": file(ca),
             "client-cert-auth": true,
             "auto-tls": false,
-        });
+        })
+    };
+    if cluster.tls.client {
+        let section = section(tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY, tls::CLIENT_CA);
         config.insert("client-transport-security".to_owned(), section);
     }
     if cluster.tls.peer != PeerTls::Off {
-        let mut section = json!({
-            "cert-file": file(tls::PEER_CERT),
-            "key-file": file(tls::PEER_KEY),
-            "trusted-ca-file": file(tls::PEER_CA),
-            "client-cert-auth": true,
-            "auto-tls": false,
-        });
+        let mut section = section(tls::PEER_CERT, tls::PEER_KEY, tls::PEER_CA);
         if cluster.tls.skip_peer_san_verification {
             section["skip-client-san-verification"] = Value::from(true);
         }

@@ -11,23 +11,23 @@ use k8s_openapi::{
 };
 
 use super::meta;
-use crate::cluster::{Plan, ValidatedCluster};
+use crate::cluster::{Layout, ValidatedCluster};
 
 /// Keeps a quorum when nodes are drained. A single voter gets no budget: it would only keep its node from being
 /// drained. Members that join don't count before they vote.
-pub fn disruption_budget(cluster: &ValidatedCluster, plan: &Plan) -> Option<PodDisruptionBudget> {
+pub fn disruption_budget(cluster: &ValidatedCluster, layout: &Layout) -> Option<PodDisruptionBudget> {
     // The pod of a member that leaves is ready for some time after it has lost its vote, and counts as available.
-    let leaving = u32::from(plan.leaving.is_some());
-    if plan.voters + leaving <= 1 {
+    let leaving = u32::from(layout.leaving.is_some());
+    if layout.voters + leaving <= 1 {
         return None;
     }
-    let quorum = majority(plan.voters as usize);
+    let quorum = majority(layout.voters as usize);
     let available = i32::try_from(quorum + leaving as usize).unwrap_or(i32::MAX);
     Some(PodDisruptionBudget {
         metadata: meta(
             cluster,
             component::POD_DISRUPTION_BUDGET,
-            names::pod_disruption_budget(&cluster.name),
+            names::pod_disruption_budget,
         ),
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(available)),

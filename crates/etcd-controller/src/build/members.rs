@@ -10,23 +10,23 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Resource;
 
 use super::{config, meta};
-use crate::cluster::{Plan, ValidatedCluster};
+use crate::cluster::{Layout, ValidatedCluster};
 
 /// The Lease of a member's heartbeat. Its steward writes the spec.
-pub fn lease(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> Lease {
-    let metadata = meta(cluster, component::MEMBER_LEASE, cluster.member_name(ordinal));
+pub fn lease(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Lease {
+    let metadata = meta(cluster, component::MEMBER_LEASE, |_| cluster.member_name(ordinal));
     let mut lease = Lease { metadata, spec: None };
-    if plan.member_objects.include_leases() {
-        give_orders(&mut lease, cluster, plan, ordinal);
+    if layout.member_objects.include_leases() {
+        give_orders(&mut lease, cluster, layout, ordinal);
     }
     lease
 }
 
 /// The Leases with the last revisions of full and delta snapshots. The steward that takes them writes the specs.
-pub fn snapshot_leases(cluster: &ValidatedCluster, plan: &Plan) -> Vec<Lease> {
+pub fn snapshot_leases(cluster: &ValidatedCluster, layout: &Layout) -> Vec<Lease> {
     let store = cluster.steward.backup.store.as_ref();
     let has_store = store.is_some_and(|store| matches!(store.provider(), Ok(Some(_))));
-    if !has_store || !plan.member_objects.include_leases() {
+    if !has_store || !layout.member_objects.include_leases() {
         return Vec::new();
     }
     let names = [
@@ -34,15 +34,15 @@ pub fn snapshot_leases(cluster: &ValidatedCluster, plan: &Plan) -> Vec<Lease> {
         names::delta_snapshot_lease(&cluster.name),
     ];
     let lease = |name| Lease {
-        metadata: meta(cluster, component::SNAPSHOT_LEASE, name),
+        metadata: meta(cluster, component::SNAPSHOT_LEASE, |_| name),
         spec: None,
     };
     names.map(lease).into()
 }
 
 /// The EtcdMember. Its steward writes the status.
-pub fn member(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> EtcdMember {
-    let mut metadata = meta(cluster, component::MEMBER, cluster.member_name(ordinal));
+pub fn member(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> EtcdMember {
+    let mut metadata = meta(cluster, component::MEMBER, |_| cluster.member_name(ordinal));
     metadata
         .labels
         .get_or_insert_default()
@@ -52,16 +52,16 @@ pub fn member(cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) -> EtcdMemb
         spec: EtcdMemberSpec {},
         status: None,
     };
-    give_orders(&mut member, cluster, plan, ordinal);
+    give_orders(&mut member, cluster, layout, ordinal);
     member
 }
 
 /// Instructs a member's steward. A member that is created after the cluster has formed joins as a learner.
-fn give_orders(record: &mut impl Resource, cluster: &ValidatedCluster, plan: &Plan, ordinal: u32) {
+fn give_orders(record: &mut impl Resource, cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) {
     MemberOrders::edit(record, |orders| {
-        orders.config_hash = Some(config::hash(cluster, plan, ordinal));
-        orders.members = Some(plan.replicas);
+        orders.config_hash = Some(config::hash(cluster, layout, ordinal));
+        orders.members = Some(layout.replicas);
         orders.joins_as_learner = cluster.has_formed;
-        orders.leaves = plan.leaving == Some(ordinal);
+        orders.leaves = layout.leaving == Some(ordinal);
     });
 }

@@ -51,11 +51,9 @@ pub(crate) fn network_policy(
         ));
     }
     NetworkPolicy {
-        metadata: meta(
-            cluster,
-            component::NETWORK_POLICY,
-            format!("{}-members", cluster.name),
-        ),
+        metadata: meta(cluster, component::NETWORK_POLICY, |etcd| {
+            format!("{etcd}-members")
+        }),
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(members),
             policy_types: Some(vec!["Ingress".to_owned()]),

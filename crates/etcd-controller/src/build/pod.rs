@@ -5,8 +5,7 @@
 
 use api::{
     names, port,
-    steward::{POD_NAME_ENV, STORE_SECRET_ENV, path, tls},
-    v1alpha1::StoreSpec,
+    steward::{POD_NAME_ENV, path, tls},
 };
 use k8s_openapi::{
     api::core::v1::{
@@ -20,7 +19,10 @@ use k8s_openapi::{
 use operator::pod::{env_var, literal, malloc_arena_env, pod_security, restricted_container};
 use serde_json::json;
 
-use crate::cluster::{Plan, ValidatedCluster};
+use crate::{
+    cluster::{Layout, ValidatedCluster},
+    compat::etcd_tls_volume,
+};
 
 const LAUNCHER: &str = "etcd-launcher";
 const API_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -30,7 +32,7 @@ const MAX_STARTUP_FAILURES: i32 = 86_400;
 /// Mode of files with certificates and credentials: the owner reads and writes, the pod's group reads.
 const SECRET_MODE: i32 = 0o640;
 
-pub fn spec(cluster: &ValidatedCluster, plan: &Plan) -> PodSpec {
+pub fn spec(cluster: &ValidatedCluster, layout: &Layout) -> PodSpec {
     let scheduling = cluster.pod.scheduling.clone();
     let mut init = vec![install_launcher(cluster)];
     if !cluster.pod.run_as_root {
@@ -40,7 +42,7 @@ pub fn spec(cluster: &ValidatedCluster, plan: &Plan) -> PodSpec {
     init.push(steward(cluster));
     PodSpec {
         init_containers: Some(init),
-        containers: vec![etcd(cluster, plan)],
+        containers: vec![etcd(cluster, layout)],
         volumes: Some(volumes(cluster)),
         service_account_name: Some(names::service_account(&cluster.name)),
         automount_service_account_token: Some(false),
@@ -110,9 +112,6 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         .as_deref()
         .filter(|url| !url.is_empty());
     env.extend(collector.map(|url| env_var("DRUID_OTLP_ENDPOINT", url)));
-    let store = cluster.steward.backup.store.as_ref();
-    let secret = store.and_then(StoreSpec::secret_name);
-    env.extend(secret.map(|name| env_var(STORE_SECRET_ENV, name)));
     Container {
         restart_policy: Some("Always".to_owned()),
         args: Some(steward_args(cluster).iter().map(|arg| literal(arg)).collect()),
@@ -121,12 +120,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
             container_port("steward", cluster.ports.steward),
             container_port("steward-health", port::STEWARD_HEALTH),
         ]),
-        liveness_probe: Some(Probe {
-            period_seconds: Some(10),
-            timeout_seconds: Some(5),
-            failure_threshold: Some(6),
-            ..probe("/livez", port::STEWARD_HEALTH)
-        }),
+        liveness_probe: Some(liveness(port::STEWARD_HEALTH)),
         resources: Some(resources(cluster.pod.steward_resources.as_ref())),
         volume_mounts: Some(mounts),
         ..container(cluster, "etcd-steward", &cluster.images.steward)
@@ -150,7 +144,7 @@ fn steward_args(cluster: &ValidatedCluster) -> Vec<String> {
     args
 }
 
-fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {
+fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
     Container {
         command: Some(vec![format!("{}/{LAUNCHER}", path::BIN)]),
         args: Some(vec![
@@ -170,12 +164,7 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {
             failure_threshold: Some(MAX_STARTUP_FAILURES),
             ..probe("/startupz", cluster.ports.launcher)
         }),
-        liveness_probe: Some(Probe {
-            period_seconds: Some(10),
-            timeout_seconds: Some(5),
-            failure_threshold: Some(6),
-            ..probe("/livez", cluster.ports.launcher)
-        }),
+        liveness_probe: Some(liveness(cluster.ports.launcher)),
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
             timeout_seconds: Some(5),
@@ -189,7 +178,7 @@ fn etcd(cluster: &ValidatedCluster, plan: &Plan) -> Container {
             mount("druid-bin", path::BIN, true),
             mount("druid-run", path::RUN, false),
         ]),
-        ..container(cluster, "etcd", &plan.etcd_image)
+        ..container(cluster, "etcd", &layout.etcd_image)
     }
 }
 
@@ -312,6 +301,15 @@ fn resources(wanted: Option<&ResourceRequirements>) -> ResourceRequirements {
     }
 }
 
+fn liveness(port: u16) -> Probe {
+    Probe {
+        period_seconds: Some(10),
+        timeout_seconds: Some(5),
+        failure_threshold: Some(6),
+        ..probe("/livez", port)
+    }
+}
+
 fn probe(path: &str, port: u16) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
@@ -338,16 +336,6 @@ fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
         mount_path: path.to_owned(),
         read_only: read_only.then_some(true),
         ..VolumeMount::default()
-    }
-}
-
-/// The volume in which the steward reads etcd's certificates. A pinned one may be of release 304eeaf, and look for its
-/// client certificate there too.
-fn etcd_tls_volume(cluster: &ValidatedCluster) -> &'static str {
-    if cluster.images.steward == cluster.launcher_image {
-        "druid-etcd-tls"
-    } else {
-        "druid-client-tls"
     }
 }
 

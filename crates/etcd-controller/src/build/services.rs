@@ -11,16 +11,12 @@ use k8s_openapi::{
 use kube::api::ObjectMeta;
 
 use super::meta;
-use crate::cluster::{ClientEndpoints, Plan, ValidatedCluster};
+use crate::cluster::{ClientEndpoints, Layout, ValidatedCluster};
 
 /// The headless Service. It also names pods that aren't ready: members must reach each other to form a cluster.
 pub fn peer(cluster: &ValidatedCluster) -> Service {
     Service {
-        metadata: meta(
-            cluster,
-            component::PEER_SERVICE,
-            names::peer_service(&cluster.name),
-        ),
+        metadata: meta(cluster, component::PEER_SERVICE, names::peer_service),
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
@@ -35,19 +31,15 @@ pub fn peer(cluster: &ValidatedCluster) -> Service {
 /// A label that no pod has: the Service leads to none.
 pub(crate) const NO_PODS: (&str, &str) = (labels::HIBERNATED, "true");
 
-/// Leads clients to the members that the plan names.
-pub fn client(cluster: &ValidatedCluster, plan: &Plan) -> Service {
-    let metadata = meta(
-        cluster,
-        component::CLIENT_SERVICE,
-        names::client_service(&cluster.name),
-    );
+/// Leads clients to the members that the layout names.
+pub fn client(cluster: &ValidatedCluster, layout: &Layout) -> Service {
+    let metadata = meta(cluster, component::CLIENT_SERVICE, names::client_service);
     let config = cluster.client_service.clone();
     let mut labels = config.labels;
     // Druid's labels replace the user's: the Service is selected by them.
     labels.extend(metadata.labels.unwrap_or_default());
     let mut selector = labels::of_member_pods(&cluster.name);
-    if plan.client_endpoints == ClientEndpoints::None {
+    if layout.client_endpoints == ClientEndpoints::None {
         selector.insert(NO_PODS.0.to_owned(), NO_PODS.1.to_owned());
     }
     Service {
@@ -60,7 +52,7 @@ pub fn client(cluster: &ValidatedCluster, plan: &Plan) -> Service {
             type_: Some("ClusterIP".to_owned()),
             session_affinity: Some("None".to_owned()),
             selector: Some(selector),
-            publish_not_ready_addresses: (plan.client_endpoints == ClientEndpoints::All).then_some(true),
+            publish_not_ready_addresses: (layout.client_endpoints == ClientEndpoints::All).then_some(true),
             ports: Some(vec![
                 port("client", cluster.ports.client),
                 port("backuprestore", cluster.ports.steward),
@@ -72,6 +64,18 @@ pub fn client(cluster: &ValidatedCluster, plan: &Plan) -> Service {
             ..ServiceSpec::default()
         }),
         ..Service::default()
+    }
+}
+
+/// Where an existing client Service leads.
+pub(crate) fn endpoints_of(service: &Service) -> ClientEndpoints {
+    let spec = service.spec.clone().unwrap_or_default();
+    if spec.selector.unwrap_or_default().contains_key(NO_PODS.0) {
+        ClientEndpoints::None
+    } else if spec.publish_not_ready_addresses == Some(true) {
+        ClientEndpoints::All
+    } else {
+        ClientEndpoints::Ready
     }
 }
 

@@ -20,17 +20,17 @@ use kube::api::ObjectMeta;
 use operator::apply::hash;
 
 use super::{config::initial_cluster, meta, pod, pod_defaults};
-use crate::cluster::{Plan, ValidatedCluster};
+use crate::cluster::{Layout, ValidatedCluster};
 
 /// The StatefulSet. Its pods start in parallel: the members of a new cluster need each other to become ready.
-pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
+pub fn stateful_set(cluster: &ValidatedCluster, layout: &Layout) -> StatefulSet {
     let name = names::stateful_set(&cluster.name);
-    let template = template(cluster, plan, &name);
+    let template = template(cluster, layout, &name);
     let template_hash = hash(&template);
     let mut set = StatefulSet {
-        metadata: meta(cluster, component::STATEFUL_SET, name),
+        metadata: meta(cluster, component::STATEFUL_SET, |_| name),
         spec: Some(StatefulSetSpec {
-            replicas: i32::try_from(plan.replicas).ok(),
+            replicas: i32::try_from(layout.replicas).ok(),
             service_name: Some(names::peer_service(&cluster.name)),
             pod_management_policy: Some("Parallel".to_owned()),
             update_strategy: Some(StatefulSetUpdateStrategy {
@@ -44,26 +44,26 @@ pub fn stateful_set(cluster: &ValidatedCluster, plan: &Plan) -> StatefulSet {
                 ..LabelSelector::default()
             },
             template,
-            volume_claim_templates: Some(vec![claim(cluster, plan)]),
+            volume_claim_templates: Some(vec![claim(cluster, layout)]),
             ..StatefulSetSpec::default()
         }),
         ..StatefulSet::default()
     };
     AppliedState::edit(&mut set, |state| {
         state.template_hash = Some(template_hash);
-        state.initial_cluster = Some(initial_cluster(cluster, plan.replicas));
+        state.initial_cluster = Some(initial_cluster(cluster, layout.replicas));
     });
     set
 }
 
-fn template(cluster: &ValidatedCluster, plan: &Plan, name: &str) -> PodTemplateSpec {
+fn template(cluster: &ValidatedCluster, layout: &Layout, name: &str) -> PodTemplateSpec {
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels(cluster, name)),
             annotations: Some(pod_annotations(cluster)),
             ..ObjectMeta::default()
         }),
-        spec: Some(pod_defaults::apply(cluster, pod::spec(cluster, plan))),
+        spec: Some(pod_defaults::apply(cluster, pod::spec(cluster, layout))),
     }
 }
 
@@ -83,7 +83,7 @@ fn pod_labels(cluster: &ValidatedCluster, name: &str) -> BTreeMap<String, String
     labels
 }
 
-fn claim(cluster: &ValidatedCluster, plan: &Plan) -> PersistentVolumeClaim {
+fn claim(cluster: &ValidatedCluster, layout: &Layout) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(cluster.volume.claim_template.clone()),
@@ -95,7 +95,7 @@ fn claim(cluster: &ValidatedCluster, plan: &Plan) -> PersistentVolumeClaim {
             resources: Some(VolumeResourceRequirements {
                 requests: Some(BTreeMap::from([(
                     "storage".to_owned(),
-                    quantity::from_bytes(plan.capacity),
+                    quantity::from_bytes(layout.capacity),
                 )])),
                 ..VolumeResourceRequirements::default()
             }),

@@ -63,7 +63,7 @@ fn secrets() -> Referenced {
 
 fn built(replicas: u32, change: &Value) -> Objects {
     let cluster = validate(&etcd(replicas, change), &secrets(), &Images::default()).unwrap();
-    build(&cluster, &Plan::settled(&cluster)).unwrap()
+    build(&cluster, &Layout::settled(&cluster)).unwrap()
 }
 
 /// The members' pods.
@@ -233,7 +233,7 @@ fn clients_peers_and_stewards_have_tls_of_their_own() {
         let change = json!({"spec": {"etcd": etcd_tls, "backup": {"tls": tls(steward)}}});
         let cluster = validate(&etcd(3, &change), &secrets(), &Images::default()).unwrap();
         let file = file(
-            &build(&cluster, &Plan::settled(&cluster)).unwrap(),
+            &build(&cluster, &Layout::settled(&cluster)).unwrap(),
             "etcd-orders-0.yaml",
         );
         for (enabled, port, urls) in [
@@ -453,7 +453,7 @@ fn members_created_after_the_cluster_has_formed_join_as_learners() {
     let mut cluster = validate(&etcd(3, &json!({})), &secrets(), &Images::default()).unwrap();
     let mut is_learner = |has_formed| {
         cluster.has_formed = has_formed;
-        let objects = build(&cluster, &Plan::settled(&cluster)).unwrap();
+        let objects = build(&cluster, &Layout::settled(&cluster)).unwrap();
         objects.members[2]
             .annotations()
             .contains_key(labels::annotation::CREATE_AS_LEARNER)

@@ -14,22 +14,25 @@ use kube::{
 };
 use operator::{RequestError, finalizers, request_error};
 use serde_json::json;
-use service::error_chain;
-use tracing::warn;
 
 use crate::{
     context::StepContext,
+    error::DereferenceError,
     observe::dereference::{Referenced, dereference, secrets_of_user},
 };
 
 /// Releases the Secrets that the Etcd has ceased to name. If `protects`, those that it names get the finalizer.
-/// Otherwise, only those are recorded that have it already, as from etcd-druid.
+/// Otherwise, only those are recorded that have it already, as from etcd-druid. `read` saves reading them again.
 pub(crate) async fn hold_secrets(
     ctx: StepContext<'_>,
     etcd: &Etcd,
-    referenced: &Referenced,
+    read: Option<&Referenced>,
     protects: bool,
-) -> Result<(), RequestError> {
+) -> Result<(), DereferenceError> {
+    let referenced = match read {
+        Some(read) => read,
+        None => &dereference(ctx.client(), ctx.caches, etcd).await?,
+    };
     let named = secrets_of_user(etcd);
     let is_held = |secret: &Secret| secret.finalizers().iter().any(|name| name == finalizer::DRUID);
     // The API server adds no finalizer to an object that is being deleted.
@@ -53,22 +56,6 @@ pub(crate) async fn hold_secrets(
         )))?;
     }
     Ok(())
-}
-
-/// As [`hold_secrets`], while the spec isn't applied. A failure is only logged: certificates must still be renewed.
-pub(crate) async fn hold_secrets_without_spec(ctx: StepContext<'_>, etcd: &Etcd, protects: bool) {
-    let held = match dereference(ctx.client(), ctx.caches, etcd).await {
-        Ok(referenced) => hold_secrets(ctx, etcd, &referenced, protects)
-            .await
-            .map_err(Into::into),
-        Err(error) => Err(error),
-    };
-    if let Err(error) = held {
-        warn!(
-            error = error_chain(&error),
-            "failed to update the finalizers of the Secrets"
-        );
-    }
 }
 
 /// Releases all Secrets of an Etcd that is being deleted.

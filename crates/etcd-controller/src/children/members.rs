@@ -1,36 +1,17 @@
-//! Writes to the pod and the record of a single member.
+//! Writes to the record of a single member.
 
 use api::{
     Namespaced, OrderChange,
     v1alpha1::{Etcd, EtcdMember},
 };
-use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
-    Api, Client, ResourceExt as _,
-    api::{DeleteParams, Patch, PatchParams, Preconditions},
+    Api,
+    api::{Patch, PatchParams},
 };
 use operator::{RequestError, request_error};
 
 use crate::context::StepContext;
-
-/// Deletes the pod, unless it has changed since it was read: a broken one may serve by now. Returns whether it was
-/// deleted.
-pub(crate) async fn delete_pod(client: &Client, pod: &Pod) -> Result<bool, RequestError> {
-    let (namespace, name) = (pod.namespace_any(), pod.name_any());
-    let api = Api::<Pod>::namespaced(client.clone(), &namespace);
-    let params = DeleteParams {
-        preconditions: Some(Preconditions {
-            uid: pod.uid(),
-            resource_version: pod.resource_version(),
-        }),
-        ..DeleteParams::default()
-    };
-    match api.delete(&name, &params).await {
-        Ok(_) => Ok(true),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(false),
-        Err(error) => Err(request_error(format!("delete pod {name}"))(error)),
-    }
-}
 
 /// Changes the orders of a member, in each object that may be its record. `action` completes the message of an error.
 pub(crate) async fn annotate_member(

@@ -18,13 +18,16 @@ use k8s_openapi::api::{
     core::v1::{ConfigMap, Secret},
 };
 use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
-use operator::{RequestError, children::is_controlled_by, request_error};
+use operator::{RequestError, children::is_controlled_by};
 
 use super::{
     caches::Caches,
     certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
 };
-use crate::{cluster::PeerTls, error::DereferenceError, ownership::has_finalizer};
+use crate::{
+    cluster::PeerTls, error::DereferenceError, operation::is_observed, ownership::has_finalizer,
+    requests::get,
+};
 
 /// What the validation needs besides the Etcd itself.
 #[derive(Debug, Clone, Default)]
@@ -44,14 +47,16 @@ pub struct Referenced {
     pub is_renewal: bool,
 }
 
+/// Whether the members have formed a cluster, as far as anybody has recorded, or a pod shows: if it is ready, its
+/// member serves, although it may not have recorded the cluster yet.
+pub(crate) fn has_formed(etcd: &Etcd, formed: &[Arc<EtcdMember>], set: Option<&StatefulSet>) -> bool {
+    let ready = set.and_then(|set| set.status.as_ref()?.ready_replicas);
+    !formed.is_empty() || is_recorded(etcd) || ready > Some(0)
+}
+
 impl Referenced {
-    /// Whether the members have formed a cluster, as far as anybody has recorded, or a pod shows: if it is ready, its
-    /// member serves, although it may not have recorded the cluster yet.
     pub fn has_formed(&self, etcd: &Etcd) -> bool {
-        let pods = self.stateful_set.as_ref().and_then(|set| set.status.as_ref());
-        !self.formed_members.is_empty()
-            || is_recorded(etcd)
-            || pods.is_some_and(|pods| pods.ready_replicas.is_some_and(|ready| ready > 0))
+        has_formed(etcd, &self.formed_members, self.stateful_set.as_ref())
     }
 
     /// The cluster in the configuration that was last applied.
@@ -135,7 +140,7 @@ pub(crate) async fn dereference(
 }
 
 /// Whether the status of the Etcd has a cluster.
-fn is_recorded(etcd: &Etcd) -> bool {
+pub(crate) fn is_recorded(etcd: &Etcd) -> bool {
     let status = etcd.status.as_ref();
     status.is_some_and(|status| status.cluster_id.is_some())
 }
@@ -148,20 +153,15 @@ async fn stateful_set(
     etcd: &Etcd,
     may_be_new: bool,
 ) -> Result<Option<StatefulSet>, RequestError> {
-    let status = etcd.status.as_ref();
-    let is_observed = status.and_then(|status| status.observed_generation) == etcd.metadata.generation;
-
     let cached = caches.stateful_set(etcd);
     // Members that have just started would be taken for those of an earlier start.
     let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
     let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;
-    let may_start_over = may_be_new && has_finalizer(etcd) && (!is_observed || seems_stopped);
+    let may_start_over = may_be_new && has_finalizer(etcd) && (!is_observed(etcd) || seems_stopped);
     if !may_start_over {
         return Ok(cached);
     }
-    let api = Api::<StatefulSet>::namespaced(client.clone(), &etcd.namespace_any());
-    let set = api.get_opt(&names::stateful_set(&etcd.name_any())).await;
-    let set = set.map_err(request_error("read the StatefulSet"))?;
+    let set: Option<StatefulSet> = get(client, etcd, &names::stateful_set(&etcd.name_any())).await?;
     Ok(set.filter(|set| is_controlled_by(set, etcd)))
 }
 

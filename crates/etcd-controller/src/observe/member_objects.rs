@@ -16,7 +16,7 @@ use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, reconcile::Guarded, request_error};
 
 use super::caches::Caches;
-use crate::cluster::MemberObjects;
+use crate::{cluster::MemberObjects, requests::list};
 
 impl MemberObjects {
     /// Finds out where the members report. `gate` is the feature gate `EtcdMember`.
@@ -63,10 +63,7 @@ pub(crate) async fn read_records(
     if objects.include_leases() {
         let mut of_members = labels::of_etcd(&etcd.name_any());
         of_members.insert(labels::COMPONENT.to_owned(), component::MEMBER_LEASE.to_owned());
-        let of_members = ListParams::default().labels(&labels::selector(&of_members));
-        let api = Api::<Lease>::namespaced(client.clone(), &namespace);
-        let listed = api.list(&of_members).await;
-        leases = listed.map_err(request_error("list the members' Leases"))?.items;
+        leases = list::<Lease>(client, etcd, &of_members).await?;
     }
     let members = members.into_iter().map(Arc::new).collect();
     Ok(member_record::merge(members, &leases))

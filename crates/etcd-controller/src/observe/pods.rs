@@ -1,20 +1,16 @@
 //! The pods of an Etcd's members. They aren't cached: this controller deletes some of them, and a cache may not have the
 //! last deletion yet.
 
-use api::{Namespaced, labels, names, v1alpha1::Etcd};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
-use kube::{Api, Client, ResourceExt as _, api::ListParams};
-use operator::{RequestError, request_error};
+use api::{labels, names, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSpec};
+use kube::{Client, ResourceExt as _};
+use operator::RequestError;
+
+use crate::requests::{get, list};
 
 /// The pods of all members, as the API server has them now.
 pub(crate) async fn list_pods(client: &Client, etcd: &Etcd) -> Result<Vec<Pod>, RequestError> {
-    let namespace = etcd.namespace_any();
-    let selector = labels::selector(&labels::of_member_pods(&etcd.name_any()));
-    let pods = Api::<Pod>::namespaced(client.clone(), &namespace)
-        .list(&ListParams::default().labels(&selector))
-        .await
-        .map_err(request_error("list the members' pods"))?;
-    Ok(pods.items)
+    list(client, etcd, &labels::of_member_pods(&etcd.name_any())).await
 }
 
 /// The pods of the `wanted` members by name, since a list makes the API server go through the whole namespace. They are
@@ -25,17 +21,26 @@ pub(crate) async fn read_pods(
     wanted: u32,
     counted: i32,
 ) -> Result<Vec<Pod>, RequestError> {
-    let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
     let mut pods = Vec::new();
     for ordinal in 0..wanted {
-        let pod = api.get_opt(&names::pod(&etcd.name_any(), ordinal)).await;
-        pods.extend(pod.map_err(request_error("read a member's pod"))?);
+        pods.extend(get::<Pod>(client, etcd, &names::pod(&etcd.name_any(), ordinal)).await?);
     }
     if wanted > 0 && usize::try_from(counted) == Ok(pods.len()) {
         Ok(pods)
     } else {
         list_pods(client, etcd).await
     }
+}
+
+/// The pod of the member with this ordinal.
+pub(crate) fn pod_of<'a>(etcd: &Etcd, pods: &'a [Pod], ordinal: u32) -> Option<&'a Pod> {
+    let name = names::pod(&etcd.name_any(), ordinal);
+    pods.iter().find(|pod| pod.name_any() == name)
+}
+
+pub(crate) fn container<'a>(spec: &'a PodSpec, name: &str) -> Option<&'a Container> {
+    let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
+    all.find(|container| container.name == name)
 }
 
 pub(crate) fn pod_condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {

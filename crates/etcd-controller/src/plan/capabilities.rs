@@ -1,19 +1,24 @@
 //! Holds a change back while a steward is too old to take part in it.
 
-use api::{capability::Capability, v1alpha1::Etcd};
+use std::sync::Arc;
+
+use api::{
+    capability::Capability,
+    v1alpha1::{Etcd, EtcdMember},
+};
 use kube::ResourceExt as _;
 
-use crate::{context::StepContext, progress::Progress};
+use crate::progress::Progress;
 
 /// The progress of a `change` that has to wait for newer stewards. Pods are replaced meanwhile, which ends the wait unless
 /// the image is pinned.
-pub(super) fn wait_for(
-    ctx: StepContext<'_>,
+pub(crate) fn wait_for(
     etcd: &Etcd,
+    members: &[Arc<EtcdMember>],
     capability: Capability,
     change: &str,
 ) -> Option<Progress> {
-    let member = capability.lacked_by(&ctx.caches.formed_members(etcd))?.name_any();
+    let member = capability.lacked_by(members)?.name_any();
     let cause = format!("the steward of {member} is too old for {change}");
     Some(if etcd.spec.steward_image().is_some() {
         Progress::Blocked {

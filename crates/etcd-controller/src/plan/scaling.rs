@@ -1,4 +1,4 @@
-//! Changes the number of members. A cluster is scaled out by learners, scaled in one member at a time, and
+//! Plans the number of members. A cluster is scaled out by learners, scaled in one member at a time, and
 //! hibernates after a final snapshot.
 //!
 //! Each reconcile takes at most one step, and all state is that of the cluster: scaling continues after a crash
@@ -6,7 +6,6 @@
 
 mod decision;
 mod founders;
-pub(super) mod hibernation;
 
 use std::sync::Arc;
 
@@ -14,185 +13,113 @@ use api::{
     MemberOrders,
     capability::Capability,
     names,
-    v1alpha1::{Etcd, EtcdMember, MemberRole},
+    v1alpha1::{EtcdMember, MemberRole},
 };
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 use kube::ResourceExt as _;
-use operator::{
-    RequestError,
-    cache::decoded,
-    children::{delete, is_controlled_by},
-};
-use steward_client::{locator, members::remove_member};
-use tracing::info;
+use operator::{cache::decoded, children::is_controlled_by};
 
 use self::{
     decision::{ScalingStep, Size, next_step},
     founders::must_start_over,
-    hibernation::{hibernate, take_back},
 };
-use super::{capabilities, snapshot::attempts::SnapshotAttempts};
+use super::{Action, capabilities};
 use crate::{
-    children::claims::delete_claim,
-    cluster::{ClientEndpoints, Plan, ValidatedCluster},
-    context::StepContext,
-    error::{ReconcileError, ValidateError},
+    cluster::{Layout, ValidatedCluster},
+    error::ValidateError,
+    observation::Observed,
     observe::stateful_set::replicas,
     operation::is_observed,
     progress::Progress,
 };
 
-/// Takes the next step towards the wanted size, and sets how many members `plan` runs until then.
-pub(crate) async fn scale(
-    ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
-    etcd: &Etcd,
+/// Plans the next step towards the wanted size, and sets how many members `layout` runs until then.
+pub(super) fn scale(
+    seen: &Observed<'_>,
     cluster: &ValidatedCluster,
-    plan: &mut Plan,
-) -> Result<Progress, ReconcileError> {
-    let members = decoded(ctx.caches.members_of(etcd));
-    let size = observe_size(ctx, etcd, cluster).await?;
-    plan.replicas = size.running;
-    take_back(ctx, etcd).await?;
-
-    let progress = match next_step(size) {
+    layout: &mut Layout,
+) -> Result<Option<Action>, ValidateError> {
+    let size = size(seen, cluster);
+    layout.replicas = size.running;
+    let action = match next_step(size) {
         ScalingStep::Run(replicas) => {
-            plan.replicas = replicas;
-            progress_with(size, replicas)
+            layout.replicas = replicas;
+            Some(Action::Wait(progress_with(size, replicas)))
         }
-        ScalingStep::Remove(ordinal) => remove_last(ctx, etcd, cluster, plan, ordinal).await?,
-        ScalingStep::Hibernate => {
-            let step = hibernate(ctx, attempts, etcd).await?;
-            if step.keeps_clients {
-                plan.client_endpoints = ClientEndpoints::Ready;
-            }
-            if !step.keeps_pods {
-                plan.replicas = 0;
-            }
-            step.progress
-        }
+        ScalingStep::Remove(ordinal) => Some(remove_last(seen, cluster, size, layout, ordinal)),
+        // The members keep running: a hibernation begins with the clients.
+        ScalingStep::Hibernate => None,
         ScalingStep::Refuse => {
-            return Err(ValidateError::NotFormed {
-                replicas: size.wanted,
-                running: size.running,
-            }
-            .into());
+            let (replicas, running) = (size.wanted, size.running);
+            return Err(ValidateError::NotFormed { replicas, running });
         }
     };
-    let progress = match progress {
-        // One of two members is about to leave, and until then each restart would cost the quorum.
-        Progress::UnderWay(text) if size.wanted == 1 && plan.replicas == 2 => Progress::Preparing(text),
-        progress => progress,
-    };
+    let members = decoded(seen.members.clone());
     let is_joining = |ordinal| cluster.has_formed && is_joining(cluster, &members, ordinal, size.running);
-    let voters = (0..plan.replicas)
-        .filter(|ordinal| !is_joining(*ordinal) && plan.leaving != Some(*ordinal))
-        .count();
-    plan.voters = u32::try_from(voters).unwrap_or(u32::MAX);
-    Ok(progress)
+    let votes = |ordinal: &u32| !is_joining(*ordinal) && layout.leaving != Some(*ordinal);
+    layout.voters = u32::try_from((0..layout.replicas).filter(votes).count()).unwrap_or(u32::MAX);
+    Ok(action)
 }
 
-async fn observe_size(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    cluster: &ValidatedCluster,
-) -> Result<Size, RequestError> {
-    let members = ctx.caches.members_of(etcd);
+fn size(seen: &Observed<'_>, cluster: &ValidatedCluster) -> Size {
+    let (members, prefix) = (seen.members.iter(), cluster.member_name_prefix.as_deref());
     let ordinals = members
-        .iter()
-        .filter(|member| is_controlled_by(&***member, etcd))
-        .filter_map(|member| {
-            let prefix = cluster.member_name_prefix.as_deref();
-            names::ordinal(&cluster.name, prefix, &member.name_any())
-        });
+        .filter(|member| is_controlled_by(&***member, seen.etcd))
+        .filter_map(|member| names::ordinal(&cluster.name, prefix, &member.name_any()));
     let (wanted, recorded) = (cluster.wanted_replicas, ordinals.max().map_or(0, |last| last + 1));
     let running = match &cluster.applied {
         Some(set) => replicas(set),
         // Pods outlive a StatefulSet that was deleted without them. They need a final snapshot too.
-        None if wanted == 0 && !is_observed(etcd) => recorded,
+        None if wanted == 0 && !is_observed(seen.etcd) => recorded,
         None => 0,
     };
-    Ok(Size {
+    Size {
         wanted,
         running,
         recorded,
         // The last writes need a final snapshot, also those to a cluster that no member has recorded.
         has_formed: cluster.has_formed || (wanted == 0 && !cluster.is_forming),
-        must_start_over: must_start_over(ctx, etcd, cluster).await?,
-    })
+        must_start_over: must_start_over(seen, cluster),
+    }
 }
 
-/// Removes the last member from the cluster, then its pod, then its records.
-async fn remove_last(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
+/// The last member is ordered to leave, and removed from the cluster. Then its pod goes, and then its records.
+fn remove_last(
+    seen: &Observed<'_>,
     cluster: &ValidatedCluster,
-    plan: &mut Plan,
+    size: Size,
+    layout: &mut Layout,
     ordinal: u32,
-) -> Result<Progress, ReconcileError> {
-    if let Some(waiting) = capabilities::wait_for(ctx, etcd, Capability::ScaleIn, "scaling in") {
-        return Ok(waiting);
+) -> Action {
+    let waiting = capabilities::wait_for(seen.etcd, &seen.formed_members, Capability::ScaleIn, "scaling in");
+    if let Some(waiting) = waiting {
+        return Action::Wait(waiting);
     }
     let name = cluster.member_name(ordinal);
-    plan.leaving = Some(ordinal);
-    let record = ctx.caches.member(&cluster.namespace, &name);
-    let must_leave = record
-        .as_deref()
-        .is_some_and(|record| MemberOrders::of(record).leaves);
-    if !must_leave && ordinal < plan.replicas {
-        // It has a pod, and without the annotation its steward would have it join again.
-        return Ok(Progress::UnderWay(format!(
-            "member {name} is to leave the cluster"
-        )));
+    layout.leaving = Some(ordinal);
+    let record = seen.members.iter().find(|member| member.name_any() == name);
+    if ordinal < size.running && !record.is_some_and(|record| MemberOrders::of(&**record).leaves) {
+        // It has a pod, and without the order its steward would have it join again.
+        let text = format!("member {name} is to leave the cluster");
+        return Action::Wait(scaling_in(size, size.running, text));
     }
-    let stewards: Vec<_> = (0..ordinal)
-        .filter_map(|other| locator::in_pod(etcd, &names::pod(&cluster.name, other)))
-        .collect();
-    match remove_member(ctx.stewards, &stewards, &name).await {
-        Ok(true) => {
-            info!(member = name, "removed a member from the cluster");
-            let note = format!("member {name} has left the cluster, which is scaled in");
-            let events = &ctx.operator.events;
-            events.normal(etcd, "Scale", "MemberRemoved", note).await;
-        }
-        Ok(false) => {}
-        Err(error) => {
-            let consequence = format!("member {name} can't leave the cluster");
-            return Ok(Progress::blocked_by(&consequence, &error));
-        }
+    let has_pod = cluster.applied.as_ref().is_some_and(|set| has_pod(set, ordinal));
+    let pod = if has_pod { ", and its pod terminates" } else { "" };
+    let text = format!("member {name} has left the cluster{pod}");
+    Action::RemoveMember {
+        ordinal,
+        has_pod,
+        then: scaling_in(size, size.running.min(ordinal), text),
     }
-    plan.replicas = plan.replicas.min(ordinal);
-    if ctx
-        .caches
-        .stateful_set(etcd)
-        .is_some_and(|set| has_pod(&set, ordinal))
-    {
-        return Ok(Progress::UnderWay(format!(
-            "member {name} has left the cluster, and its pod terminates"
-        )));
-    }
-    if etcd.spec.deletes_claims_when_scaled() {
-        let claim = names::volume_claim(etcd.volume_claim_template(), &cluster.name, ordinal);
-        delete_claim(ctx.operator, etcd, &claim).await?;
-    }
-    delete_records(ctx, cluster, &name).await?;
-    Ok(Progress::UnderWay(format!("member {name} has left the cluster")))
 }
 
-/// Deletes a member's Lease and EtcdMember. Its record goes last: as long as that exists, the removal is repeated.
-async fn delete_records(
-    ctx: StepContext<'_>,
-    cluster: &ValidatedCluster,
-    name: &str,
-) -> Result<(), RequestError> {
-    let client = ctx.client();
-    if let Some(lease) = ctx.caches.leases.get(&cluster.namespace, name) {
-        delete(client, &*lease).await?;
+/// While one of two members is about to leave, each restart would cost the quorum.
+fn scaling_in(size: Size, replicas: u32, text: String) -> Progress {
+    if size.wanted == 1 && replicas == 2 {
+        Progress::Preparing(text)
+    } else {
+        Progress::UnderWay(text)
     }
-    if let Some(member) = ctx.caches.members.get(&cluster.namespace, name) {
-        delete(client, &*member).await?;
-    }
-    Ok(())
 }
 
 /// The progress of an Etcd that runs `replicas` members next.
@@ -200,9 +127,8 @@ fn progress_with(size: Size, replicas: u32) -> Progress {
     if replicas == size.wanted {
         Progress::Done
     } else if size.has_formed {
-        Progress::UnderWay(format!(
-            "the cluster wakes up with its {replicas} members, before it is scaled in"
-        ))
+        let text = format!("the cluster wakes up with its {replicas} members, before it is scaled in");
+        scaling_in(size, replicas, text)
     } else if replicas == 0 {
         Progress::WaitingForMembers(
             "the members haven't formed a cluster yet, and start over when all pods are gone".to_owned(),

@@ -32,6 +32,7 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
     "lastOperation",
     "lastErrors",
     "targetVersion",
+    "certificatesExpireAt",
     "conditions",
 ];
 
@@ -54,11 +55,7 @@ pub(crate) enum ReconcileOutcome {
     Skipped,
     /// All objects are applied, and further steps follow.
     Unfinished(Progress),
-    /// All objects are applied, but members refuse their new configuration.
-    ConfigurationRefused {
-        description: String,
-    },
-    /// All objects are applied, but pods or volumes can't be replaced.
+    /// All objects are applied, but members refuse their configuration, or pods or volumes can't be replaced.
     RolloutBlocked(Blockage),
     /// The spec must not be reconciled now, and no error is left of the rollout.
     RolloutResumed,
@@ -84,23 +81,12 @@ impl ReconcileOutcome {
     /// Code and description of the error, if there is one.
     pub(crate) fn error(&self) -> Option<(&'static str, &str)> {
         match self {
-            Self::Succeeded
-            | Self::HibernatedUnproven
-            | Self::Deleting
-            | Self::Skipped
-            | Self::RolloutResumed
-            | Self::Unfinished(
-                Progress::Done
-                | Progress::UnderWay(_)
-                | Progress::Preparing(_)
-                | Progress::WaitingForMembers(_),
-            ) => None,
-            Self::ConfigurationRefused { description } => Some((MEMBER_CANNOT_FOLLOW, description)),
             Self::Failed { code, description }
             | Self::RolloutBlocked(Blockage { code, description })
             | Self::Unfinished(
                 Progress::Blocked { code, description } | Progress::NotRenewed { code, description },
             ) => Some((code, description)),
+            _ => None,
         }
     }
 }
@@ -129,9 +115,8 @@ pub(crate) fn outcome_of_members(members: &[Arc<EtcdMember>]) -> ReconcileOutcom
     if refusals.is_empty() {
         return ReconcileOutcome::Succeeded;
     }
-    ReconcileOutcome::ConfigurationRefused {
-        description: refusals.join("; "),
-    }
+    let (code, description) = (MEMBER_CANNOT_FOLLOW, refusals.join("; "));
+    ReconcileOutcome::RolloutBlocked(Blockage { code, description })
 }
 
 /// The fields of the status that this controller owns. `members` are the names of the EtcdMembers, unless the members
@@ -148,7 +133,6 @@ pub(crate) fn status(
     let is_finished = matches!(
         outcome,
         ReconcileOutcome::Succeeded
-            | ReconcileOutcome::ConfigurationRefused { .. }
             | ReconcileOutcome::RolloutBlocked(_)
             | ReconcileOutcome::HibernatedUnproven
     );
@@ -205,6 +189,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
     let previous = status.and_then(|status| status.last_operation.as_ref());
     let type_ = match outcome {
         ReconcileOutcome::Deleting => LastOperationType::Delete,
+        _ if etcd.metadata.deletion_timestamp.is_some() => LastOperationType::Delete,
         _ if observed.is_none() => LastOperationType::Create,
         _ => LastOperationType::Reconcile,
     };
@@ -225,15 +210,10 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
             | Progress::Preparing(description)
             | Progress::WaitingForMembers(description),
         ) => (LastOperationState::Processing, description.as_str()),
-        ReconcileOutcome::Skipped | ReconcileOutcome::Unfinished(Progress::Done) => {
-            (LastOperationState::Processing, "")
-        }
-        ReconcileOutcome::ConfigurationRefused { description }
-        | ReconcileOutcome::Unfinished(
-            Progress::Blocked { description, .. } | Progress::NotRenewed { description, .. },
-        )
-        | ReconcileOutcome::RolloutBlocked(Blockage { description, .. })
-        | ReconcileOutcome::Failed { description, .. } => (LastOperationState::Error, description.as_str()),
+        _ => match outcome.error() {
+            Some((_, description)) => (LastOperationState::Error, description),
+            None => (LastOperationState::Processing, ""),
+        },
     };
     let of_members = state_of_members(etcd, outcome, diagnosis);
     let is_skipped = *outcome == ReconcileOutcome::Skipped && of_members.is_none();

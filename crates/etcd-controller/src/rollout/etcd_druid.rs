@@ -1,7 +1,6 @@
 //! Members in pods of etcd-druid, which have no steward to report their role.
 
 use api::{
-    names,
     takeover::is_pod_of_etcd_druid,
     v1alpha1::{Etcd, MemberRole},
 };
@@ -9,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::member::Member;
-use crate::observe::caches::Caches;
+use crate::observe::{caches::Caches, pods::pod_of};
 
 /// Takes their roles from the holders of their Leases, so that the leader goes last.
 pub(super) fn add_roles(caches: &Caches, etcd: &Etcd, pods: &[Pod], members: &mut [Member]) {
@@ -19,11 +18,7 @@ pub(super) fn add_roles(caches: &Caches, etcd: &Etcd, pods: &[Pod], members: &mu
         holder.rsplit(':').next().map(MemberRole::from)
     };
     for member in members {
-        let name = names::pod(&etcd.name_any(), member.ordinal);
-        if pods
-            .iter()
-            .any(|pod| pod.name_any() == name && is_pod_of_etcd_druid(pod))
-        {
+        if pod_of(etcd, pods, member.ordinal).is_some_and(is_pod_of_etcd_druid) {
             member.role = role(&member.name);
         }
     }

@@ -18,7 +18,7 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ObjectReference, Pod},
 };
-use kube::{Client, ResourceExt as _, runtime::reflector::ObjectRef};
+use kube::{ResourceExt as _, runtime::reflector::ObjectRef};
 use operator::{Context, RequestError, children::delete, reconcile::Guarded};
 use service::{Reason as _, backoff, error_chain};
 use steward_client::{locator, members::remove_member};
@@ -29,16 +29,14 @@ use self::{
     observation::observe_volumes,
 };
 use crate::{
-    children::{
-        claims::own_claim,
-        members::{annotate_member, delete_pod},
-    },
+    children::{claims::own_claim, members::annotate_member},
     context::StepContext,
     error::{ReconcileError, ValidateError},
     observe::{
-        pods::{list_pods, runs_steward},
+        pods::{list_pods, pod_of, runs_steward},
         stateful_set::replicas,
     },
+    requests::delete_unchanged,
 };
 
 /// Action of the Events.
@@ -102,7 +100,11 @@ async fn execute(
             );
             warn_about(ctx.operator, etcd, member, "LostVolumeKept", note).await;
         }
-        VolumeStep::DeletePod(member) => delete_pod_of(ctx.client(), etcd, pods, member).await?,
+        VolumeStep::DeletePod(member) => {
+            if let Some(pod) = pod_of(etcd, pods, member.ordinal) {
+                delete_unchanged(ctx.client(), pod).await?;
+            }
+        }
         VolumeStep::Replace(member) => replace_volume(ctx, etcd, pods, member).await?,
     }
     Ok(())
@@ -148,19 +150,6 @@ async fn replace_volume(
 async fn warn_about(context: &Context, etcd: &Etcd, member: &MemberVolume, reason: &str, note: String) {
     let events = context.events.related_to(reference(etcd, member));
     events.warning(etcd, ACTION, reason, note).await;
-}
-
-async fn delete_pod_of(
-    client: &Client,
-    etcd: &Etcd,
-    pods: &[Pod],
-    member: &MemberVolume,
-) -> Result<(), RequestError> {
-    let name = names::pod(&etcd.name_any(), member.ordinal);
-    if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
-        delete_pod(client, pod).await?;
-    }
-    Ok(())
 }
 
 /// Records since when a volume is lost, or removes that record.

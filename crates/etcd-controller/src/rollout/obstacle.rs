@@ -32,6 +32,15 @@ pub(super) struct Obstacle {
 }
 
 impl Obstacle {
+    fn new(key: String, patience: Duration, code: &'static str, description: String) -> Self {
+        let blockage = Blockage { code, description };
+        Self {
+            key,
+            patience,
+            blockage,
+        }
+    }
+
     /// A request has failed. `consequence` says what isn't done because of that.
     pub(super) fn failure(consequence: &str, error: &ReconcileError) -> Self {
         let remedy = match error {
@@ -41,14 +50,12 @@ impl Obstacle {
             _ => "",
         };
         let description = format!("{consequence}: {}{remedy}", error_chain(error));
-        Self {
-            key: consequence.to_owned(),
-            patience: FAULT_PATIENCE,
-            blockage: Blockage {
-                code: ROLLOUT_BLOCKED,
-                description,
-            },
-        }
+        Self::new(
+            consequence.to_owned(),
+            FAULT_PATIENCE,
+            ROLLOUT_BLOCKED,
+            description,
+        )
     }
 
     /// The API server would refuse the successor of a pod.
@@ -57,27 +64,18 @@ impl Obstacle {
             "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, or \
              the policy or quota"
         );
-        Self {
-            key: POD_REFUSED.to_owned(),
-            patience: Duration::ZERO,
-            blockage: Blockage {
-                code: POD_REFUSED,
-                description,
-            },
-        }
+        Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
     }
 
     /// The preflight pod has this fault, or hasn't ended yet.
     pub(super) fn preflight(fault: Option<&str>) -> Self {
         let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
-        Self {
-            key: "preflight".to_owned(),
-            patience: fault.map_or(START_PATIENCE, |_| Duration::ZERO),
-            blockage: Blockage {
-                code: ROLLOUT_BLOCKED,
-                description: format!("the only member keeps its old pod, because {cause}"),
-            },
-        }
+        Self::new(
+            "preflight".to_owned(),
+            fault.map_or(START_PATIENCE, |_| Duration::ZERO),
+            ROLLOUT_BLOCKED,
+            format!("the only member keeps its old pod, because {cause}"),
+        )
     }
 
     /// A member has to serve first.
@@ -94,14 +92,12 @@ impl Obstacle {
         let description = format!(
             "outdated pods aren't replaced before member {name} serves ({state}): correct the spec, or repair the member"
         );
-        Self {
-            key: format!("{name} {patience:?}"),
+        Self::new(
+            format!("{name} {patience:?}"),
             patience,
-            blockage: Blockage {
-                code: ROLLOUT_BLOCKED,
-                description,
-            },
-        }
+            ROLLOUT_BLOCKED,
+            description,
+        )
     }
 }
 

@@ -8,8 +8,8 @@ use k8s_openapi::{
 };
 use kube::{Client, ResourceExt as _};
 
-use super::{member::Member, pod_of};
-use crate::{children::claims::own_claim, error::ChildError};
+use super::member::Member;
+use crate::{children::claims::own_claim, error::ChildError, observe::pods::pod_of};
 
 /// Whether the custodian has found that a file system doesn't grow while it is mounted.
 pub(super) fn is_due(etcd: &Etcd) -> bool {
@@ -28,7 +28,8 @@ pub(super) async fn mark_outdated(
         return Ok(());
     }
     for member in members {
-        let Some(pod) = pod_of(etcd, pods, member).filter(|pod| pod.metadata.deletion_timestamp.is_none())
+        let Some(pod) =
+            pod_of(etcd, pods, member.ordinal).filter(|pod| pod.metadata.deletion_timestamp.is_none())
         else {
             continue;
         };

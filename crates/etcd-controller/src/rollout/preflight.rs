@@ -6,7 +6,6 @@ mod placement;
 use std::time::Duration;
 
 use api::{
-    Namespaced,
     labels::{self, component},
     names,
     takeover::has_sidecar,
@@ -17,15 +16,18 @@ use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec},
     apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
 };
-use kube::{Api, Client, Resource as _, ResourceExt as _, api::ObjectMeta};
+use kube::{Client, Resource as _, ResourceExt as _, api::ObjectMeta};
 use operator::{
     RequestError,
     children::{delete, is_controlled_by},
-    request_error,
 };
 
-use super::successor::{POD_NAME_LABEL, try_create};
-use crate::{diagnose::pod_fault, observe::pods::container_statuses};
+use super::successor::POD_NAME_LABEL;
+use crate::{
+    diagnose::pod_fault,
+    observe::pods::{container, container_statuses},
+    requests::{beside, get, try_create},
+};
 
 /// The containers that are tried, with a command that ends at once.
 const COMMANDS: [(&str, [&str; 2]); 2] = [
@@ -85,7 +87,7 @@ pub(super) async fn check(
     if let Some(misfit) = misfit.filter(|_| placement::pins(pod.spec.as_ref()) > placement::pins(Some(after)))
     {
         let elsewhere = with(anywhere);
-        if let Some(refusal) = try_create(&pods(client, etcd), &elsewhere, true).await? {
+        if let Some(refusal) = try_create(&beside(client, etcd), &elsewhere, true).await? {
             return Ok(Verdict::Failed(format!(
                 "the new one doesn't fit on its node ({misfit}), and for other nodes {}",
                 refused(&refusal)
@@ -116,10 +118,7 @@ pub(super) async fn cancel(client: &Client, etcd: &Etcd) -> Result<(), RequestEr
 }
 
 async fn read(client: &Client, etcd: &Etcd) -> Result<Option<Pod>, RequestError> {
-    let pod = pods(client, etcd)
-        .get_opt(&names::preflight_pod(&etcd.name_any()))
-        .await;
-    let pod = pod.map_err(request_error("read the preflight pod"))?;
+    let pod: Option<Pod> = get(client, etcd, &names::preflight_pod(&etcd.name_any())).await?;
     Ok(pod.filter(|pod| {
         pod.labels()
             .get(labels::COMPONENT)
@@ -131,7 +130,7 @@ async fn read(client: &Client, etcd: &Etcd) -> Result<Option<Pod>, RequestError>
 async fn start(client: &Client, etcd: &Etcd, candidates: Vec<Pod>) -> Result<Verdict, RequestError> {
     let mut first_refusal = None;
     for pod in &candidates {
-        match try_create(&pods(client, etcd), pod, false).await? {
+        match try_create(&beside(client, etcd), pod, false).await? {
             None => return Ok(Verdict::Pending),
             refusal => first_refusal = first_refusal.or(refusal),
         }
@@ -144,10 +143,6 @@ fn refused(refusal: &str) -> String {
         "the preflight pod is refused ({refusal}): make room for it in the quota or policy, or delete the member's pod \
          to replace it untried"
     )
-}
-
-fn pods(client: &Client, etcd: &Etcd) -> Api<Pod> {
-    Api::namespaced(client.clone(), &etcd.namespace_any())
 }
 
 /// What a pod asks of the scheduler, of registries and of provisioners.
@@ -173,14 +168,6 @@ fn demands(spec: &PodSpec) -> impl PartialEq {
         &spec.node_selector,
         &spec.topology_spread_constraints,
     )
-}
-
-fn container<'a>(spec: &'a PodSpec, name: &str) -> Option<&'a Container> {
-    spec.init_containers
-        .iter()
-        .flatten()
-        .chain(&spec.containers)
-        .find(|container| container.name == name)
 }
 
 /// The members' labels are left out: Services would select the pod, and the old pod's anti-affinity would repel it.

@@ -1,15 +1,16 @@
 //! Has the API server check a pod's successor before the pod is deleted. Admission doesn't look at the template of a
 //! StatefulSet, only at its pods.
 
-use api::{Namespaced, labels, names};
+use api::{labels, names};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
-use kube::{Api, Client, Resource as _, ResourceExt as _, api::PostParams};
-use operator::{RequestError, request_error};
+use kube::{Client, Resource as _, ResourceExt as _};
+use operator::RequestError;
 
 use super::quota::fits_in_place_of;
+use crate::requests::{beside, try_create};
 
 pub(super) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
@@ -21,28 +22,8 @@ pub(super) async fn refusal(
     ordinal: u32,
 ) -> Result<Option<String>, RequestError> {
     let new = successor(set, ordinal);
-    let api = Api::<Pod>::namespaced(client.clone(), &set.namespace_any());
-    let refusal = try_create(&api, &new, true).await?;
+    let refusal = try_create(&beside(client, set), &new, true).await?;
     Ok(refusal.filter(|refusal| !fits_in_place_of(old, &new, refusal)))
-}
-
-/// Returns why validation or admission refuses the pod, if one does.
-pub(super) async fn try_create(
-    api: &Api<Pod>,
-    pod: &Pod,
-    dry_run: bool,
-) -> Result<Option<String>, RequestError> {
-    let params = PostParams {
-        dry_run,
-        ..PostParams::default()
-    };
-    match api.create(&params, pod).await {
-        Ok(_) => Ok(None),
-        // The name is checked last, after validation and admission.
-        Err(kube::Error::Api(status)) if dry_run && status.reason == "AlreadyExists" => Ok(None),
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Some(status.message)),
-        Err(error) => Err(request_error("check the new pod")(error)),
-    }
 }
 
 /// The pod as the StatefulSet controller makes it from the template.

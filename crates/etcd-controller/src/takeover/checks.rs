@@ -22,6 +22,7 @@ use crate::{
     etcd_version::{EtcdVersion, MemberVersions},
     observe::{
         certificate_sources::{PortSources, of_client_port, of_peer_port},
+        pods::container,
         stateful_set::{has_template_of_etcd_druid, replicas},
     },
     operation::{is_observed, is_suspended},
@@ -37,6 +38,14 @@ pub(super) const ETCD_3_5: EtcdVersion = EtcdVersion {
 
 /// Three of the periods in which etcd-druid, by default, sets `lastUpdateTime` of its conditions.
 const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(45);
+
+pub(super) fn lacks_upgrade_consent(etcd: &Etcd, record: &Record) -> bool {
+    record.upgrades
+        && etcd
+            .annotations()
+            .get(ALLOW_UPGRADE)
+            .is_none_or(|value| value != "true")
+}
 
 /// What exists of a cluster.
 #[derive(Debug, Default)]
@@ -93,10 +102,6 @@ impl Situation {
             .spec
             .as_ref()
             .and_then(|spec| spec.selector.match_labels.as_ref());
-        let has_consent = etcd
-            .annotations()
-            .get(ALLOW_UPGRADE)
-            .is_some_and(|value| value == "true");
         let mut obstacles = those_that_hold([
             (
                 selector != Some(&labels::of_etcd(&etcd.name_any())),
@@ -124,7 +129,7 @@ impl Situation {
                 "the members run a later etcd than 3.5: move the data with a backup",
             ),
             (
-                record.upgrades && !has_consent,
+                lacks_upgrade_consent(etcd, record),
                 &format!(
                     "the members run etcd 3.4, or their image doesn't tell, and going to 3.5 closes the way back: agree \
                      with the annotation {ALLOW_UPGRADE}=true"
@@ -355,15 +360,8 @@ fn stores_as_specified(etcd: &Etcd, record: &Record) -> bool {
         && user.is_none_or(|user| (user == 0) == etcd.spec.runs_as_root())
 }
 
-fn image_of<'a>(template: &'a PodTemplateSpec, container: &str) -> Option<&'a str> {
-    template
-        .spec
-        .as_ref()?
-        .containers
-        .iter()
-        .find(|found| found.name == container)?
-        .image
-        .as_deref()
+fn image_of<'a>(template: &'a PodTemplateSpec, name: &str) -> Option<&'a str> {
+    container(template.spec.as_ref()?, name)?.image.as_deref()
 }
 
 fn those_that_hold<const N: usize>(statements: [(bool, &str); N]) -> Vec<String> {

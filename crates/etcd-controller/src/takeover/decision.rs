@@ -33,7 +33,7 @@ pub(crate) enum Stage {
 pub(crate) struct Move {
     /// Its phase is the direction of the move.
     pub(super) record: Record,
-    pub(super) set: StatefulSet,
+    pub(crate) set: StatefulSet,
     /// Whether the snapshot before the move is still to be taken.
     pub(super) needs_snapshot: bool,
     /// Whether no pod of the other operator exists, or can still be created.

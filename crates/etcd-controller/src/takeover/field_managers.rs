@@ -14,6 +14,7 @@ use crate::{
     children::{Child, kind_and_name, read},
     error::ChildError,
     ownership::ownership,
+    requests::patch,
 };
 
 /// Adopts the fields of the object that has the name of `wanted`, if there is one.
@@ -35,11 +36,7 @@ pub(super) async fn adopt<K: Child>(context: &Context, wanted: &K) -> Result<(),
             .map_err(failed())?;
     }
     if let Some(entries) = merged(live.managed_fields(), manager) {
-        let patch =
-            json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
-        api.patch(&name, &PatchParams::default(), &Patch::Merge(patch))
-            .await
-            .map_err(failed())?;
+        set_managers(context, &live, &entries).await?;
     }
     Ok(())
 }
@@ -54,14 +51,19 @@ pub(super) async fn release_status(context: &Context, etcd: &Etcd) -> Result<(),
         entry.subresource.as_deref() != Some("status") || entry.operation.as_deref() == Some("Apply")
     });
     if entries.len() < live.managed_fields().len() {
-        let patch =
-            json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
-        Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace_any())
-            .patch(&etcd.name_any(), &PatchParams::default(), &Patch::Merge(patch))
-            .await
-            .map_err(request_error("adopt the status of the Etcd"))?;
+        set_managers(context, &live, &entries).await?;
     }
     Ok(())
+}
+
+async fn set_managers<K: Child>(
+    context: &Context,
+    live: &K,
+    entries: &[ManagedFieldsEntry],
+) -> Result<(), ChildError> {
+    let fields = json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
+    let action = format!("adopt the fields of {}", kind_and_name(live));
+    Ok(patch(&context.client, live, &fields, &action).await?)
 }
 
 /// The entries with those of the operators merged into one of `manager`. `None` if there is nothing to merge.

@@ -1,42 +1,37 @@
 //! The objects of a cluster that has pods of both operators. Pure.
 
 use api::{AppliedState, takeover::CONFIG_FILE};
-use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
 use super::record::{Phase, Record};
 use crate::{
     build::{Objects, build, config, members, rbac},
-    cluster::{MemberObjects, Plan, ValidatedCluster},
+    cluster::{Layout, MemberObjects, ValidatedCluster},
     error::EncodeError,
 };
 
 /// Druid's objects, with what etcd-druid's pods need, and with the pod template of the move's destination.
 pub(super) fn for_both(
     cluster: &ValidatedCluster,
-    plan: &Plan,
+    layout: &Layout,
     record: &Record,
 ) -> Result<Objects, EncodeError> {
-    let mut objects = build(cluster, plan)?;
+    let mut objects = build(cluster, layout)?;
     // etcd-backup-restore reads and patches the Leases of its member and of the snapshots.
-    let with_leases = Plan {
+    let with_leases = Layout {
         member_objects: MemberObjects::Leases,
-        ..plan.clone()
+        ..layout.clone()
     };
     objects.role = rbac::role(cluster, &with_leases);
     // Up to v0.43, it starts no etcd of a larger cluster without reading the StatefulSet.
-    objects.role.rules.get_or_insert_default().push(PolicyRule {
-        api_groups: Some(vec!["apps".to_owned()]),
-        resources: Some(vec!["statefulsets".to_owned()]),
-        resource_names: Some(vec![objects.stateful_set.name_any()]),
-        verbs: vec!["get".to_owned()],
-        ..PolicyRule::default()
-    });
+    let name = objects.stateful_set.name_any();
+    let reads = rbac::rule("apps", "statefulsets", &["get"], Some(&[name]));
+    objects.role.rules.get_or_insert_default().push(reads);
     objects.snapshot_leases = members::snapshot_leases(cluster, &with_leases);
     objects.service_account.automount_service_account_token = Some(true);
     // It reads this file again whenever a container restarts.
-    let file = config::yaml(CONFIG_FILE, &their_config(cluster, plan, record))?;
+    let file = config::yaml(CONFIG_FILE, &their_config(cluster, layout, record))?;
     objects
         .config_map
         .data
@@ -50,14 +45,14 @@ pub(super) fn for_both(
 }
 
 /// The recorded configuration. On the way back, the cluster may have other members and a larger database.
-fn their_config(cluster: &ValidatedCluster, plan: &Plan, record: &Record) -> Map<String, Value> {
+fn their_config(cluster: &ValidatedCluster, layout: &Layout, record: &Record) -> Map<String, Value> {
     let mut options = record.config.clone();
     if record.phase == Phase::HandingBack {
-        let members = || (0..plan.replicas).map(|ordinal| config::member(cluster, ordinal));
+        let members = || (0..layout.replicas).map(|ordinal| config::member(cluster, ordinal));
         let current = [
             (
                 "initial-cluster",
-                json!(config::initial_cluster(cluster, plan.replicas)),
+                json!(config::initial_cluster(cluster, layout.replicas)),
             ),
             (
                 "initial-advertise-peer-urls",

@@ -62,7 +62,7 @@ impl Record {
 
     pub(super) fn config_map(&self, etcd: &Etcd) -> ConfigMap {
         ConfigMap {
-            metadata: child_meta(etcd, component::TAKEOVER, object_name(&etcd.name_any())),
+            metadata: child_meta(etcd, component::TAKEOVER, object_name),
             data: Some([(KEY.to_owned(), json!(self).to_string())].into()),
             ..ConfigMap::default()
         }

@@ -20,12 +20,12 @@ use steward_client::backup_owner::SnapshotProgress;
 
 use crate::{
     build::config::member,
-    children::{child_meta, read},
     cluster::ValidatedCluster,
     context::StepContext,
     diagnose::pod_fault,
     error::{ReconcileError, ValidateError},
     progress::Progress,
+    requests::get,
     snapshot::{Purpose, require_snapshot, required_store},
 };
 
@@ -106,13 +106,8 @@ fn failed(cause: &str) -> Progress {
 }
 
 async fn existing_pod(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Pod>, ReconcileError> {
-    let named = Pod {
-        metadata: child_meta(etcd, component::TAKEOVER, object_name(&etcd.name_any())),
-        ..Pod::default()
-    };
-    Ok(read(ctx.operator, &named)
-        .await?
-        .filter(|pod| is_controlled_by(pod, etcd)))
+    let pod: Option<Pod> = get(ctx.client(), etcd, &object_name(&etcd.name_any())).await?;
+    Ok(pod.filter(|pod| is_controlled_by(pod, etcd)))
 }
 
 /// This controller has no rights on Jobs, so it starts a bare pod, and repeats it by itself.

@@ -1,16 +1,8 @@
 //! The writes of a move. Each can be repeated, and the record comes before those that depend on it.
 
 use api::{Namespaced, labels::annotation, v1alpha1::Etcd};
-use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
-use kube::{
-    Api, ResourceExt as _,
-    api::{Patch, PatchParams},
-};
-use operator::{
-    apply::APPLIED_HASH,
-    children::{delete, is_controlled_by},
-    request_error,
-};
+use kube::ResourceExt as _;
+use operator::children::{delete, is_controlled_by};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -22,17 +14,16 @@ use super::{
     snapshot,
 };
 use crate::{
-    apply::{apply, apply_network_policy},
+    apply,
     build::{Objects, build},
     children::apply_child,
-    cluster::{ClientEndpoints, Plan, ValidatedCluster},
-    config::Config,
+    cluster::{Layout, ValidatedCluster},
     context::StepContext,
     error::{ChildError, ReconcileError},
-    observe::stateful_set::{capacity, has_template_of_etcd_druid, replicas},
-    pending_update::RequestedUpdate,
-    plan::{Planned, snapshot::attempts::SnapshotAttempts},
+    observe::stateful_set::{has_template_of_etcd_druid, replicas},
+    ownership::is_applied,
     progress::Progress,
+    requests::patch,
 };
 
 const TAKING_OVER: &str = "Druid's pods replace those of etcd-druid, one at a time";
@@ -51,15 +42,14 @@ impl Move {
     pub(crate) async fn apply(
         &self,
         ctx: StepContext<'_>,
-        config: &Config,
-        attempts: &SnapshotAttempts,
         etcd: &Etcd,
         cluster: &ValidatedCluster,
+        layout: &Layout,
     ) -> Result<Progress, ReconcileError> {
         let goes_back = self.record.phase == Phase::HandingBack;
         if self.needs_snapshot && replicas(&self.set) > 0 {
             let progress = if goes_back {
-                snapshot::before_hand_back(ctx, attempts, etcd).await
+                snapshot::before_hand_back(ctx, etcd).await
             } else {
                 Box::pin(snapshot::before_takeover(ctx, etcd, cluster)).await?
             };
@@ -69,90 +59,52 @@ impl Move {
         }
         if goes_back {
             // The policy would select etcd-druid's pods too, and keep their operator out.
-            Box::pin(apply_network_policy(ctx, etcd, None)).await?;
+            Box::pin(apply::network_policy(ctx, etcd, None)).await?;
         }
         if goes_back && self.has_arrived && is_settled(&self.set) {
             return Box::pin(self.leave(ctx, etcd)).await;
         }
         save(ctx, etcd, &self.record).await?;
-        let planned = self.plan(ctx, config, etcd, cluster);
         let is_taken_over = self.has_arrived && !goes_back;
         let objects = if is_taken_over {
-            build(cluster, &planned.plan)?
+            build(cluster, layout)?
         } else {
-            for_both(cluster, &planned.plan, &self.record)?
+            for_both(cluster, layout, &self.record)?
         };
         if has_template_of_etcd_druid(&self.set) {
             Box::pin(snapshot::delete_pod(ctx, etcd)).await?;
             Box::pin(release_status(ctx.operator, etcd)).await?;
             Box::pin(adopt_fields(ctx, &objects)).await?;
         }
-        Box::pin(apply(ctx, etcd, &planned, objects)).await?;
+        Box::pin(apply::objects(ctx, etcd, layout, objects)).await?;
         if is_taken_over {
             save(ctx, etcd, &self.record.with_phase(Phase::TakenOver)).await?;
         }
-        Ok(planned.progress)
-    }
-
-    /// The cluster keeps its members and volumes during a move, whatever the spec wants.
-    fn plan(
-        &self,
-        ctx: StepContext<'_>,
-        config: &Config,
-        etcd: &Etcd,
-        cluster: &ValidatedCluster,
-    ) -> Planned {
-        let image = etcd.spec.etcd_image().unwrap_or(&config.takeover_image);
-        let plan = Plan {
-            replicas: replicas(&self.set),
-            voters: replicas(&self.set),
-            client_endpoints: ClientEndpoints::Ready,
-            etcd_image: ctx.operator.platform.image(image),
-            capacity: capacity(&self.set).unwrap_or(cluster.volume.capacity),
-            member_objects: ctx.member_objects(etcd),
-            ..Plan::settled(cluster)
-        };
-        let step = if self.record.phase == Phase::HandingBack {
-            HANDING_BACK
-        } else {
-            TAKING_OVER
-        };
-        Planned {
-            // The label is a request, so the pods don't wait for the maintenance window.
-            update: RequestedUpdate::of(etcd, false, &plan.etcd_image, None),
-            progress: Progress::UnderWay(step.to_owned()),
-            plan,
-        }
+        let step = if goes_back { HANDING_BACK } else { TAKING_OVER };
+        Ok(Progress::UnderWay(step.to_owned()))
     }
 
     /// Ends a hand-back. The record goes last, when the status has the end: nothing is reported afterwards.
     async fn leave(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, ReconcileError> {
-        let (namespace, params) = (etcd.namespace_any(), PatchParams::default());
+        let namespace = etcd.namespace_any();
         for member in ctx.caches.etcd_members_of(etcd) {
             delete(ctx.client(), &*member).await?;
         }
-        let leases = Api::<Lease>::namespaced(ctx.client().clone(), &namespace);
         let removal: Map<_, _> = LEASE_ANNOTATIONS
             .into_iter()
             .map(|key| (key.to_owned(), Value::Null))
             .collect();
-        let patch = Patch::Merge(json!({"metadata": {"annotations": removal}}));
+        let fields = json!({"metadata": {"annotations": removal}});
         for lease in ctx.caches.leases.owned_by(&namespace, &etcd.name_any()) {
-            if is_controlled_by(&*lease, etcd)
+            if let Ok(lease) = &lease.0
+                && is_controlled_by(lease, etcd)
                 && removal.keys().any(|key| lease.annotations().contains_key(key))
             {
-                leases
-                    .patch(&lease.name_any(), &params, &patch)
-                    .await
-                    .map_err(request_error("hand a Lease back"))?;
+                patch(ctx.client(), lease, &fields, "hand a Lease back").await?;
             }
         }
-        if self.set.annotations().contains_key(APPLIED_HASH) {
-            let patch = json!({"metadata": {"annotations": {APPLIED_HASH: null}}, "spec": {"updateStrategy": {"type": "RollingUpdate"}}});
-            Api::<StatefulSet>::namespaced(ctx.client().clone(), &namespace)
-                .patch(&self.set.name_any(), &params, &Patch::Merge(patch))
-                .await
-                .map_err(request_error("hand the StatefulSet back"))?;
+        if is_applied(&self.set) {
+            apply::stateful_set::hand_back(ctx, &self.set).await?;
             return Ok(Progress::UnderWay(HANDING_BACK.to_owned()));
         }
         let reported = etcd

@@ -166,7 +166,7 @@ async fn an_etcd_whose_store_can_not_be_used_keeps_its_clients() {
 async fn a_key_that_is_replaced_during_the_final_snapshot_needs_another_one() {
     let (server, stewards) = (hibernating("new").await, Arc::default());
     want(&server, 0, |etcd| {
-        etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": "keys"}})
+        etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": "keys"}});
     });
     for (key, snapshot) in [
         ("b25l", OperationState::Succeeded),

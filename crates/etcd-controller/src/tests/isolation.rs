@@ -34,7 +34,7 @@ async fn no_member_holds_up_the_replacement_of_the_ca_for_long() {
     lease["spec"] = json!({"renewTime": "2999-01-01T00:00:00.000000Z"});
     server.put::<Lease>(lease);
     let EtcdController {
-        druid_ca,
+        executor: Executor { druid_ca, .. },
         caches,
         context,
         ..

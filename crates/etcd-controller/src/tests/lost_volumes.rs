@@ -172,19 +172,22 @@ fn claims(server: &Server) -> Vec<&'static str> {
 }
 
 #[tokio::test]
-async fn claims_are_deleted_with_the_etcd_if_it_says_so() {
-    for (policy, remaining) in [
-        (json!({"whenScaled": "Delete"}), 5),
-        (json!({"whenDeleted": "Delete"}), 1),
+async fn claims_are_deleted_with_the_etcd_if_it_says_so_and_its_store_has_the_backups() {
+    for (policy, backups_in, remaining) in [
+        (json!({"whenScaled": "Delete"}), "p", 5),
+        (json!({"whenDeleted": "Delete"}), "p", 1),
+        (json!({"whenDeleted": "Delete"}), "earlier", 5),
     ] {
         let server = Server::new();
         let mut manifest = etcd("main", 3);
         manifest["spec"]["persistentVolumeClaimRetentionPolicy"] = policy;
+        manifest["spec"]["backup"] = json!({"store": {"provider": "S3", "container": "bkp", "prefix": "p"}});
         server.put::<Etcd>(manifest);
         reconcile(&server, "main", Config::default()).await.unwrap();
         put_claims(&server);
         change::<Etcd>(&server, "main", |etcd| {
             etcd["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+            etcd["status"]["newestBackups"] = json!({"chain": {"store": format!("S3: bkp/{backups_in}")}});
         });
         for _ in 0..3 {
             assert_eq!(claims(&server).len(), 5, "the pods may still run");

@@ -1,4 +1,4 @@
-//! What the restricted profile refuses and the default one reports, and objects of others that have a child's name.
+//! What the restricted profile refuses and the profile `warn` reports, and objects of others that have a child's name.
 
 use api::{conditions::policy_met, names};
 use k8s_openapi::{
@@ -47,7 +47,7 @@ async fn each_wish_is_refused_reported_or_allowed() {
         );
         assert_eq!(written(&server), [""; 0], "{spec}");
 
-        let (reason, message) = verdict(&server, "default", strict()).await.unwrap();
+        let (reason, message) = verdict(&server, "warn", strict()).await.unwrap();
         assert!(
             reason == policy_met::WOULD_REFUSE && message.contains(&text),
             "{spec}: {message}"
@@ -56,6 +56,21 @@ async fn each_wish_is_refused_reported_or_allowed() {
             let (reason, message) = verdict(&server, "restricted", policy).await.unwrap();
             assert_eq!(reason, policy_met::ALLOWED, "{spec}: {message}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_default_profile_reports_no_violation_and_ends_an_earlier_report() {
+    let server = with_spec(&json!({"labels": {"gardener.cloud/role": "controlplane"}}));
+    for (profile, expected) in [
+        ("default", None),
+        ("warn", Some(policy_met::WOULD_REFUSE)),
+        ("default", Some(policy_met::ALLOWED)),
+    ] {
+        let reason = verdict(&server, profile, json!({}))
+            .await
+            .map(|(reason, _)| reason);
+        assert_eq!(reason.as_deref(), expected);
     }
 }
 
@@ -81,7 +96,7 @@ async fn each_local_store_stays_in_the_folder_of_its_namespace() {
             ("/backups/other", "restricted", policy_met::REFUSED, false),
             ("/backups/ns", "restricted", policy_met::ALLOWED, true),
             ("/backups/other", "restricted", policy_met::REFUSED, false),
-            ("/backups/other", "default", policy_met::WOULD_REFUSE, true),
+            ("/backups/other", "warn", policy_met::WOULD_REFUSE, true),
         ] {
             let data = json!({"hostPath": ByteString(folder.into())});
             server.put::<Secret>(

@@ -35,6 +35,7 @@ async fn a_cluster_without_a_place_reads_its_pods_only_if_one_is_broken() {
         let controller = controller(&server, config, Arc::default()).await;
         assert!(
             controller
+                .executor
                 .rollouts
                 .limit
                 .start("other", "other", Cause::DruidUpdate, false)

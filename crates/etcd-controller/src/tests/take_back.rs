@@ -47,6 +47,40 @@ async fn an_invalid_etcd_hibernates_but_not_without_its_final_snapshot() {
     assert_eq!(refused(&server, "main").await.0, "SecretNotFound");
 }
 
+/// The spec is valid, and fails only while its objects are written.
+#[tokio::test]
+async fn an_etcd_whose_objects_are_refused_hibernates_and_wakes_up_once_they_are_not() {
+    let server = single().await;
+    let state = || {
+        let set = server.get::<StatefulSet>("main").unwrap().spec.unwrap();
+        let service = server.get::<Service>("main-client").unwrap().spec.unwrap();
+        (
+            set.replicas,
+            service.selector == Some(labels::of_member_pods("main")),
+        )
+    };
+    let want = |generation: u32, replicas: u32| {
+        let edit = json!({"metadata": {"generation": generation}, "spec": {"replicas": replicas}});
+        server.patch::<Etcd>("main", &edit);
+    };
+    server.put::<ServiceAccount>(
+        json!({"kind": "ServiceAccount", "metadata": {"name": "main", "namespace": "ns"}}),
+    );
+    want(3, 0);
+    for expected in [(Some(1), false), (Some(0), false)] {
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        assert_eq!(state(), expected);
+    }
+    assert_eq!(refused(&server, "main").await.0, "NotOurs");
+
+    server.remove::<ServiceAccount>("main");
+    want(4, 1);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    assert_eq!(state(), (Some(1), true));
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    assert_eq!(written(&server), [""; 0]);
+}
+
 #[tokio::test]
 async fn only_silent_voters_beyond_the_replicas_are_removed() {
     for (lost, expected) in [(Some(2), &["main-2"][..]), (Some(0), &[]), (None, &[])] {

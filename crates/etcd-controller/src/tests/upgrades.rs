@@ -9,7 +9,7 @@ use super::{
     *,
 };
 
-const RELEASES: [&str; 2] = ["304eeaf", "539ee5f"];
+const RELEASES: [&str; 3] = ["304eeaf", "539ee5f", "180aea7d"];
 
 /// The Etcd `main` with three members and TLS, as a release has left it.
 fn recorded(release: &str) -> Arc<Server> {
@@ -133,7 +133,7 @@ async fn releases_are_told_apart_by_their_reports() {
         let member: EtcdMember = recorded(release).get("main-0").unwrap();
         member.status.unwrap().lacks(Capability::ScaleIn)
     };
-    assert_eq!(RELEASES.map(lacks), [true, false]);
+    assert_eq!(RELEASES.map(lacks), [true, false, false]);
 }
 
 #[tokio::test]
@@ -157,7 +157,8 @@ async fn changes_that_a_pinned_steward_cannot_follow_are_not_begun() {
 
 #[tokio::test]
 async fn encryption_is_refused_while_an_old_steward_is_pinned() {
-    for release in RELEASES {
+    // The stewards of later releases can encrypt.
+    for release in &RELEASES[..2] {
         let server = recorded(release);
         let encrypts = || {
             let set = json!(server.get::<StatefulSet>("main").unwrap());
@@ -203,7 +204,8 @@ async fn no_pod_is_replaced_while_an_old_steward_may_restart_its_etcd() {
 
 #[tokio::test]
 async fn old_pods_are_replaced_before_a_final_snapshot() {
-    for release in RELEASES {
+    // The stewards of later releases can stop their etcd.
+    for release in &RELEASES[..2] {
         let server = recorded(release);
         reconcile(&server, "main", Config::default()).await.unwrap();
         let mut set = json!(server.get::<StatefulSet>("main").unwrap());

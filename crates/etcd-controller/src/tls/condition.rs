@@ -104,8 +104,8 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     Some(found.observed(etcd.metadata.generation).since(previous, now))
 }
 
-/// When the first faultless certificate in the Secrets expires, or its CA, in seconds since 1970.
-pub(super) fn first_expiry(etcd: &Etcd, referenced: &Referenced) -> i64 {
+/// When the first certificate in the Secrets expires, or its CA, in seconds since 1970.
+pub(crate) fn first_expiry(etcd: &Etcd, referenced: &Referenced) -> i64 {
     check_all(&ports(etcd), referenced).1
 }
 
@@ -187,9 +187,8 @@ fn check_all(ports: &[PortRequirements], referenced: &Referenced) -> (Vec<(Certi
             looks_up_names: false,
         });
         for required in [server].into_iter().chain(client) {
-            match check(referenced, &sources.cas, &required) {
-                Ok(expiry) => first_expiry = first_expiry.min(expiry),
-                Err((fault, text)) => faults.push((fault, format!("{}: {text}", sources.field))),
+            if let Err((fault, text)) = check(referenced, &sources.cas, &required, &mut first_expiry) {
+                faults.push((fault, format!("{}: {text}", sources.field)));
             }
         }
     }
@@ -204,12 +203,13 @@ struct Required<'a> {
     looks_up_names: bool,
 }
 
-/// When the certificate expires, in seconds since 1970, or what is wrong with it.
+/// Finds what is wrong with a certificate, and lowers `first_expiry` to the end of its validity.
 fn check(
     referenced: &Referenced,
     ca: &ValueSource,
     required: &Required<'_>,
-) -> Result<i64, (CertificateFault, String)> {
+    first_expiry: &mut i64,
+) -> Result<(), (CertificateFault, String)> {
     let (now, source) = (referenced.read_at.as_second(), required.source);
     let name = source.secret.as_deref().unwrap_or_default();
     let value = |secret: &str, key: &str| {
@@ -234,11 +234,12 @@ fn check(
     let Some(leaf) = certificate.leaf() else {
         return Err(fault((CertificateFault::Invalid, "can't be read".to_owned())));
     };
+    *first_expiry = leaf.validity().end.min(*first_expiry);
     let accepted = check_use(&certificate, &leaf, key, &cas, required).map_err(fault)?;
+    *first_expiry = accepted.end.min(*first_expiry);
     check_validity(&leaf.validity(), now).map_err(fault)?;
     let by_ca = check_validity(&accepted, now);
-    by_ca.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))?;
-    Ok(accepted.end)
+    by_ca.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))
 }
 
 /// When the other side accepts the certificate.

@@ -95,9 +95,8 @@ async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Re
 }
 
 fn empty_secret(etcd: &Etcd) -> Secret {
-    let name = names::managed_tls_secret(&etcd.name_any());
     Secret {
-        metadata: child_meta(etcd, component::ETCD_TLS, name),
+        metadata: child_meta(etcd, component::ETCD_TLS, names::managed_tls_secret),
         ..Secret::default()
     }
 }

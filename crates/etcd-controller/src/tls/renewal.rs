@@ -64,7 +64,7 @@ pub(crate) fn is_possible(etcd: &Etcd, applied: &ConfigMap) -> bool {
 
 /// When to look for renewed certificates: after a quarter of the time until the first expiry, which leaves the rest
 /// for the way to the members. `None` if the regular interval is shorter. Times are in seconds since 1970.
-pub(super) fn reread_after(expiries: impl IntoIterator<Item = i64>, now: i64) -> Option<Duration> {
+pub(crate) fn reread_after(expiries: impl IntoIterator<Item = i64>, now: i64) -> Option<Duration> {
     let interval = |expiry: i64| {
         let left = u64::try_from(expiry.saturating_sub(now));
         left.map_or(EXPIRED_INTERVAL, |left| {

@@ -3,7 +3,7 @@
 
 use api::{labels::component, names, steward::tls, v1alpha1::Etcd};
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::{ResourceExt as _, api::ObjectMeta};
+use kube::api::ObjectMeta;
 
 use crate::{
     children::child_meta,
@@ -14,11 +14,7 @@ use crate::{
 /// etcd's certificates, copied from the Secrets that the Etcd names; `None` if it has none, and had none before.
 pub(crate) fn etcd_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     (!tls.etcd.is_empty() || tls.applied.is_some()).then(|| Secret {
-        metadata: child_meta(
-            etcd,
-            component::ETCD_TLS,
-            names::etcd_tls_secret(&etcd.name_any()),
-        ),
+        metadata: child_meta(etcd, component::ETCD_TLS, names::etcd_tls_secret),
         data: Some(tls.etcd.clone()),
         ..Secret::default()
     })
@@ -36,11 +32,7 @@ pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
         .into_iter()
         .filter_map(|(key, source)| Some((key.to_owned(), tls.etcd.get(source)?.clone())));
     tls.has_client_secret.then(|| Secret {
-        metadata: child_meta(
-            etcd,
-            component::ETCD_TLS,
-            names::client_tls_secret(&etcd.name_any()),
-        ),
+        metadata: child_meta(etcd, component::ETCD_TLS, names::client_tls_secret),
         data: Some(copies.collect()),
         ..Secret::default()
     })
@@ -51,11 +43,7 @@ pub(crate) fn steward_tls(etcd: &Etcd, tls: &Tls, ca: &str, certified: &Certifie
     let mut data = tls_data(ca, certified);
     data.extend(tls.steward.clone());
     Secret {
-        metadata: child_meta(
-            etcd,
-            component::STEWARD_TLS,
-            names::steward_tls_secret(&etcd.name_any()),
-        ),
+        metadata: child_meta(etcd, component::STEWARD_TLS, names::steward_tls_secret),
         data: Some(data),
         ..Secret::default()
     }
@@ -64,11 +52,7 @@ pub(crate) fn steward_tls(etcd: &Etcd, tls: &Tls, ca: &str, certified: &Certifie
 /// The client certificate with which users call the stewards.
 pub(crate) fn steward_client(etcd: &Etcd, ca: &str, certified: &CertifiedKey) -> Secret {
     Secret {
-        metadata: child_meta(
-            etcd,
-            component::STEWARD_TLS,
-            names::steward_client_secret(&etcd.name_any()),
-        ),
+        metadata: child_meta(etcd, component::STEWARD_TLS, names::steward_client_secret),
         data: Some(tls_data(ca, certified)),
         ..Secret::default()
     }

@@ -4,38 +4,31 @@
 //! can't reach each other, all of them stop, and start over. Their stewards discard what etcd has stored if no
 //! cluster has formed.
 
-use api::{AppliedState, v1alpha1::Etcd};
-use operator::RequestError;
+use api::AppliedState;
 
 use crate::{
     build::config::{initial_cluster, initial_cluster_of},
     cluster::ValidatedCluster,
-    context::StepContext,
-    observe::{dereference::cluster_of, pods::list_pods, stateful_set::replicas},
+    observation::Observed,
+    observe::{dereference::cluster_of, stateful_set::replicas},
 };
 
 /// Whether no member may run, because pods are left that have started with another list, or may have.
-pub(super) async fn must_start_over(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    cluster: &ValidatedCluster,
-) -> Result<bool, RequestError> {
+pub(super) fn must_start_over(seen: &Observed<'_>, cluster: &ValidatedCluster) -> bool {
     if !cluster.is_forming || cluster.wanted_replicas == 0 {
-        return Ok(false);
+        return false;
     }
-    let Some(set) = &cluster.applied else {
+    let may_have_pods = seen.pods.as_ref().is_none_or(|pods| !pods.is_empty());
+    let differs =
+        |started: Option<String>, size| started.is_some_and(|list| list != initial_cluster(cluster, size));
+    match &cluster.applied {
+        Some(set) if replicas(set) == 0 => may_have_pods,
+        Some(set) => differs(AppliedState::of(set).initial_cluster, replicas(set)),
         // Pods outlive a StatefulSet that was deleted without them.
-        let configured = ctx.caches.applied_config(etcd).as_ref().and_then(cluster_of);
-        let started = configured.map(|configured| initial_cluster_of(configured.members));
-        let differs =
-            started.is_some_and(|started| started != initial_cluster(cluster, cluster.wanted_replicas));
-        return Ok(differs && !list_pods(ctx.client(), etcd).await?.is_empty());
-    };
-    match replicas(set) {
-        0 => Ok(!list_pods(ctx.client(), etcd).await?.is_empty()),
-        running => {
-            let started = AppliedState::of(set).initial_cluster;
-            Ok(started.is_some_and(|started| started != initial_cluster(cluster, running)))
+        None => {
+            let configured = seen.config.as_ref().and_then(cluster_of);
+            let started = configured.map(|configured| initial_cluster_of(configured.members));
+            may_have_pods && differs(started, cluster.wanted_replicas)
         }
     }
 }

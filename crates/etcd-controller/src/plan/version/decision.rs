@@ -1,7 +1,9 @@
 //! Decides how the members change to another minor version of etcd. Pure.
 
-use super::raft_snapshots::RaftSnapshots;
-use crate::etcd_version::{EtcdVersion, MemberVersions};
+use crate::{
+    etcd_version::{EtcdVersion, MemberVersions},
+    raft_snapshots::RaftSnapshots,
+};
 
 /// The minor version of etcd 3 that can't read all log entries of the one before the last.
 const NEEDS_RAFT_SNAPSHOTS: u32 = 7;
@@ -28,7 +30,7 @@ pub(super) struct Situation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum VersionStep {
+pub(crate) enum VersionStep {
     /// New pods may get the wanted image.
     Apply,
     /// New pods still get the old image.

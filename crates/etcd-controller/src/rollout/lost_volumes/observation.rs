@@ -2,7 +2,6 @@
 //! volumes and nodes aren't cached.
 
 use api::{
-    Namespaced,
     conditions::member as condition,
     names,
     v1alpha1::{Etcd, EtcdMember, find_condition},
@@ -20,7 +19,8 @@ use operator::{RequestError, cache::decoded, request_error};
 use super::decision::{MemberVolume, Volume};
 use crate::{
     context::StepContext,
-    observe::pods::{pod_condition, runs_steward},
+    observe::pods::{is_ready, pod_of, runs_steward},
+    requests::get,
 };
 
 /// The first `replicas` members with their volumes, except one that is scaled in: its volume isn't needed any more.
@@ -39,19 +39,14 @@ pub(super) async fn observe_volumes(
         if record.is_some_and(|record| record.orders().leaves) {
             continue;
         }
-        let pod_name = names::pod(&etcd.name_any(), ordinal);
-        let pod = pods
-            .iter()
-            .find(|pod| pod.name_any() == pod_name && pod.metadata.deletion_timestamp.is_none());
+        let pod = pod_of(etcd, pods, ordinal).filter(|pod| pod.metadata.deletion_timestamp.is_none());
         let volume = match pod {
             Some(pod) if is_scheduled(pod) => volume_in_use(pod, record.map(AsRef::as_ref)),
             Some(_) => find_volume(ctx.client(), etcd, ordinal).await?,
             None => Volume::Usable,
         };
         members.push(MemberVolume {
-            serves: pod
-                .and_then(|pod| pod_condition(pod, "Ready"))
-                .is_some_and(|ready| ready.status == "True"),
+            serves: pod.is_some_and(is_ready),
             waits_to_join: pod
                 .is_some_and(|pod| waits_with(condition::WAITING_TO_JOIN, pod, record.map(AsRef::as_ref))),
             volume,
@@ -66,11 +61,8 @@ pub(super) async fn observe_volumes(
 
 /// The volume of a member whose pod no node has accepted yet.
 async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volume, RequestError> {
-    let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &etcd.namespace_any());
     let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
-    let claim = claims.get_opt(&name).await;
-    let claim = claim.map_err(request_error(format!("read PersistentVolumeClaim {name}")))?;
-    let Some(claim) = claim else {
+    let Some(claim) = get::<PersistentVolumeClaim>(client, etcd, &name).await? else {
         return Ok(Volume::NoClaim);
     };
     if claim.status.and_then(|status| status.phase).as_deref() == Some("Lost") {

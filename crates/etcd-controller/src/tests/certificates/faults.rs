@@ -48,6 +48,20 @@ async fn a_stuck_issuer_only_stops_a_new_spec() {
     assert_eq!(error_codes(&server), [""; 0]);
 }
 
+#[tokio::test]
+async fn the_status_keeps_the_first_expiry_while_the_secrets_are_not_read() {
+    let server = running(&PORTS, &Authority::create().unwrap()).await;
+    let expiry = || server.get::<Etcd>("main")?.status?.certificates_expire_at;
+    let first = expiry().unwrap();
+    assert!(tls_ready(&server).1.ends_with(&first.0.to_string()));
+    edit(&server, 3, |manifest| {
+        manifest["metadata"]["annotations"] = json!({annotation::SUSPEND_SPEC_RECONCILE: ""});
+        manifest["spec"]["etcd"] = json!({});
+    });
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    assert_eq!(expiry(), Some(first));
+}
+
 /// Without their certificate, the members would lose each other.
 #[tokio::test]
 async fn a_missing_secret_of_one_port_does_not_stop_the_renewal_of_others() {

@@ -1,55 +1,54 @@
 //! Brings the members' claims to the size in the spec. The StatefulSet has that size too, for claims that it creates
 //! later, but in a field that can't be changed. So the StatefulSet is created again, and its pods keep running.
 
-mod decision;
-
-use api::{Namespaced, conditions::data_volumes_ready, labels::annotation, names, quantity, v1alpha1::Etcd};
+use api::{conditions::data_volumes_ready, labels::annotation, names, quantity, v1alpha1::Etcd};
 use jiff::Timestamp;
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{
-    Api, Client, ResourceExt as _,
-    api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions},
+    Client, ResourceExt as _,
+    api::{Patch, PatchParams},
 };
-use operator::{Context, RequestError, children::delete, request_error};
+use operator::{RequestError, children::delete, request_error};
 use serde_json::json;
 use service::Reason;
 use tracing::info;
 
-use self::decision::{ClaimStep, has_size, next_step};
 use crate::{
     build::stateful_set::stateful_set,
     children::claims::own_claim,
-    cluster::{Plan, ValidatedCluster},
+    cluster::{Layout, ValidatedCluster},
     context::StepContext,
     error::{ChildError, ReconcileError, ValidateError},
     observe::{
-        pods::list_pods,
+        pods::{list_pods, pod_of},
         stateful_set::{STORAGE, capacity},
     },
     operation::is_observed,
+    plan::volumes::{ClaimStep, has_size, next_step},
     progress::Progress,
+    requests::{beside, delete_unchanged, try_create},
 };
 
 const NOT_ENLARGED: &str = "VolumeNotEnlarged";
 
 /// Changes the claims that differ from the spec. If that isn't possible, or the StatefulSet couldn't be created again,
-/// `plan` gets the old size, so that all other changes are applied. An Etcd that hibernates keeps its volumes as they
+/// `layout` gets the old size, so that all other changes are applied. An Etcd that hibernates keeps its volumes as they
 /// are until it wakes up.
 pub(crate) async fn resize_volumes(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     cluster: &ValidatedCluster,
-    plan: &mut Plan,
+    layout: &mut Layout,
 ) -> Result<Progress, ReconcileError> {
     let (set, wanted) = (ctx.caches.stateful_set(etcd), cluster.volume.capacity);
     let current = set.as_ref().and_then(capacity).unwrap_or(wanted);
-    plan.capacity = current;
+    layout.capacity = current;
     let is_edited = current != wanted || (set.is_some() && !is_observed(etcd));
-    if plan.replicas == 0 || !(is_edited || may_differ(etcd)) {
+    if layout.replicas == 0 || !(is_edited || may_differ(etcd)) {
         return Ok(Progress::Done);
     }
     let mut claims = Vec::new();
-    for ordinal in 0..plan.replicas {
+    for ordinal in 0..layout.replicas {
         let name = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
         match own_claim(ctx.client(), etcd, &name).await {
             Ok(Some(claim)) => claims.push((ordinal, claim)),
@@ -81,9 +80,12 @@ pub(crate) async fn resize_volumes(
     if current == wanted || matches!(progress, Progress::Blocked { .. }) {
         return Ok(progress);
     }
-    plan.capacity = wanted;
-    if let Err(refusal) = check_creation(ctx.operator, &stateful_set(cluster, plan)).await? {
-        plan.capacity = current;
+    layout.capacity = wanted;
+    // Policies and quotas may have changed since the StatefulSet was created. Its own name is taken.
+    let mut probe = stateful_set(cluster, layout);
+    probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
+    if let Some(refusal) = try_create(&beside(ctx.client(), etcd), &probe, true).await? {
+        layout.capacity = current;
         return Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
@@ -125,10 +127,8 @@ async fn request(
         "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: Timestamp::now()}},
         "spec": {"resources": {"requests": {STORAGE: size}}},
     }));
-    match api_of(client, claim)
-        .patch(&name, &PatchParams::default(), &patch)
-        .await
-    {
+    let api = beside::<PersistentVolumeClaim>(client, claim);
+    match api.patch(&name, &PatchParams::default(), &patch).await {
         Ok(_) => {
             info!(claim = name, size, "requested another size of a volume");
             Ok(Progress::Done)
@@ -154,48 +154,14 @@ async fn delete_unbound(
     claim: &PersistentVolumeClaim,
     ordinal: u32,
 ) -> Result<(), RequestError> {
-    let params = DeleteParams::default().preconditions(Preconditions {
-        uid: claim.uid(),
-        resource_version: claim.resource_version(),
-    });
-    let name = claim.name_any();
-    match api_of(client, claim).delete(&name, &params).await {
-        Ok(_) => info!(claim = name, "deleted a claim that never got a volume"),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => return Ok(()),
-        Err(error) => {
-            return Err(request_error(format!("delete PersistentVolumeClaim {name}"))(
-                error,
-            ));
+    if delete_unchanged(client, claim).await? {
+        info!(
+            claim = claim.name_any(),
+            "deleted a claim that never got a volume"
+        );
+        if let Some(pod) = pod_of(etcd, &list_pods(client, etcd).await?, ordinal) {
+            delete(client, pod).await?;
         }
     }
-    let (pods, name) = (
-        list_pods(client, etcd).await?,
-        names::pod(&etcd.name_any(), ordinal),
-    );
-    if let Some(pod) = pods.iter().find(|pod| pod.name_any() == name) {
-        delete(client, pod).await?;
-    }
     Ok(())
-}
-
-fn api_of(client: &Client, claim: &PersistentVolumeClaim) -> Api<PersistentVolumeClaim> {
-    Api::namespaced(client.clone(), &claim.namespace_any())
-}
-
-/// Has the API server check whether it would create the StatefulSet: policies and quotas may have changed since it was
-/// created. The inner error is the refusal.
-async fn check_creation(context: &Context, wanted: &StatefulSet) -> Result<Result<(), String>, RequestError> {
-    let mut probe = wanted.clone();
-    // The name is taken.
-    probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
-    let params = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &wanted.namespace_any());
-    match api.create(&params, &probe).await {
-        Ok(_) => Ok(Ok(())),
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Err(status.message)),
-        Err(error) => Err(request_error("check the StatefulSet")(error)),
-    }
 }

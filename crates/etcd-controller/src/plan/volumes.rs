@@ -13,7 +13,7 @@ use crate::{
 const SMALLEST_GROWTH: u64 = 1 << 20;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ClaimStep {
+pub(crate) enum ClaimStep {
     Keep,
     /// Request this many bytes.
     Request(u64),
@@ -22,7 +22,7 @@ pub(super) enum ClaimStep {
 }
 
 /// A request is only lowered if the spec `is_edited`: otherwise somebody else has raised it, such as an autoscaler.
-pub(super) fn next_step(claim: &PersistentVolumeClaim, wanted: &VolumeOptions, is_edited: bool) -> ClaimStep {
+pub(crate) fn next_step(claim: &PersistentVolumeClaim, wanted: &VolumeOptions, is_edited: bool) -> ClaimStep {
     let (Some(spec), Some(requested)) = (&claim.spec, requested_storage(claim)) else {
         return ClaimStep::Keep;
     };
@@ -53,7 +53,7 @@ pub(super) fn next_step(claim: &PersistentVolumeClaim, wanted: &VolumeOptions, i
 }
 
 /// Whether a claim has requested this size, and got it.
-pub(super) fn has_size(claim: &PersistentVolumeClaim, size: u64) -> bool {
+pub(crate) fn has_size(claim: &PersistentVolumeClaim, size: u64) -> bool {
     requested_storage(claim).min(delivered(claim)) >= Some(size)
 }
 

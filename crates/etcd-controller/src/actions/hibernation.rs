@@ -11,7 +11,7 @@ mod hold;
 
 use std::time::Duration;
 
-use api::{capability::Capability, labels::of_member_pods, names, v1alpha1::Etcd};
+use api::{capability::Capability, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use operator::RequestError;
 use service::error_chain;
@@ -20,42 +20,36 @@ use steward_proto::v1::HoldAction;
 
 use self::hold::{Hold, change_hold};
 use crate::{
+    actions::foreign_voters::blocks_hibernation,
+    cluster::{ClientEndpoints, Layout},
     context::StepContext,
     pending_update::has_outdated_pods,
-    plan::membership::blocks_hibernation,
-    plan::snapshot::{
-        Purpose, attempts::SnapshotAttempts, require_snapshot, required_store, while_snapshot_runs,
-    },
     progress::Progress,
+    snapshot::{Purpose, require_snapshot, required_store, while_snapshot_runs},
 };
 
+/// The description of the last step.
+pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
 /// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
 const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
 
-/// What has to be applied for a hibernation now.
-pub(in crate::plan) struct HibernationStep {
-    pub(in crate::plan) progress: Progress,
-    /// Whether the client Service leads to the members.
-    pub(in crate::plan) keeps_clients: bool,
-    pub(in crate::plan) keeps_pods: bool,
-}
-
-/// Takes the next step.
-pub(in crate::plan) async fn hibernate(
+/// Takes the next step, and takes the clients and then the pods out of `layout`. Until then, clients get `serving`.
+pub(crate) async fn hibernate(
     ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
     etcd: &Etcd,
-) -> Result<HibernationStep, RequestError> {
-    let has_clients = selects_pods(ctx, etcd) == Some(true);
+    serving: ClientEndpoints,
+    layout: &mut Layout,
+) -> Result<Progress, RequestError> {
+    let has_clients = layout.client_endpoints != ClientEndpoints::None;
     let uid = etcd.uid().unwrap_or_default();
     let progress = if let Some(blocked) = blocks_hibernation(ctx, etcd).await {
         blocked
     } else if required_store(etcd).is_none() {
         Progress::Done
-    } else if let Some(cause) = attempts.recent_failure(&uid) {
+    } else if let Some(cause) = ctx.attempts.recent_failure(&uid) {
         failed(&cause)
     } else if has_clients && gets_newer_stewards(ctx, etcd) {
         Progress::UnderWay(
@@ -63,76 +57,60 @@ pub(in crate::plan) async fn hibernate(
              set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
         )
     } else if has_clients {
-        check_backups(ctx, attempts, etcd).await?
+        check_backups(ctx, etcd).await?
     } else {
-        match take_final_snapshot(ctx, attempts, etcd).await? {
+        match take_final_snapshot(ctx, etcd).await? {
             Ok(progress) => progress,
             Err(cause) => {
-                attempts.fail(&uid, &cause);
+                ctx.attempts.fail(&uid, &cause);
                 change_hold(ctx, etcd, HoldAction::Release).await?;
                 failed(&cause)
             }
         }
     };
-    let (keeps_clients, keeps_pods, progress) = match progress {
-        Progress::Done if has_clients => (
-            false,
-            true,
-            Progress::Preparing("clients are disconnected".to_owned()),
-        ),
-        Progress::Done => (false, false, Progress::UnderWay("the pods terminate".to_owned())),
-        Progress::Blocked { .. } => (true, true, progress),
-        _ => (has_clients, true, progress),
-    };
-    Ok(HibernationStep {
-        progress,
-        keeps_clients,
-        keeps_pods,
-    })
+    if progress != Progress::Done {
+        if has_clients || matches!(progress, Progress::Blocked { .. }) {
+            layout.client_endpoints = serving;
+        }
+        Ok(progress)
+    } else if has_clients {
+        layout.client_endpoints = ClientEndpoints::None;
+        Ok(Progress::Preparing("clients are disconnected".to_owned()))
+    } else {
+        (layout.replicas, layout.voters) = (0, 0);
+        Ok(Progress::UnderWay(PODS_TERMINATE.to_owned()))
+    }
 }
 
-/// Whether a steward can't stop its etcd, and the rollout is about to replace it.
+/// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to replace it.
 fn gets_newer_stewards(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let members = ctx.caches.formed_members(etcd);
+    let needed = if etcd.spec.backup.has_keys() {
+        Capability::CompareSecrets
+    } else {
+        Capability::HoldEtcd
+    };
     etcd.spec.steward_image().is_none()
-        && Capability::HoldEtcd.lacked_by(&members).is_some()
+        && needed.lacked_by(&members).is_some()
         && ctx
             .caches
             .stateful_set(etcd)
             .is_some_and(|set| has_outdated_pods(&set))
 }
 
-/// Lets etcd start again if a hibernation is taken back before the pods are gone.
-pub(in crate::plan) async fn take_back(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
-    if etcd.spec.replicas > 0 && selects_pods(ctx, etcd) == Some(false) {
-        // The hold of a steward that misses this call expires.
-        change_hold(ctx, etcd, HoldAction::Release).await?;
-    }
-    Ok(())
-}
-
-/// Whether the client Service leads to the members; `None` if there is none.
-fn selects_pods(ctx: StepContext<'_>, etcd: &Etcd) -> Option<bool> {
-    let (namespace, name) = (etcd.namespace()?, etcd.name_any());
-    let service = ctx
-        .caches
-        .services
-        .get(&namespace, &names::client_service(&name))?;
-    let selector = service.0.as_ref().ok()?.spec.as_ref()?.selector.as_ref()?;
-    Some(*selector == of_member_pods(&name))
+/// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this
+/// call expires.
+pub(crate) async fn resume(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    change_hold(ctx, etcd, HoldAction::Release).await.map(drop)
 }
 
 /// Done if nothing is known that would keep the final snapshot from being stored.
-async fn check_backups(
-    ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
-    etcd: &Etcd,
-) -> Result<Progress, RequestError> {
+async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
-    let snapshot = require_snapshot(ctx, attempts, etcd, Purpose::BeforeHibernation).await;
+    let snapshot = require_snapshot(ctx, etcd, Purpose::BeforeHibernation).await;
     Ok(match (snapshot, hold) {
         (Ok(Some(SnapshotProgress::Running)), _) => {
-            while_snapshot_runs(attempts, etcd, "the backups are brought up to date".to_owned())
+            while_snapshot_runs(ctx, etcd, "the backups are brought up to date".to_owned())
         }
         (Err(error), _) if !error.is_unsupported() => Progress::blocked_by(NOT_HIBERNATED, &error),
         (Ok(Some(SnapshotProgress::Failed(cause))), _) | (_, Hold::Failed(cause)) => failed(&cause),
@@ -143,7 +121,6 @@ async fn check_backups(
 /// Stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
 async fn take_final_snapshot(
     ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
     etcd: &Etcd,
 ) -> Result<Result<Progress, String>, RequestError> {
     // No member stops unless all can.
@@ -167,7 +144,7 @@ async fn take_final_snapshot(
         },
         Hold::Unsupported => Purpose::HibernationWhileServing,
     };
-    Ok(match require_snapshot(ctx, attempts, etcd, purpose).await {
+    Ok(match require_snapshot(ctx, etcd, purpose).await {
         Ok(None) => Ok(Progress::Done),
         Ok(Some(SnapshotProgress::Running)) => {
             Ok(Progress::Preparing("the final snapshot is taken".to_owned()))
@@ -177,20 +154,18 @@ async fn take_final_snapshot(
                 warn_of_old_stewards(ctx, etcd, "stop etcd before the final snapshot").await;
             }
             let note = format!("the final snapshot {name} is stored, and the pods are deleted");
-            ctx.operator
-                .events
-                .normal(etcd, "Scale", "Hibernating", note)
-                .await;
+            let events = &ctx.operator.events;
+            events.normal(etcd, "Scale", "Hibernating", note).await;
             Ok(Progress::Done)
         }
         Ok(Some(SnapshotProgress::Failed(cause))) => Err(cause),
-        Err(error) if error.is_unsupported() => Ok(await_periodic_delta(ctx, attempts, etcd).await),
+        Err(error) if error.is_unsupported() => Ok(await_periodic_delta(ctx, etcd).await),
         Err(error) => Err(error_chain(&error)),
     })
 }
 
 /// Gives stewards that take no snapshot for this controller the time to store the last writes by themselves.
-async fn await_periodic_delta(ctx: StepContext<'_>, attempts: &SnapshotAttempts, etcd: &Etcd) -> Progress {
+async fn await_periodic_delta(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let period = etcd
         .spec
         .backup
@@ -198,7 +173,9 @@ async fn await_periodic_delta(ctx: StepContext<'_>, attempts: &SnapshotAttempts,
         .ok()
         .flatten()
         .unwrap_or_default();
-    let waited = attempts.await_delta(&etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+    let waited = ctx
+        .attempts
+        .await_delta(&etcd.uid().unwrap_or_default(), etcd.metadata.generation);
     if waited < period.saturating_add(period.min(MAX_DELTA_WAIT)) {
         return Progress::Preparing("the members store their last delta snapshot".to_owned());
     }
@@ -211,10 +188,8 @@ async fn warn_of_old_stewards(ctx: StepContext<'_>, etcd: &Etcd, ability: &str) 
         "the stewards are too old to {ability}, so the last writes may be only on the volumes. Before you delete \
          those, wake the Etcd up with the current steward image, and hibernate it again"
     );
-    ctx.operator
-        .events
-        .warning(etcd, "Scale", "FinalSnapshotUnproven", note)
-        .await;
+    let events = &ctx.operator.events;
+    events.warning(etcd, "Scale", "FinalSnapshotUnproven", note).await;
 }
 
 fn failed(cause: &str) -> Progress {

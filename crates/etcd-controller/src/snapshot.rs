@@ -1,18 +1,16 @@
 //! Takes the snapshot that is required before hibernation, and before a change of etcd's minor version.
 
-pub(crate) mod attempts;
-
 use std::{
     fmt,
     time::{Duration, Instant},
 };
 
-use api::{labels::annotation, steward::store_location, v1alpha1::Etcd};
+use api::{backup_access::BackupAccess, labels::annotation, v1alpha1::Etcd};
 use kube::ResourceExt as _;
 use operator::cache::decoded;
 use service::error_chain;
 use steward_client::{
-    StewardCalls, StewardError,
+    StewardError,
     backup_owner::{SnapshotProgress, create_snapshot},
     locator,
 };
@@ -21,10 +19,12 @@ use steward_proto::{
     v1::{CreateSnapshotRequest, Operation, SnapshotType},
 };
 
-use self::attempts::SnapshotAttempts;
-use crate::{context::StepContext, etcd_version::EtcdVersion, progress::Progress};
+use crate::{
+    context::StepContext, etcd_version::EtcdVersion, observe::backup_secrets::read_backup_secrets,
+    progress::Progress,
+};
 
-/// How long to wait for the members to load a new store. Some changes of the store need new pods.
+/// How long to wait for the members to get a new store or new keys. Some changes need new pods.
 const STORE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The change that a snapshot is taken for.
@@ -59,17 +59,16 @@ impl fmt::Display for Purpose {
 
 /// The store in which a snapshot is required. `None` if there is none, or the user doesn't want to wait.
 pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
-    let store = etcd.spec.backup.store.as_ref()?;
-    store_location(store, store.secret_name())
+    BackupAccess::of(etcd)
+        .map(|access| access.store)
         .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
 }
 
-/// Starts a snapshot in the store that the spec names now, or asks how far it is. `None`: the Etcd has
-/// no store, or its user doesn't want to wait. The same request finds the same snapshot, also after a restart
-/// of this controller.
+/// Starts a snapshot in the store that the spec names now, with the keys that its Secrets have now, or asks how far
+/// it is. `None`: the Etcd has no store, or its user doesn't want to wait. The same request finds the same snapshot,
+/// also after a restart of this controller.
 pub(crate) async fn require_snapshot(
     ctx: StepContext<'_>,
-    attempts: &SnapshotAttempts,
     etcd: &Etcd,
     purpose: Purpose,
 ) -> Result<Option<SnapshotProgress>, StewardError> {
@@ -78,12 +77,18 @@ pub(crate) async fn require_snapshot(
     };
     let uid = etcd.uid().unwrap_or_default();
     // Watches may trigger the next reconcile at once.
-    if let Some(message) = attempts.recent_failure(&uid) {
+    if let Some(message) = ctx.attempts.recent_failure(&uid) {
         return Ok(Some(SnapshotProgress::Failed(message)));
     }
+    let secrets = match read_backup_secrets(ctx.client(), etcd).await {
+        Ok(secrets) => secrets.fingerprint(),
+        Err(error) => return Ok(Some(SnapshotProgress::Failed(error_chain(&error)))),
+    };
+    // No steward copies to the second store once the Etcd hibernates.
+    let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
     let generation = etcd.metadata.generation.unwrap_or(0);
     // After a failure, only a full snapshot shows that another attempt is worth stopping etcd.
-    let is_delta = purpose == Purpose::BeforeHibernation && attempts.failures(&uid) == 0;
+    let is_delta = purpose == Purpose::BeforeHibernation && ctx.attempts.failures(&uid) == 0;
     let type_ = if is_delta {
         SnapshotType::Delta
     } else {
@@ -96,37 +101,42 @@ pub(crate) async fn require_snapshot(
             Purpose::Hibernation { .. } | Purpose::HibernationWhileServing
         ),
         accept_fewer_keys: false,
-        request_id: format!("{purpose}-{uid}-{generation}-{}", attempts.failures(&uid)),
+        // A snapshot doesn't count if the Secrets change while it is taken.
+        request_id: format!(
+            "{purpose}-{uid}-{generation}-{}-{secrets}",
+            ctx.attempts.failures(&uid)
+        ),
         r#async: true,
         store,
+        secondary_store: secondary.map(|access| access.store).unwrap_or_default(),
+        secrets,
     };
-    let operation =
-        if let Some(operation) = ask_for_snapshot(ctx.stewards, attempts, &uid, &request.request_id).await {
-            operation
-        } else {
-            let stewards = match purpose {
-                Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
-                _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
-            };
-            let started = match create_snapshot(ctx.stewards, &stewards, &request).await {
-                Ok(started) => started,
-                Err(error) if error.is_unsupported() => return Err(error),
-                Err(error) => return after_refusal(attempts, &uid, &request.request_id, error).map(Some),
-            };
-            let operation = started.operation.clone();
-            attempts.start(&uid, request.request_id, started);
-            operation
+    let operation = if let Some(operation) = ask_for_snapshot(ctx, &uid, &request.request_id).await {
+        operation
+    } else {
+        let stewards = match purpose {
+            Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
+            _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
         };
+        let started = match create_snapshot(ctx.stewards, &stewards, &request).await {
+            Ok(started) => started,
+            Err(error) if error.is_unsupported() => return Err(error),
+            Err(error) => return after_refusal(ctx, &uid, &request.request_id, error).map(Some),
+        };
+        let operation = started.operation.clone();
+        ctx.attempts.start(&uid, request.request_id, started);
+        operation
+    };
     let progress = SnapshotProgress::of(&operation);
     if let SnapshotProgress::Failed(message) = &progress {
-        attempts.fail(&uid, message);
+        ctx.attempts.fail(&uid, message);
     }
     Ok(Some(progress))
 }
 
 /// The state of a snapshot that no steward has accepted. Fails if the backup owner wasn't found.
 fn after_refusal(
-    attempts: &SnapshotAttempts,
+    ctx: StepContext<'_>,
     uid: &str,
     request_id: &str,
     error: StewardError,
@@ -135,7 +145,9 @@ fn after_refusal(
     let has_other_store = reason.as_deref() == Some(error_info::OTHER_STORE);
     let is_of_owner = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
 
-    let waited = attempts.await_store(uid, request_id, has_other_store, Instant::now());
+    let waited = ctx
+        .attempts
+        .await_store(uid, request_id, has_other_store, Instant::now());
     // A steward doesn't answer while it starts again with its new store.
     let may_get_store = has_other_store || !is_of_owner;
     if may_get_store && waited.is_some_and(|waited| waited < STORE_TIMEOUT) {
@@ -148,14 +160,14 @@ fn after_refusal(
 }
 
 /// The progress while a required snapshot runs, which decides whether pods may be replaced meanwhile.
-pub(crate) fn while_snapshot_runs(attempts: &SnapshotAttempts, etcd: &Etcd, description: String) -> Progress {
+pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description: String) -> Progress {
     let uid = etcd.uid().unwrap_or_default();
-    if attempts.awaits_store(&uid) {
+    if ctx.attempts.awaits_store(&uid) {
         // Only new pods have the credentials of another store.
         Progress::UnderWay(format!(
-            "{description}. This waits until the members have the store that the spec names"
+            "{description}. This waits until the members have the store that the spec names, and its keys"
         ))
-    } else if attempts.failures(&uid) > 0 {
+    } else if ctx.attempts.failures(&uid) > 0 {
         // Another change may be what the backups need.
         Progress::UnderWay(description)
     } else {
@@ -166,13 +178,8 @@ pub(crate) fn while_snapshot_runs(attempts: &SnapshotAttempts, etcd: &Etcd, desc
 
 /// The snapshot that was started for this request before. `None` if its steward doesn't answer or doesn't know it any
 /// more. The same request would start another one if this has failed, and never report that.
-async fn ask_for_snapshot(
-    stewards: &dyn StewardCalls,
-    attempts: &SnapshotAttempts,
-    uid: &str,
-    request_id: &str,
-) -> Option<Operation> {
-    let started = attempts.started(uid, request_id)?;
+async fn ask_for_snapshot(ctx: StepContext<'_>, uid: &str, request_id: &str) -> Option<Operation> {
+    let started = ctx.attempts.started(uid, request_id)?;
     let target = &started.steward.target;
-    stewards.operation(target, &started.operation.id).await.ok()
+    ctx.stewards.operation(target, &started.operation.id).await.ok()
 }

@@ -11,7 +11,7 @@ use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use crate::{
     context::StepContext,
-    observe::pods::{is_ready, list_pods, pod_condition, running_container},
+    observe::pods::{is_node_reporting, list_pods, running_container},
 };
 
 /// How far the members are with stopping.
@@ -61,10 +61,7 @@ pub(super) async fn change_hold(
 }
 
 fn may_serve(pod: &Pod) -> bool {
-    // Kubernetes marks the pods of a lost node as not ready, but not their containers.
-    let is_lost =
-        !is_ready(pod) && pod_condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True");
-    !is_lost && running_container(pod, "etcd").is_some_and(|etcd| etcd.started == Some(true))
+    is_node_reporting(pod) && running_container(pod, "etcd").is_some_and(|etcd| etcd.started == Some(true))
 }
 
 /// A member applies a write before it acknowledges it, so the database with the highest index has all of them.

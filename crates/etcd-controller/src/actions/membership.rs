@@ -1,21 +1,26 @@
-//! Compares the members that etcd lists with those that have pods. An Etcd that is created again with fewer replicas
-//! finds all earlier voters in its volumes, and they count for the quorum.
+//! Removes members, and compares those that etcd lists with those that have pods. An Etcd that is created again with
+//! fewer replicas finds all earlier voters in its volumes, and they count for the quorum.
 
 use std::time::{Duration, Instant};
 
-use api::{names, quorum::majority, v1alpha1::Etcd};
+use api::{Namespaced, names, quorum::majority, v1alpha1::Etcd};
 use kube::ResourceExt as _;
+use operator::children::delete;
 use service::error_chain;
 use steward_client::{
     StewardError,
     locator::{self, Location},
     members::remove_member,
 };
-use steward_proto::v1::{Member, MemberRole};
+use steward_proto::v1::Member;
 use tracing::info;
 
+use super::foreign_voters::{UNKNOWN_VOTER, is_foreign_voter};
 use crate::{
+    children::claims::delete_claim,
+    cluster::Layout,
     context::StepContext,
+    error::ChildError,
     observe::stateful_set::replicas,
     per_etcd::PerEtcd,
     progress::{Progress, RESYNC_INTERVAL},
@@ -115,35 +120,15 @@ async fn compare(ctx: StepContext<'_>, etcd: &Etcd, size: u32) -> Result<Progres
         .filter(|member| {
             !existing.is_some_and(|existing| existing.has_member(&member.name, &member.peer_urls))
         })
-        .find(|member| ordinal(member).is_none() && member.role() != MemberRole::Learner);
+        .find(|member| is_foreign_voter(etcd, member));
     Ok(foreign.map_or(Progress::Done, |Member { id, peer_urls, .. }| Progress::Blocked {
-        code: "UnknownVoter",
+        code: UNKNOWN_VOTER,
         description: format!(
             "etcd has a voter at {} that is no member of this Etcd, and counts for the quorum: remove it with \
              `etcdctl member remove {id}`",
             peer_urls.join(", ")
         ),
     }))
-}
-
-/// Blocks a hibernation while etcd lists members of the cluster that the Etcd has joined: they may need its votes. A broken
-/// Etcd, whose stewards can't say so, may hibernate.
-pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Progress> {
-    let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref()?;
-    let stewards = locator::by_rank(etcd, &ctx.caches.formed_members(etcd));
-    let listed = steward_client::members::list_members(ctx.stewards, &stewards)
-        .await
-        .ok()?;
-    let Member { name, .. } = listed
-        .iter()
-        .find(|member| existing.has_member(&member.name, &member.peer_urls))?;
-    Some(Progress::Blocked {
-        code: "InExistingCluster",
-        description: format!(
-            "{name} of the existing cluster may need this Etcd for its quorum: remove that member before the \
-             hibernation, or spec.etcd.bootstrapWithExistingCluster to accept that"
-        ),
-    })
 }
 
 async fn remove(ctx: StepContext<'_>, etcd: &Etcd, stewards: &[Location], name: &str) -> Progress {
@@ -154,9 +139,48 @@ async fn remove(ctx: StepContext<'_>, etcd: &Etcd, stewards: &[Location], name: 
         );
     }
     let note = format!("member {name} has no pod, and has left the cluster");
-    ctx.operator
-        .events
-        .normal(etcd, "Scale", "MemberRemoved", note.clone())
-        .await;
+    let events = &ctx.operator.events;
+    events.normal(etcd, "Scale", "MemberRemoved", note.clone()).await;
     Progress::Preparing(note)
+}
+
+/// Removes the last member of a cluster that is scaled in, and takes it out of `layout`. Done if it has left.
+pub(crate) async fn remove_last(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    ordinal: u32,
+    has_pod: bool,
+    layout: &mut Layout,
+) -> Result<Progress, ChildError> {
+    let (namespace, cluster) = (etcd.namespace_any(), etcd.name_any());
+    let name = names::member(&cluster, etcd.spec.member_name_prefix.as_deref(), ordinal);
+    let stewards: Vec<_> = (0..ordinal).map(|other| locator::location(etcd, other)).collect();
+    match remove_member(ctx.stewards, &stewards, &name).await {
+        Ok(true) => {
+            info!(member = name, "removed a member from the cluster");
+            let note = format!("member {name} has left the cluster, which is scaled in");
+            let events = &ctx.operator.events;
+            events.normal(etcd, "Scale", "MemberRemoved", note).await;
+        }
+        Ok(false) => {}
+        Err(error) => {
+            let consequence = format!("member {name} can't leave the cluster");
+            return Ok(Progress::blocked_by(&consequence, &error));
+        }
+    }
+    layout.replicas = layout.replicas.min(ordinal);
+    if !has_pod {
+        if etcd.spec.deletes_claims_when_scaled() {
+            let claim = names::volume_claim(etcd.volume_claim_template(), &cluster, ordinal);
+            delete_claim(ctx.operator, etcd, &claim).await?;
+        }
+        // The member's record goes last: as long as that exists, the removal is repeated.
+        if let Some(lease) = ctx.caches.leases.get(&namespace, &name) {
+            delete(ctx.client(), &*lease).await?;
+        }
+        if let Some(member) = ctx.caches.members.get(&namespace, &name) {
+            delete(ctx.client(), &*member).await?;
+        }
+    }
+    Ok(Progress::Done)
 }

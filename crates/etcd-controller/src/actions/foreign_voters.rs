@@ -1,0 +1,185 @@
+//! Keeps an Etcd that stops its members from taking the quorum of voters that aren't its own, on either side of a join.
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    OrderChange, names,
+    quorum::majority,
+    v1alpha1::{Etcd, EtcdMember},
+    voters,
+};
+use kube::ResourceExt as _;
+use operator::RequestError;
+use service::error_chain;
+use steward_client::{
+    locator,
+    members::{list_members, remove_member},
+};
+use steward_proto::v1::{Member, MemberRole};
+
+use crate::{children::members::annotate_member, context::StepContext, progress::Progress};
+
+pub(super) const UNKNOWN_VOTER: &str = "UnknownVoter";
+const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
+/// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
+const PATIENCE: Duration = Duration::from_mins(1);
+
+/// Whether a member that etcd lists votes, and isn't one of this Etcd's.
+pub(super) fn is_foreign_voter(etcd: &Etcd, member: &Member) -> bool {
+    member.role() != MemberRole::Learner && !is_own(etcd, member)
+}
+
+fn is_own(etcd: &Etcd, member: &Member) -> bool {
+    let first = names::member(&etcd.name_any(), etcd.spec.member_name_prefix.as_deref(), 0);
+    !voters::is_foreign(&first, &member.name)
+}
+
+/// Whether there may be foreign voters to heed. Stewards up to 0.2.0 don't record them, so earlier errors count too.
+fn may_have_any(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
+    let statuses = members.iter().filter_map(|member| member.status.as_ref());
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    !voters::are_ignored(etcd)
+        && (etcd.spec.etcd.bootstrap_with_existing_cluster.is_some()
+            || !voters::recorded(statuses).is_empty()
+            || errors.any(|error| [UNKNOWN_VOTER, IN_EXISTING_CLUSTER].contains(&error.code.as_str())))
+}
+
+fn blocked(etcd: &Etcd, cause: &str) -> Progress {
+    Progress::Blocked {
+        code: IN_EXISTING_CLUSTER,
+        description: format!(
+            "{cause}. To stop the members all the same, run {}",
+            voters::command_to_ignore(etcd)
+        ),
+    }
+}
+
+/// A broken Etcd, whose stewards can't list the voters, may hibernate.
+pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Progress> {
+    let members = Some(ctx.caches.formed_members(etcd)).filter(|members| may_have_any(etcd, members))?;
+    let listed = list_members(ctx.stewards, &locator::by_rank(etcd, &members))
+        .await
+        .ok()?;
+    let Member { name, id, .. } = listed.iter().find(|member| is_foreign_voter(etcd, member))?;
+    Some(blocked(
+        etcd,
+        &format!(
+            "{name} may need this Etcd for its quorum: remove it before the hibernation, with `etcdctl member remove {id}`"
+        ),
+    ))
+}
+
+/// Removes the next member of a deleted Etcd from its cluster. `waited` is the time since the deletion.
+pub(crate) async fn leave(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    waited: Duration,
+) -> Result<Progress, RequestError> {
+    let members = ctx.caches.formed_members(etcd);
+    if members.is_empty() || !may_have_any(etcd, &members) {
+        return Ok(Progress::Done);
+    }
+    let stewards = locator::by_rank(etcd, &members);
+    let listed = list_members(ctx.stewards, &stewards).await.ok();
+    let has_begun = members.iter().any(|member| member.orders().leaves);
+    let (name, is_last) = match listed
+        .and_then(|listed| leavers(etcd, listed, has_begun))
+        .as_deref()
+    {
+        None if waited < PATIENCE => {
+            return Ok(blocked(
+                etcd,
+                "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute",
+            ));
+        }
+        None | Some([]) => return Ok(Progress::Done),
+        Some([next, rest @ ..]) => (next.name.clone(), rest.is_empty()),
+    };
+    for member in members.iter().filter(|member| !member.orders().leaves) {
+        annotate_member(
+            ctx,
+            etcd,
+            &member.name_any(),
+            &OrderChange::Leaves,
+            "tell a member to leave",
+        )
+        .await?;
+    }
+    if let Err(error) = remove_member(ctx.stewards, &stewards, &name).await {
+        return Ok(blocked(
+            etcd,
+            &format!(
+                "the cluster goes on with other voters, and {name} can't leave it: {}",
+                error_chain(&error)
+            ),
+        ));
+    }
+    let note = format!("member {name} has left the cluster, which goes on with other voters");
+    let events = &ctx.operator.events;
+    events.normal(etcd, "Delete", "MemberRemoved", note.clone()).await;
+    Ok(if is_last {
+        Progress::Done
+    } else {
+        Progress::UnderWay(note)
+    })
+}
+
+/// The members that have to leave, silent ones first. There are none if the foreign voters have a quorum by themselves: the
+/// volumes then stay usable for an Etcd that is created again. `None` if no foreign voter answers.
+fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<Member>> {
+    let voters = listed
+        .iter()
+        .filter(|member| member.role() != MemberRole::Learner)
+        .count();
+    let foreign = listed.iter().filter(|member| is_foreign_voter(etcd, member));
+    let answering = foreign.clone().filter(|voter| voter.error.is_empty()).count();
+    if foreign.count() == 0 || (answering >= majority(voters) && !has_begun) {
+        return Some(Vec::new());
+    }
+    listed.retain(|member| is_own(etcd, member));
+    listed.sort_by_key(|member| (member.error.is_empty(), member.role() == MemberRole::Leader));
+    (answering > 0).then_some(listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::EtcdSpec;
+
+    use super::*;
+
+    /// Members with a `?` don't answer.
+    #[test]
+    fn members_leave_if_foreign_voters_need_them() {
+        let member = |word: &str| {
+            let (name, error) = word.split_at(3);
+            Member {
+                name: name.to_owned(),
+                error: error.to_owned(),
+                ..Member::default()
+            }
+        };
+        for (listed, has_begun, expected) in [
+            ("a-0 a-1", true, Some("")),
+            ("a-0 b-0", false, Some("a-0")),
+            ("a-0 a-1? b-0", false, Some("a-1 a-0")),
+            ("a-0 b-0 b-1", false, Some("")),
+            ("a-0 b-0 b-1", true, Some("a-0")),
+            ("a-0 b-0 b-1 b-2?", false, Some("a-0")),
+            ("a-0 a-1 b-0?", false, None),
+        ] {
+            let found = leavers(
+                &Etcd::new("a", EtcdSpec::default()),
+                listed.split(' ').map(member).collect(),
+                has_begun,
+            );
+            let names = found.map(|found| {
+                found
+                    .into_iter()
+                    .map(|member| member.name)
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            });
+            assert_eq!(names.as_deref(), expected, "{listed}");
+        }
+    }
+}

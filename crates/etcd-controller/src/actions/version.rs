@@ -1,0 +1,155 @@
+//! Has the stewards prepare the cluster for another minor version of etcd.
+
+use api::{capability::Capability, v1alpha1::Etcd};
+use kube::ResourceExt as _;
+use operator::cache::decoded;
+use steward_client::{
+    backup_owner::SnapshotProgress,
+    locator,
+    members::{cancel_downgrade, enable_downgrade},
+};
+
+use crate::{
+    cluster::Layout,
+    context::StepContext,
+    etcd_version::{EtcdVersion, MemberVersions},
+    plan::{
+        capabilities,
+        version::{VersionChange, VersionStep, template_image},
+    },
+    progress::Progress,
+    raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
+    snapshot::{Purpose, require_snapshot, while_snapshot_runs},
+};
+
+/// The downgrade after which the members have stored snapshots of their raft logs.
+const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 5,
+    patch: None,
+};
+
+/// Takes the planned step, and gives `layout` the new image once the cluster is prepared for it.
+pub(crate) async fn change_version(
+    ctx: StepContext<'_>,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    change: &VersionChange,
+    layout: &mut Layout,
+) -> Progress {
+    let VersionChange { wanted, step, .. } = *change;
+    if change.cancels_downgrade
+        && let failed @ Progress::Blocked { .. } = cancel_conversion(ctx, etcd).await
+    {
+        return failed;
+    }
+    let progress = match step {
+        VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
+        VersionStep::WakeUp => Progress::UnderWay(format!(
+            "the members start with their old version first, to convert their data for etcd {wanted}"
+        )),
+        VersionStep::AwaitData => Progress::Preparing(format!(
+            "before the members change to etcd {wanted}, the last update of etcd has to end"
+        )),
+        VersionStep::Update => take_snapshot_before(ctx, etcd, wanted).await,
+        VersionStep::StoreRaftSnapshots => store_raft_snapshots(ctx, raft_snapshots, etcd, wanted).await,
+        VersionStep::TakeBack => convert_data(ctx, etcd, wanted).await,
+        VersionStep::Downgrade => match take_snapshot_before(ctx, etcd, wanted).await {
+            Progress::Done => convert_data(ctx, etcd, wanted).await,
+            unfinished => unfinished,
+        },
+    };
+    if progress == Progress::Done && step != VersionStep::Keep {
+        layout.etcd_image.clone_from(&change.image);
+        if step != VersionStep::Apply {
+            let note = format!("the members change to etcd {wanted}, one after the other");
+            let events = &ctx.operator.events;
+            events.normal(etcd, "Update", "UpdatingEtcd", note).await;
+        }
+    }
+    progress
+}
+
+/// Starts or polls the full snapshot before a change of version. Done if it is stored, or none is required.
+async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    let not_changed = format!(
+        "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
+         one, set the annotation druid.gardener.cloud/skip-snapshot"
+    );
+    let purpose = Purpose::Version(wanted.release());
+    match require_snapshot(ctx, etcd, purpose).await {
+        Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
+        Ok(Some(SnapshotProgress::Running)) => {
+            let description = format!("a full snapshot is taken before the members change to etcd {wanted}");
+            while_snapshot_runs(ctx, etcd, description)
+        }
+        Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
+            code: "SnapshotBeforeUpdateFailed",
+            description: format!("{not_changed}: {message}"),
+        },
+        Err(error) => Progress::blocked_by(&not_changed, &error),
+    }
+}
+
+/// Enables etcd's downgrade to `wanted`. Done if the data of all members is converted.
+async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    let (members, change) = (ctx.caches.formed_members(etcd), "a conversion of etcd's data");
+    if let Some(waiting) = capabilities::wait_for(etcd, &members, Capability::Downgrade, change) {
+        return waiting;
+    }
+    let version = wanted.release().to_string();
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match enable_downgrade(ctx.stewards, &stewards, &version).await {
+        Ok(unconverted) if unconverted.is_empty() => Progress::Done,
+        Ok(unconverted) => Progress::Preparing(format!(
+            "etcd converts the data of {} for etcd {version}",
+            unconverted.join(", ")
+        )),
+        Err(error) => {
+            Progress::blocked_by(&format!("the data can't be converted for etcd {version}"), &error)
+        }
+    }
+}
+
+/// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
+/// etcd gives up a downgrade when a member joins.
+pub(crate) async fn can_run_template(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let wanted = ctx.caches.stateful_set(etcd).as_ref().and_then(template_image);
+    let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
+    let members = MemberVersions::of(&ctx.caches.formed_members(etcd));
+    let (Some(wanted), Some(members)) = (wanted, members) else {
+        return true;
+    };
+    members.highest.release() <= wanted.release() || convert_data(ctx, etcd, wanted).await == Progress::Done
+}
+
+/// Makes the members store snapshots of their raft logs. Never done: they convert their data again afterwards.
+async fn store_raft_snapshots(
+    ctx: StepContext<'_>,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    wanted: EtcdVersion,
+) -> Progress {
+    let uid = etcd.uid().unwrap_or_default();
+    raft_snapshots.set(&uid, RaftSnapshots::Begun);
+    let mut progress = convert_data(ctx, etcd, BEFORE_RAFT_SNAPSHOTS).await;
+    if progress == Progress::Done {
+        progress = cancel_conversion(ctx, etcd).await;
+    }
+    match progress {
+        Progress::Done => raft_snapshots.set(&uid, RaftSnapshots::Stored),
+        Progress::Preparing(_) => {}
+        failed => return failed,
+    }
+    Progress::Preparing(format!(
+        "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
+    ))
+}
+
+async fn cancel_conversion(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match cancel_downgrade(ctx.stewards, &stewards).await {
+        Ok(()) => Progress::Done,
+        Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
+    }
+}

@@ -1,0 +1,163 @@
+//! The controller that keeps `status.backupSecrets` current, for the programs that may not read Secrets. It works whether or not
+//! the spec can be applied. It polls, because watching Secrets needs the right to list them.
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    Namespaced,
+    v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask, EtcdOpsTaskStatus, EtcdStatus, TaskState},
+};
+use async_trait::async_trait;
+use kube::{
+    Client, Resource as _, ResourceExt as _,
+    runtime::{
+        Controller,
+        controller::Action,
+        reflector::{ObjectRef, Store},
+    },
+};
+use operator::{
+    Context,
+    apply::{Applier, Change},
+    cache::{everything, watch_news},
+    reconcile::{self, Guarded, Reconciler},
+};
+use serde_json::json;
+use service::health::Readiness;
+
+use crate::{
+    children::mounts::refresh_mounts, error::ReconcileError, observe::backup_secrets::read_backup_secrets,
+};
+
+const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
+/// How often the Secrets are read while a task relies on them.
+const TASK_INTERVAL: Duration = Duration::from_secs(3);
+/// How often keys are read.
+const KEYS_INTERVAL: Duration = Duration::from_secs(20);
+/// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever changes.
+const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
+
+/// Runs until the process shuts down.
+pub(crate) async fn run(context: &Context) {
+    // The other controllers don't wait for these caches.
+    let readiness = Readiness::default();
+    let (etcds, etcd_changes) = watch_news::<Etcd, Store<_>, _>(
+        context.watched(),
+        everything(),
+        &readiness,
+        trim_etcd,
+        |old, new| old.is_none_or(|old| watched_part(old) != watched_part(new)),
+    );
+    let (tasks, task_changes) = watch_news::<EtcdOpsTask, Store<_>, _>(
+        context.watched(),
+        everything(),
+        &readiness,
+        trim_task,
+        |old, new| old.and_then(relies_on) != relies_on(new),
+    );
+    let controller =
+        Controller::for_stream(etcd_changes, etcds).watches_stream(task_changes, |task| relies_on(&task));
+    let reconciler = SecretsReader {
+        client: context.client.clone(),
+        tasks,
+    };
+    reconcile::run("backup-secrets", controller, reconciler, context).await;
+}
+
+struct SecretsReader {
+    client: Client,
+    tasks: Store<Guarded<EtcdOpsTask>>,
+}
+
+#[async_trait]
+impl Reconciler for SecretsReader {
+    type Error = ReconcileError;
+    type Object = Etcd;
+
+    async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, ReconcileError> {
+        if etcd.metadata.deletion_timestamp.is_some() || etcd.is_of_etcd_druid() {
+            return Ok(Action::await_change());
+        }
+        // The tasks come first: the Secrets have to be read after these have begun.
+        let read_for_tasks = self.tasks_of(&etcd);
+        let secrets = BackupSecrets {
+            read_for_tasks,
+            ..read_backup_secrets(&self.client, &etcd).await?
+        };
+        let status = if secrets.names.is_empty() {
+            json!({})
+        } else {
+            json!({"backupSecrets": secrets})
+        };
+        let applier = Applier::new(self.client.clone(), FIELD_MANAGER);
+        applier.apply_status(&*etcd, &status, &["backupSecrets"]).await?;
+        if etcd
+            .backup_secrets()
+            .is_some_and(|before| before.fingerprint() != secrets.fingerprint())
+        {
+            refresh_mounts(&self.client, &etcd, .., Change::Updated).await;
+        }
+        Ok(if secrets.names.is_empty() {
+            Action::await_change()
+        } else if !secrets.read_for_tasks.is_empty() {
+            Action::requeue(TASK_INTERVAL)
+        } else if etcd.spec.backup.has_keys() {
+            Action::requeue(KEYS_INTERVAL)
+        } else {
+            Action::requeue(ADDRESS_INTERVAL)
+        })
+    }
+}
+
+impl SecretsReader {
+    /// The sorted UIDs of the tasks that rely on the Secrets of an Etcd.
+    fn tasks_of(&self, etcd: &Etcd) -> Vec<String> {
+        let own = Some(ObjectRef::new(&etcd.name_any()).within(&etcd.namespace_any()));
+        let tasks = self.tasks.state_filter(|task| relies_on(task) == own);
+        let mut uids: Vec<_> = tasks.iter().filter_map(|task| task.uid()).collect();
+        uids.sort();
+        uids
+    }
+}
+
+/// The Etcd of a running task that has snapshots taken.
+fn relies_on(task: &Guarded<EtcdOpsTask>) -> Option<ObjectRef<Guarded<Etcd>>> {
+    let task = task.0.as_ref().ok()?;
+    let (config, etcd) = (&task.spec.config, task.spec.etcd_name.as_ref()?);
+    let takes_snapshots =
+        config.on_demand_snapshot.is_some() || config.rewind.is_some() || config.verify_backups.is_some();
+    let runs = task.status.as_ref()?.state == Some(TaskState::InProgress);
+    (takes_snapshots && runs).then(|| ObjectRef::new(etcd).within(&task.namespace_any()))
+}
+
+/// The chain is among it because a steward may get a new key before the next poll finds it.
+fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
+    let status = etcd.0.as_ref().ok().map(|etcd| {
+        (
+            etcd.is_of_etcd_druid(),
+            etcd.newest_chain().cloned(),
+            etcd.backup_secrets().is_some(),
+        )
+    });
+    (etcd.uid(), etcd.meta().generation, status)
+}
+
+fn trim_etcd(etcd: &mut Etcd) {
+    etcd.metadata.annotations = None;
+    etcd.spec.backup = std::mem::take(&mut etcd.spec).backup;
+    etcd.status = etcd.status.take().map(|status| EtcdStatus {
+        conditions: status.conditions,
+        selector: status.selector,
+        backup_secrets: status.backup_secrets,
+        newest_backups: status.newest_backups,
+        ..EtcdStatus::default()
+    });
+}
+
+fn trim_task(task: &mut EtcdOpsTask) {
+    task.metadata.annotations = None;
+    task.status = task.status.take().map(|status| EtcdOpsTaskStatus {
+        state: status.state,
+        ..EtcdOpsTaskStatus::default()
+    });
+}

@@ -1,0 +1,95 @@
+//! The second step of a reconcile: has certificates issued or renewed, and reads the Secrets. Certificates expire whatever
+//! becomes of the spec, so this step doesn't depend on that.
+
+use api::v1alpha1::Etcd;
+use service::error_chain;
+use tracing::warn;
+
+use crate::{
+    cluster::Tls,
+    context::StepContext,
+    error::{CertificateError, ReconcileError},
+    observation::{Mandate, Observed},
+    observe::dereference::{Referenced, dereference},
+    operation::is_observed,
+    policy::allows_certificates,
+    tls::{
+        cert_manager::{own_issued_secrets, request_certificates},
+        managed::renew_managed_tls,
+        material::tls_material,
+        renewal,
+    },
+};
+
+#[derive(Default)]
+pub(crate) struct Certificates {
+    /// The Secrets that the spec names, if they were read. Unless the spec is to be applied, only those for TLS.
+    pub(crate) referenced: Option<Referenced>,
+    /// What the members may get even if the rest of the spec isn't applied.
+    pub(crate) renewal: Option<Tls>,
+    /// Whether cert-manager hasn't issued what the spec wants.
+    pub(crate) awaits_issuer: bool,
+}
+
+/// What has failed in this step. The target depends on it.
+#[derive(Default)]
+pub(crate) struct Faults {
+    /// Why cert-manager hasn't issued the certificates of a spec that is to be applied.
+    pub(crate) issuer: Option<CertificateError>,
+    /// Why the Secrets can't be read, written or used.
+    pub(crate) secrets: Option<ReconcileError>,
+}
+
+pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (Certificates, Faults) {
+    let (mut found, mut faults) = (Certificates::default(), Faults::default());
+    let (applies, renews) = (matches!(seen.mandate, Mandate::Apply(_)), can_renew(ctx, seen));
+    if !applies && !renews {
+        return (found, faults);
+    }
+    // This comes before the Secrets are read: cert-manager may be about to replace them.
+    if !matches!(seen.mandate, Mandate::Refused(_)) {
+        faults.issuer = request_certificates(ctx.operator, seen.etcd).await.err();
+        found.awaits_issuer = faults.issuer.is_some();
+    }
+    let reduced = (!applies).then(|| Box::new(renewal::only_tls_settings(seen.etcd)));
+    let etcd = reduced.as_deref().unwrap_or(seen.etcd);
+    match Box::pin(issue(ctx, etcd, faults.issuer.as_ref())).await {
+        Ok(referenced) => found.referenced = Some(referenced),
+        Err(error) => faults.secrets = Some(error),
+    }
+    if renews && let Some(mut referenced) = found.referenced.clone() {
+        referenced.is_renewal = true;
+        match tls_material(etcd, &referenced) {
+            Ok(tls) => found.renewal = Some(tls),
+            Err(error) => faults.secrets = Some(error.into()),
+        }
+    }
+    if let Some(error) = faults.issuer.take_if(|_| !applies) {
+        let error = error_chain(&error);
+        warn!(error, "the existing certificates stay in use");
+    }
+    (found, faults)
+}
+
+/// Whether the members use the Secrets that the spec names. Secrets that only a newer spec names must not be used yet,
+/// nor its hosts if the policy refuses them.
+fn can_renew(ctx: StepContext<'_>, seen: &Observed<'_>) -> bool {
+    let (etcd, applied) = (seen.etcd, seen.config.as_ref());
+    let is_in_use = || applied.is_some_and(|applied| renewal::is_possible(etcd, applied));
+    seen.is_own && (is_observed(etcd) || (is_in_use() && allows_certificates(ctx.operator, etcd)))
+}
+
+/// Reads the Secrets, adopts those of cert-manager, and creates or renews the certificates that Druid manages.
+async fn issue(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    issuer: Option<&CertificateError>,
+) -> Result<Referenced, ReconcileError> {
+    let mut referenced = dereference(ctx.client(), ctx.caches, etcd).await?;
+    // After any other error, the Secrets may be somebody else's.
+    if matches!(issuer, None | Some(CertificateError::Pending(_))) {
+        own_issued_secrets(ctx, etcd, &referenced).await?;
+    }
+    renew_managed_tls(ctx.operator, etcd, &mut referenced).await?;
+    Ok(referenced)
+}

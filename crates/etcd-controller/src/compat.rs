@@ -1,0 +1,82 @@
+//! Special cases for the objects and stewards of earlier releases. Most keep an update of Druid from restarting etcd or the
+//! stewards of all clusters at once, whatever the maintenance window and the limit of rollouts. Pure.
+
+use api::{
+    schedule::CronSchedule,
+    steward::{FILE, StewardConfig},
+    takeover::CONFIG_FILE,
+    v1alpha1::Etcd,
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{EtcdOptions, ValidatedCluster},
+    operation::is_observed,
+};
+
+/// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these options
+/// when they wake up, or with a new spec that sets one of the fields.
+pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied: Option<&ConfigMap>) {
+    let mut files = applied
+        .into_iter()
+        .flat_map(|config| config.data.iter().flatten());
+    let lacks_options = files.any(|(name, text)| {
+        name != FILE
+            && name != CONFIG_FILE
+            && text.contains("data-dir")
+            && !text.contains("backend-bbolt-freelist-type")
+    });
+    let is_set = etcd.spec.etcd.backend_bbolt_freelist_type.is_some() || options.serves_profiles;
+    if lacks_options && (is_observed(etcd) || !is_set) {
+        options.freelist_type = None;
+        options.serves_profiles = false;
+    }
+}
+
+/// Keeps the text of the stewards' file while it means the same. Releases write it differently, and all stewards of a
+/// cluster start again when a byte of it changes.
+pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: Option<ConfigMap>) {
+    let meaning = |text: &str| {
+        let mut config: StewardConfig = serde_saphyr::from_str(text).ok()?;
+        // Release 304eeaf lacks this key. It only matters during a switch of TLS, which changes the file anyway.
+        config.cluster.mixed_peer_schemes |= config.cluster.peer_tls;
+        Some(config)
+    };
+    if let Some(wanted) = wanted.data.as_mut().and_then(|data| data.get_mut(FILE))
+        && let Some(applied) = applied.and_then(|applied| applied.data?.remove(FILE))
+        && applied != *wanted
+        && meaning(&applied) == meaning(wanted)
+    {
+        *wanted = applied;
+    }
+}
+
+/// The volume in which the steward reads etcd's certificates. A pinned one may be of release 304eeaf, and look for its
+/// client certificate there too.
+pub(crate) fn etcd_tls_volume(cluster: &ValidatedCluster) -> &'static str {
+    if cluster.images.steward == cluster.launcher_image {
+        "druid-etcd-tls"
+    } else {
+        "druid-client-tls"
+    }
+}
+
+/// The patch that ends the rolling updates of an earlier release or of etcd-druid, before the template changes.
+/// Server-side apply would leave the defaults of `RollingUpdate`, which the API server refuses beside `OnDelete`.
+pub(crate) fn end_of_rolling_updates(set: &StatefulSet) -> Option<Value> {
+    let strategy = set.spec.as_ref()?.update_strategy.as_ref()?;
+    let patch = || json!({"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}}});
+    strategy.rolling_update.is_some().then(patch)
+}
+
+/// A schedule for stewards of any release: earlier ones exit on a range that wraps around.
+pub(crate) fn portable(schedule: Option<&CronSchedule>) -> Option<CronSchedule> {
+    schedule.map(CronSchedule::without_wrapping_ranges)
+}
+
+/// Whether the checks apply that earlier releases lacked. Members may run well with a spec that was reconciled before,
+/// for example with files that a webhook adds.
+pub(crate) fn gets_newer_checks(etcd: &Etcd) -> bool {
+    !is_observed(etcd)
+}

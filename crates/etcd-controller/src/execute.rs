@@ -1,0 +1,257 @@
+//! The fifth step of a reconcile: carries out the actions of the plan, writes the objects, and replaces the next pod.
+
+use std::time::Duration;
+
+use api::{labels::finalizer, v1alpha1::Etcd};
+use kube::ResourceExt as _;
+use operator::{finalizers, request_error};
+use service::error_chain;
+use tracing::warn;
+
+use crate::{
+    actions::{
+        hibernation::{PODS_TERMINATE, hibernate, resume},
+        membership::{MembershipChecks, remove_last},
+        resize::resize_volumes,
+        version::change_version,
+    },
+    apply::{self, Changes, recovery::pass_on_recovery},
+    build::{build, network_policy::network_policy},
+    certificates::Certificates,
+    children::held_secrets::{self, hold_secrets},
+    cluster::Tls,
+    config::Config,
+    context::StepContext,
+    error::ReconcileError,
+    grants::grant_for_etcd,
+    observation::{Mandate, Observed},
+    plan::{Action, Plan},
+    progress::Progress,
+    raft_snapshots::RaftSnapshotProgress,
+    rollout::{Rollout, Rollouts, limit::RolloutLimit},
+    snapshot_attempts::SnapshotAttempts,
+    target::Target,
+    tls::druid_ca::DruidCa,
+};
+
+/// Executes plans, and has what their actions remember between reconciles.
+#[derive(Debug)]
+pub(crate) struct Executor {
+    pub(crate) druid_ca: DruidCa,
+    pub(crate) rollouts: Rollouts,
+    pub(crate) raft_snapshots: RaftSnapshotProgress,
+    pub(crate) attempts: SnapshotAttempts,
+    membership: MembershipChecks,
+}
+
+/// What has come of a plan.
+pub(crate) struct Executed {
+    pub(crate) result: Result<Progress, ReconcileError>,
+    /// What applying the spec has changed.
+    pub(crate) changes: Changes,
+    /// The certificates of the plan.
+    pub(crate) tls: Option<Tls>,
+    pub(crate) rollout: Rollout,
+    /// When a failed grant is repeated.
+    pub(crate) regrant_after: Option<Duration>,
+    /// When etcd's members are compared with the pods again.
+    pub(crate) compare_after: Option<Duration>,
+}
+
+impl Executor {
+    pub(crate) fn new(config: &Config, druid_ca: DruidCa) -> Self {
+        Self {
+            druid_ca,
+            rollouts: Rollouts::new(RolloutLimit::new(config.max_concurrent_rollouts)),
+            raft_snapshots: RaftSnapshotProgress::default(),
+            attempts: SnapshotAttempts::default(),
+            membership: MembershipChecks::default(),
+        }
+    }
+
+    pub(crate) fn forget(&self, etcd: &Etcd) {
+        let uid = etcd.uid().unwrap_or_default();
+        self.druid_ca.forget(etcd);
+        self.rollouts.forget(&uid);
+        self.raft_snapshots.forget(&uid);
+        self.attempts.forget(&uid);
+        self.membership.forget(&uid);
+    }
+
+    /// Fails only before the plan begins. Later errors are part of the result, which is reported.
+    pub(crate) async fn execute(
+        &self,
+        ctx: StepContext<'_>,
+        seen: &Observed<'_>,
+        certificates: &Certificates,
+        mut plan: Plan<'_>,
+    ) -> Result<Executed, ReconcileError> {
+        let (etcd, is_watched) = (seen.etcd, matches!(seen.mandate, Mandate::Watch(_)));
+        let (mut changes, mut progress, mut regrant) = (Changes::default(), Progress::Done, None);
+        seen.takeover.publish(ctx, etcd).await?;
+        if !is_watched {
+            pass_on_recovery(ctx, etcd).await?;
+            regrant = Box::pin(grant_for_etcd(ctx, etcd)).await;
+        }
+        let mut result = Box::pin(async {
+            protect(ctx, seen, certificates).await?;
+            progress = self.act(ctx, etcd, &mut plan).await?;
+            let written = self.write(ctx, etcd, &mut plan, &mut changes).await?;
+            Ok::<_, ReconcileError>(progress.clone().and(written))
+        })
+        .await;
+        let has_failed = result.is_err();
+        if seen.is_own && (has_failed || matches!(plan.target, Target::Keep(_))) {
+            result = self.maintain(ctx, seen, &plan, progress, result).await;
+        }
+        let rollout = match &result {
+            Ok(progress) if !has_failed && !is_watched => {
+                Box::pin(self.rollouts.proceed(ctx, etcd, progress)).await
+            }
+            _ => self.rollouts.hold(ctx, etcd),
+        };
+        Ok(Executed {
+            result,
+            changes,
+            tls: plan.tls,
+            rollout,
+            regrant_after: regrant,
+            compare_after: self.membership.due_in(etcd),
+        })
+    }
+
+    /// Carries out the actions, each of which may release a part of the layout.
+    async fn act(
+        &self,
+        ctx: StepContext<'_>,
+        etcd: &Etcd,
+        plan: &mut Plan<'_>,
+    ) -> Result<Progress, ReconcileError> {
+        let (layout, mut all, mut holds_volumes) = (&mut plan.layout, Progress::Done, false);
+        for action in &plan.actions {
+            let progress = match action {
+                Action::Wait(progress) => progress.clone(),
+                Action::Hibernate(serving) => hibernate(ctx, etcd, *serving, layout).await?,
+                Action::Resume(serving) => {
+                    resume(ctx, etcd).await?;
+                    layout.client_endpoints = *serving;
+                    Progress::Done
+                }
+                Action::RemoveMember {
+                    ordinal,
+                    has_pod,
+                    then,
+                } => {
+                    let removal = remove_last(ctx, etcd, *ordinal, *has_pod, layout).await?;
+                    removal.and(then.clone())
+                }
+                Action::ChangeVersion(change) => {
+                    change_version(ctx, &self.raft_snapshots, etcd, change, layout).await
+                }
+                Action::ForgetRaftSnapshots => {
+                    self.raft_snapshots.forget(&etcd.uid().unwrap_or_default());
+                    Progress::Done
+                }
+                Action::ResizeVolumes => match &plan.target {
+                    Target::Spec(cluster, _) if !holds_volumes => {
+                        resize_volumes(ctx, etcd, cluster, layout).await?
+                    }
+                    _ => Progress::Done,
+                },
+            };
+            holds_volumes |= action.holds_volumes(&progress);
+            all = all.and(progress);
+        }
+        Ok(all)
+    }
+
+    /// Writes the certificates and the objects of the target. For a spec that has failed, that ends with its error.
+    async fn write(
+        &self,
+        ctx: StepContext<'_>,
+        etcd: &Etcd,
+        plan: &mut Plan<'_>,
+        changes: &mut Changes,
+    ) -> Result<Progress, ReconcileError> {
+        if let Some(tls) = &plan.tls {
+            apply::certificates(ctx, &self.druid_ca, etcd, tls).await?;
+        }
+        match &mut plan.target {
+            Target::Keep(error) => error.take().map_or(Ok(Progress::Done), Err),
+            Target::Move(cluster, moving) => Box::pin(moving.apply(ctx, etcd, cluster, &plan.layout)).await,
+            Target::Spec(cluster, _) => {
+                let peers = ctx.config.network_policy.as_ref();
+                let isolation = peers.map(|peers| network_policy(cluster, peers, &ctx.operator.namespace));
+                apply::network_policy(ctx, etcd, isolation).await?;
+                *changes = apply::objects(ctx, etcd, &plan.layout, build(cluster, &plan.layout)?).await?;
+                Ok(self.membership.check(ctx, etcd).await)
+            }
+        }
+    }
+
+    /// Writes the parts of the plan that need no built objects, when there are none, or they were refused. The `progress`
+    /// of a hibernation takes the place of a lasting error until the pods are gone.
+    async fn maintain(
+        &self,
+        ctx: StepContext<'_>,
+        seen: &Observed<'_>,
+        plan: &Plan<'_>,
+        mut progress: Progress,
+        result: Result<Progress, ReconcileError>,
+    ) -> Result<Progress, ReconcileError> {
+        // A replacement of Druid's CA waits for the stewards of all Etcds.
+        let domain = &ctx.operator.platform.cluster_domain;
+        let synced = self.druid_ca.sync_ca_bundle(seen.etcd, domain).await;
+        if let (Err(error), Err(_)) = (&synced, &result) {
+            let error = error_chain(error);
+            warn!(error, "failed to renew the certificates of the stewards");
+        }
+        if seen
+            .endpoints
+            .is_some_and(|now| now != plan.layout.client_endpoints)
+        {
+            apply::client_service::write(ctx, seen.etcd, plan.layout.client_endpoints, None).await?;
+        }
+        if plan.hibernates
+            && plan.layout.replicas == 0
+            && let Some(set) = &seen.set
+        {
+            apply::stateful_set::stop_pods(ctx, set).await?;
+            progress = Progress::UnderWay(PODS_TERMINATE.to_owned());
+        }
+        match result {
+            Err(error) if plan.hibernates && progress != Progress::Done && error.is_lasting() => Ok(progress),
+            Err(error) => Err(error),
+            Ok(progress) => Ok(synced.map(|()| progress)?),
+        }
+    }
+}
+
+/// Updates the finalizers of the Secrets, and adds the one that keeps the Etcd until its children are deleted. An invalid
+/// Etcd gets them too.
+async fn protect(
+    ctx: StepContext<'_>,
+    seen: &Observed<'_>,
+    certificates: &Certificates,
+) -> Result<(), ReconcileError> {
+    let (etcd, protects) = (seen.etcd, ctx.config.protect_secrets);
+    let protects = match seen.mandate {
+        Mandate::Apply(_) => {
+            if let Some(referenced) = &certificates.referenced {
+                hold_secrets(ctx, etcd, Some(referenced), protects).await?;
+            }
+            let added = finalizers::add(ctx.client(), etcd, finalizer::DRUID).await;
+            let added = added.map_err(request_error("add the finalizer"))?;
+            return added.map(drop).ok_or(ReconcileError::Gone);
+        }
+        Mandate::Deferred if protects || !held_secrets::recorded(etcd).is_empty() => protects,
+        Mandate::Watch(_) => false,
+        Mandate::Deferred | Mandate::Refused(_) => return Ok(()),
+    };
+    // Certificates must still be renewed after a failure.
+    if let Err(error) = hold_secrets(ctx, etcd, None, protects).await {
+        let error = error_chain(&error);
+        warn!(error, "failed to update the finalizers of the Secrets");
+    }
+    Ok(())
+}

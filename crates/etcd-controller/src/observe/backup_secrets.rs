@@ -1,0 +1,31 @@
+//! Reads the Secrets that decide where the backups are and what opens them. Only their fingerprints stay in memory.
+
+use std::collections::BTreeMap;
+
+use api::{
+    backup_access::SecretData,
+    v1alpha1::{BackupSecrets, Etcd},
+};
+use k8s_openapi::api::core::v1::Secret;
+use kube::Client;
+use operator::RequestError;
+
+use crate::requests::get;
+
+/// Asks the API server each time: a step that stops or deletes may follow an edit of a Secret at once.
+pub(crate) async fn read_backup_secrets(client: &Client, etcd: &Etcd) -> Result<BackupSecrets, RequestError> {
+    let spec = &etcd.spec.backup;
+    let mut secrets: BTreeMap<_, _> = spec
+        .compared_secrets()
+        .map(|name| (name, SecretData::new()))
+        .collect();
+    for (name, data) in &mut secrets {
+        let secret: Option<Secret> = get(client, etcd, name).await?;
+        let entries = secret.and_then(|secret| secret.data).unwrap_or_default();
+        data.extend(entries.into_iter().map(|(key, value)| (key, value.0)));
+    }
+    Ok(BackupSecrets::new(spec, |role| {
+        let data = role.secret_name(spec).and_then(|name| secrets.get(name));
+        data.cloned().unwrap_or_default()
+    }))
+}
