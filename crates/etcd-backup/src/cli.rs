@@ -21,7 +21,6 @@ mod restore;
 mod retention;
 mod snapshot;
 mod store;
-mod time;
 mod upload;
 mod verify;
 

@@ -19,6 +19,7 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOGIN_HINT: &str = " (authentication is on: an Etcd needs a valid password in spec.etcd.authSecretRef)";
 
 /// Why a call to etcd failed.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +27,7 @@ pub enum EtcdError {
     /// A certificate or the password can't be read.
     #[error("read {path}")]
     Credentials { path: PathBuf, source: std::io::Error },
-    #[error("{call}: {source}")]
+    #[error("{call}{}: {source}", if self.is_unauthenticated() { LOGIN_HINT } else { "" })]
     Call {
         call: &'static str,
         #[source]
@@ -71,6 +72,13 @@ impl EtcdError {
             |call: &str| matches!(call, "ask for a quorum" | "list alarms" | "move the leadership");
         matches!(self, Self::Timeout { call, .. } if needs_quorum(call))
             || messages.iter().any(|message| self.message().contains(message))
+    }
+
+    /// Whether authentication is on, and etcd has got no user, or a wrong password.
+    pub fn is_unauthenticated(&self) -> bool {
+        ["user name is empty", "authentication failed"]
+            .iter()
+            .any(|text| self.message().contains(text))
     }
 
     /// Whether etcd has compacted the revision that was asked for.

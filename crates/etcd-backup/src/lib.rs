@@ -3,8 +3,7 @@
 //!
 //! Nothing here depends on Kubernetes.
 
-pub mod auth;
-pub mod catalog;
+mod catalog;
 pub mod cli;
 pub mod delta;
 pub mod etcd;

@@ -1,10 +1,35 @@
-//! What every restore does to tell the new cluster from the one that was backed up.
+//! The one answer to "can these backups be restored, and what comes back?": a store and [`Rules`] give a [`Plan`] or a
+//! [`Refusal`]. [`plan()`] is the pure function, and [`Backups`] feeds it from a store and runs what it returns. See
+//! docs/design/0045-restore-plan.md.
+
+mod backups;
+mod destination;
+mod plan;
+mod planner;
+mod recorded;
+mod refusal;
+mod rules;
+#[cfg(test)]
+mod tests;
 
 use jiff::Timestamp;
 
-/// How far a restore raises the revision at least, so that no client has seen a higher one. Kubernetes'
-/// instructions for restoring etcd recommend the same.
-pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
+pub use self::{
+    backups::{Backups, NewDataDir, Outcome, RemoteChain, RunError},
+    destination::{Credentials, Destination, Replaces, RestoredAuth},
+    plan::{PinnedPlan, Plan, PlannedSnapshot},
+    planner::plan,
+    recorded::{LastStored, Mismatch, Owner, Recorded},
+    refusal::Refusal,
+    rules::{OnDamage, Purpose, Rules},
+};
+pub use crate::{
+    catalog::{
+        ChainError, Damage, DamageCause, Fallback, MIN_REVISION_BUMP, PassedOver, RestorePoint,
+        RevisionRange, UnusableSnapshot, is_damage,
+    },
+    snapshot::ReadManifest,
+};
 
 /// A cluster token that no other cluster has. The IDs of the cluster and its members are derived from it, so
 /// they differ from those of the cluster that was backed up, even with the same names and URLs.

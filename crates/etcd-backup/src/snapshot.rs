@@ -2,15 +2,12 @@
 
 mod prefetch;
 
-use std::{
-    error::Error as StdError,
-    sync::{Arc, atomic::AtomicU64},
-};
+use std::sync::{Arc, atomic::AtomicU64};
 
 use etcd_storage::{compression::Compression, object::Object};
 use snapstore::{
-    ErrorKind, SnapshotStore, StoredSnapshot,
-    manifest::{Manifest, SignaturePolicy, SnapshotMetadata},
+    SnapshotStore, StoredSnapshot,
+    manifest::{Attestation, Manifest, SignaturePolicy, SnapshotMetadata},
 };
 use tokio::runtime::Handle;
 
@@ -27,22 +24,77 @@ pub enum ManifestError {
     Store(#[from] snapstore::Error),
 }
 
+/// The manifest of a snapshot, and whether it lets the snapshot be used.
+#[derive(Debug, Clone)]
+pub enum ReadManifest {
+    Signed(Manifest),
+    /// Accepted, since no signature is required.
+    Unsigned(Manifest),
+    /// There is none and none is required, or signatures are ignored.
+    Unchecked(Option<SnapshotMetadata>),
+    Rejected {
+        reason: String,
+        claimed: Option<SnapshotMetadata>,
+    },
+}
+
+impl ReadManifest {
+    /// Applies the policy for signatures, and compares the size.
+    pub fn judge(stored: &StoredSnapshot, attestation: Attestation, policy: SignaturePolicy) -> Self {
+        let is_signed = matches!(attestation, Attestation::Signed(_));
+        let reason = match policy.check(attestation) {
+            Ok(Some(manifest)) if manifest.size != stored.object.size => format!(
+                "has {} bytes in the store, but its manifest says {}",
+                stored.object.size, manifest.size
+            ),
+            Ok(Some(manifest)) if is_signed => return Self::Signed(manifest),
+            Ok(Some(manifest)) => return Self::Unsigned(manifest),
+            Ok(None) => return Self::Unchecked(None),
+            Err(reason) => reason,
+        };
+        Self::Rejected {
+            reason,
+            claimed: None,
+        }
+    }
+
+    pub(crate) async fn read(store: &SnapshotStore, stored: &StoredSnapshot) -> snapstore::Result<Self> {
+        let mut read = Self::judge(stored, store.attest(stored).await?, store.signatures());
+        if let Self::Unchecked(claimed) | Self::Rejected { claimed, .. } = &mut read {
+            *claimed = store.metadata(stored).await?;
+        }
+        Ok(read)
+    }
+
+    pub(crate) fn signed(&self) -> Option<&Manifest> {
+        self.accepted().filter(|_| matches!(self, Self::Signed(_)))
+    }
+
+    pub(crate) fn accepted(&self) -> Option<&Manifest> {
+        match self {
+            Self::Signed(manifest) | Self::Unsigned(manifest) => Some(manifest),
+            Self::Unchecked(_) | Self::Rejected { .. } => None,
+        }
+    }
+
+    /// What it says, whoever has written it.
+    pub(crate) fn claimed(&self) -> Option<&SnapshotMetadata> {
+        match self {
+            Self::Signed(manifest) | Self::Unsigned(manifest) => Some(&manifest.metadata),
+            Self::Unchecked(claimed) | Self::Rejected { claimed, .. } => claimed.as_ref(),
+        }
+    }
+}
+
 /// Reads and checks the manifest of a snapshot. `None` if there is none and none is required.
 pub async fn check_manifest(
     store: &Arc<SnapshotStore>,
     stored: &StoredSnapshot,
 ) -> Result<Option<Manifest>, ManifestError> {
-    let attestation = store.attest(stored).await?;
-    let manifest = store
-        .signatures()
-        .check(attestation)
-        .map_err(ManifestError::Rejected)?;
-    match manifest {
-        Some(manifest) if manifest.size != stored.object.size => Err(ManifestError::Rejected(format!(
-            "has {} bytes in the store, but its manifest says {}",
-            stored.object.size, manifest.size
-        ))),
-        manifest => Ok(manifest),
+    match ReadManifest::judge(stored, store.attest(stored).await?, store.signatures()) {
+        ReadManifest::Signed(manifest) | ReadManifest::Unsigned(manifest) => Ok(Some(manifest)),
+        ReadManifest::Unchecked(_) => Ok(None),
+        ReadManifest::Rejected { reason, .. } => Err(ManifestError::Rejected(reason)),
     }
 }
 
@@ -83,13 +135,6 @@ pub(crate) fn object(
             decoder.open(reader)
         }),
     }
-}
-
-/// The reason, if a snapshot wasn't read because of the reader's keys or size limit.
-pub fn setting_at_fault(error: &(dyn StdError + 'static)) -> Option<&'static str> {
-    ErrorKind::of_cause(error)
-        .filter(|kind| kind.needs_setting())
-        .map(ErrorKind::reason)
 }
 
 #[cfg(test)]

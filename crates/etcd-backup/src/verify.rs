@@ -28,6 +28,15 @@ pub enum Verdict {
     },
 }
 
+impl From<JoinError> for Verdict {
+    fn from(error: JoinError) -> Self {
+        Self::Unknown {
+            reason: format!("the check broke off: {error}"),
+            cause: None,
+        }
+    }
+}
+
 impl Verdict {
     /// Whether it is intact; `None` if it couldn't be read.
     pub fn is_intact(&self) -> Option<bool> {

@@ -11,7 +11,10 @@ use api::{
     v1alpha1::Alarm,
 };
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
-use etcd_backup::etcd::{Tls, read_credential};
+use etcd_backup::{
+    etcd::{Tls, read_credential},
+    restore::Credentials,
+};
 use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -88,6 +91,17 @@ impl Connector {
     pub fn authenticates(&self) -> bool {
         let user = self.auth.as_ref().map(|folder| folder.join(auth::USERNAME));
         user.is_some_and(|user| user.exists())
+    }
+
+    /// What this steward would log in with, if etcd started now.
+    pub fn login(&self) -> Credentials {
+        if self.authenticates() {
+            Credentials::Password
+        } else if self.local_url.starts_with("https:") {
+            Credentials::Certificate
+        } else {
+            Credentials::None
+        }
     }
 
     /// Hash of the certificates that etcd and this steward use for new connections; `None` without TLS.

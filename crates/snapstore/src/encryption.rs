@@ -7,6 +7,7 @@ mod stream;
 mod tests;
 
 use std::{
+    fmt::Display,
     io::{self, BufReader, Cursor, Read},
     path::PathBuf,
 };
@@ -70,18 +71,10 @@ impl Encryption {
         ))
     }
 
-    /// Fails if the key that the manifest of a snapshot names is missing.
-    pub fn require(&self, name: &SnapshotName, wanted: &EncryptedWith) -> Result<()> {
-        if self.recipients()?.contains(&wanted.recipient) {
-            return Ok(());
-        }
-        Err(missing_key(name, Some(wanted)))
-    }
-
     /// The plain bytes of a snapshot, whether or not it is encrypted. `wanted`: what its manifest says.
-    pub(crate) fn decrypt<'a>(
+    pub fn decrypt<'a>(
         &self,
-        name: &SnapshotName,
+        name: &dyn Display,
         wanted: Option<&EncryptedWith>,
         mut source: impl Read + Send + 'a,
     ) -> io::Result<Box<dyn Read + Send + 'a>> {
@@ -126,6 +119,16 @@ impl Encryption {
     }
 }
 
+impl EncryptedWith {
+    /// Fails unless this key, which the snapshot `name` needs, is among the reader's [`Encryption::recipients`].
+    pub fn require_among(&self, recipients: &[String], name: &SnapshotName) -> Result<()> {
+        if recipients.contains(&self.recipient) {
+            return Ok(());
+        }
+        Err(missing_key(name, Some(self)))
+    }
+}
+
 /// Names the key of a new snapshot in its metadata, and encrypts the event there, which has one of the cluster's keys.
 pub(crate) fn seal(mut metadata: SnapshotMetadata, key: Option<&Key>) -> SnapshotMetadata {
     metadata.encryption = key.map(|key| {
@@ -144,7 +147,7 @@ pub(crate) fn seal(mut metadata: SnapshotMetadata, key: Option<&Key>) -> Snapsho
     metadata
 }
 
-fn missing_key(name: &SnapshotName, wanted: Option<&EncryptedWith>) -> Error {
+fn missing_key(name: &dyn Display, wanted: Option<&EncryptedWith>) -> Error {
     let key = match wanted {
         Some(EncryptedWith { key, recipient, .. }) => format!("key \"{key:.253}\" ({recipient:.62})"),
         None => "a key that no manifest names".to_owned(),

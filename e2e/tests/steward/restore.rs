@@ -3,4 +3,5 @@
 mod from_backups;
 mod raised_revision;
 mod recovery;
+mod rewind;
 mod source;

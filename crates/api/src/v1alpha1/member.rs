@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use state::*;
 
-use super::{Condition, SnapshotInfo, condition::conditions};
+use super::{ChainIdentity, Condition, SnapshotInfo, SnapshotType, condition::conditions};
 use crate::tolerant::{is_default, null_as_default};
 
 /// An EtcdMember has no wanted state.
@@ -81,6 +81,14 @@ pub struct EtcdMemberStatus {
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
+    /// `clusterID`, followed by the IDs of the clusters that restores, rewinds and recoveries have replaced by it.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 16)))]
+    pub lineage: Vec<String>,
+    /// The voters of that cluster that are no members of this Etcd, as etcd has listed them last.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = ForeignVoter::MAX_RECORDED))]
+    pub foreign_voters: Vec<ForeignVoter>,
     /// Name of the member in etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
@@ -114,7 +122,7 @@ pub struct EtcdMemberStatus {
     /// Raft term that the member is in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_term: Option<i64>,
-    /// Index of the newest Raft entry that is known to be committed.
+    /// Index of the newest Raft entry that is known to be committed. Absent while etcd waits to be started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_index: Option<i64>,
     /// Index of the newest Raft entry that the member has applied.
@@ -197,6 +205,21 @@ const MAX_TRANSITIONS: usize = 50;
 const MAX_VOLUME_MISMATCHES: usize = 10;
 
 impl EtcdMemberStatus {
+    /// The snapshot that the backups should reach. Only the last backup owner counts: former ones may have records of a
+    /// cluster that has been replaced since.
+    pub fn last_stored<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Option<&'a SnapshotInfo> {
+        let by_member = statuses.into_iter().filter_map(|Self { snapshots, .. }| {
+            let stored = snapshots.last_delta.iter().chain(&snapshots.last_full);
+            stored.max_by_key(|snapshot| snapshot.end_revision)
+        });
+        by_member.max_by_key(|snapshot| {
+            (
+                snapshot.timestamp.as_ref().map(|time| time.0),
+                snapshot.end_revision,
+            )
+        })
+    }
+
     /// The restore that has made the member's cluster. `last_restoration` may be that of an earlier cluster, or one that
     /// didn't get so far.
     pub fn restoration_of_cluster(&self) -> Option<&Restoration> {
@@ -276,6 +299,15 @@ impl EtcdMemberStatus {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberSnapshots {
+    /// Where these snapshots are, and which keys they need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chain: Option<ChainIdentity>,
+    /// The chain that was last copied to the second store, as it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondary_chain: Option<ChainIdentity>,
+    /// Set while only snapshots of this type can't be stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_type: Option<SnapshotType>,
     /// The newest full snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_full: Option<SnapshotInfo>,

@@ -4,6 +4,7 @@ use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::apis::
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::ChainIdentity;
 use crate::{
     open_enum::open_enum,
     schedule::{CronSchedule, InvalidSchedule, Schedule},
@@ -45,6 +46,8 @@ open_enum! {
         Damaged,
         /// The restored data differs from the cluster's.
         Mismatch,
+        /// The Etcd's keys, credentials, quota or volume would keep a restored cluster from serving.
+        Refused,
         /// The proof couldn't be carried out, which says nothing about the backups.
         Inconclusive,
     }
@@ -53,7 +56,7 @@ open_enum! {
 impl ProofVerdict {
     /// Whether something is known to be wrong with the backups.
     pub fn is_failure(&self) -> bool {
-        matches!(self, Self::Damaged | Self::Mismatch)
+        matches!(self, Self::Damaged | Self::Mismatch | Self::Refused)
     }
 }
 
@@ -61,7 +64,7 @@ impl ProofVerdict {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifyBackupsResult {
-    /// `Proven`, `NotCompared`, `Damaged` or `Mismatch`. Unset if the task couldn't tell.
+    /// `Proven`, `NotCompared`, `Damaged`, `Mismatch` or `Refused`. Unset if the task couldn't tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<ProofVerdict>,
     /// The store whose backups are restored.
@@ -78,6 +81,9 @@ pub struct VerifyBackupsResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub not_compared: Option<String>,
+    /// True if there was no cluster to compare with, because the Etcd hibernated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernated: Option<bool>,
     /// Seconds from the first request to the store until etcd served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_seconds: Option<i64>,
@@ -99,7 +105,7 @@ pub struct KeyspaceHash {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupProof {
-    /// That of the last proof. `Damaged` and `Mismatch` stay until a proof refutes them.
+    /// That of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a proof refutes them.
     pub verdict: ProofVerdict,
     /// The verdict in a sentence.
     #[schemars(length(max = 4096))]
@@ -108,6 +114,9 @@ pub struct BackupProof {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub store: Option<String>,
+    /// The chain that was restored. The record is removed when the Etcd's keys no longer open it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chain: Option<ChainIdentity>,
     /// When the last proof ended.
     pub last_attempt_time: Time,
     /// When the backups were last `Proven`.

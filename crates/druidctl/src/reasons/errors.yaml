@@ -292,8 +292,8 @@ sections:
     meaning: The steward doesn't answer.
     next: Check the pod, network policies and `spec.backup.port`.
   - reasons: [InExistingCluster]
-    meaning: A task would split the cluster that the Etcd has joined, or a hibernation could cost it the quorum.
-    next: "[Complete the move](../usage/new-from-existing.md#from-a-running-cluster)."
+    meaning: The cluster has voters that are no members of this Etcd. A task would split it, or a hibernation or deletion could cost it the quorum.
+    next: "[Complete the move](../usage/new-from-existing.md#from-a-running-cluster). If those voters are gone or don't matter, annotate the Etcd with `druid.gardener.cloud/ignore-foreign-voters=true`."
   - reasons: [StewardOutdated]
     meaning: The [pinned steward](../usage/upgrades.md#older-stewards) is too old for the change.
     next: Remove `spec.backup.image`, or name a newer one.

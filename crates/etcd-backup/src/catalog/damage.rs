@@ -36,6 +36,16 @@ pub struct UnusableSnapshot {
     pub reason: String,
 }
 
+impl UnusableSnapshot {
+    /// The snapshot that the storage engine has found damaged. `None` if the error has another cause.
+    pub(crate) fn found_by(error: &assemble::Error) -> Option<Self> {
+        Some(Self {
+            object: error.object().filter(|_| is_damage(error))?.to_owned(),
+            reason: reason(error),
+        })
+    }
+}
+
 impl fmt::Display for UnusableSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "snapshot {}: {}", self.object, self.reason)
@@ -118,7 +128,7 @@ pub fn is_damage(error: &assemble::Error) -> bool {
 }
 
 /// The message of the error, without the name of the object that it is about.
-pub(super) fn reason(error: &assemble::Error) -> String {
+fn reason(error: &assemble::Error) -> String {
     use assemble::Error as E;
     match error {
         E::Base { source, .. } => error_chain(source),

@@ -1,6 +1,7 @@
 //! `compact`: makes one new full snapshot from the newest chain, without a running etcd.
 
 mod job;
+mod metadata;
 
 use std::{
     io::{self, Write},
@@ -24,7 +25,7 @@ use super::{
     store::CommonArgs,
 };
 use crate::{
-    catalog::{Catalog, Damage, RestorePoint, UnusableSnapshot},
+    restore::{Backups, Damage, Purpose, Rules, UnusableSnapshot},
     verify::{Verdict, verify_snapshot},
 };
 
@@ -35,7 +36,7 @@ pub struct Args {
     /// If several Etcds have stored their backups in the same place: the UID of the one to compact.
     #[arg(long, value_name = "UID")]
     etcd_uid: Option<String>,
-    /// Folder for a temporary file, which becomes as large as the uncompacted database.
+    /// Folder for a temporary file, which becomes as large as the database in the old or the new full snapshot.
     #[arg(long, value_name = "FOLDER")]
     temp_dir: PathBuf,
     /// Keep the history after this revision. By default all history is dropped.
@@ -51,47 +52,39 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let mut catalog = Catalog::new(store.list().await?);
-    if let Some(uid) = &args.etcd_uid {
-        catalog.exclude_other_clusters(&store, uid).await?;
-    }
+    let listing = store.list().await?;
+    let rules = Rules::newest(Purpose::Check, args.etcd_uid.as_deref());
+    let mut backups = Backups::of_listing(&store, listing.clone(), rules).await?;
     let interrupt = Interrupt::listen()?;
     tokio::fs::create_dir_all(&args.temp_dir)
         .await
         .map_err(CliError::io(format!("make {}", args.temp_dir.display())))?;
-    loop {
-        let plan = catalog.find_plan(&store, &RestorePoint::Latest, false).await;
-        let plan = plan.map_err(|error| CliError::plan(error, advice))?;
-        catalog.require_keys(&store, &plan.chain)?;
-        let metadata = catalog.metadata(&store, &plan.chain).await;
-        let job = CompactionJob::new(&args, &store, &catalog, &plan);
-        let interrupt = interrupt.clone();
-        match tokio::task::spawn_blocking(move || job.run(metadata, &interrupt)).await? {
-            // There is another plan without the damaged snapshot, or an error that says what is missing.
-            Err(CliError::Engine(error)) if catalog.mark_damaged_by(&error) => {}
-            result => {
-                let (made, stored) = result?;
-                if args.verify {
-                    read_back(&store, &stored).await?;
-                }
-                let snapshots = || catalog.snapshots(&plan.chain);
-                let report = CompactReport {
-                    snapshot: SnapshotView::new(&stored),
-                    compact_revision: made.compact_revision,
-                    records_kept: made.records_kept,
-                    records_dropped: made.records_dropped,
-                    db_size: made.db_size,
-                    sha256: made.sha256.to_string(),
-                    compacted: snapshots().map(|stored| stored.name.to_string()).collect(),
-                    left_out: plan.left_out.clone(),
-                    warning: made.warnings.text(),
-                };
-                write_job_report(&report.for_job(snapshots().map(|stored| stored.object.size).sum()));
-                args.common.output.print(&report)?;
-                return Ok(Exit::Done);
-            }
+    let compacted = backups.run(|plan, chain| {
+        let job = CompactionJob::new(&args, &store, &listing, plan, chain);
+        let (store, plan, interrupt) = (&store, plan.clone(), interrupt.clone());
+        async move {
+            let metadata = metadata::of_compacted(store, &plan).await;
+            tokio::task::spawn_blocking(move || job.run(metadata, &interrupt)).await?
         }
+    });
+    let (plan, (made, stored)) = compacted.await.map_err(|error| error.advised(advice))?;
+    if args.verify {
+        read_back(&store, &stored).await?;
     }
+    let report = CompactReport {
+        snapshot: SnapshotView::new(&stored),
+        compact_revision: made.compact_revision,
+        records_kept: made.records_kept,
+        records_dropped: made.records_dropped,
+        db_size: made.db_size,
+        sha256: made.sha256.to_string(),
+        compacted: plan.names(),
+        left_out: plan.left_out.clone(),
+        warning: made.warnings.text(),
+    };
+    write_job_report(&report.for_job(plan.stored_size()));
+    args.common.output.print(&report)?;
+    Ok(Exit::Done)
 }
 
 async fn read_back(store: &Arc<SnapshotStore>, stored: &StoredSnapshot) -> Result<(), CliError> {

@@ -11,10 +11,9 @@ use snapstore::{ErrorKind, SnapshotName};
 
 use super::exit::Exit;
 use crate::{
-    catalog::{self, Damage, FindError, PlanError},
     etcd::EtcdError,
     full::{FullError, StoreAhead},
-    snapshot::setting_at_fault,
+    restore::{Damage, Refusal, RunError},
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -25,29 +24,14 @@ pub(super) enum CliError {
     #[error(transparent)]
     Store(#[from] snapstore::Error),
     /// The state can't be restored completely; `advice` says what to do.
-    #[error("{damage}{advice}")]
-    Damaged { damage: Box<Damage>, advice: String },
-    /// The newest chain is damaged, even if a restore could do with older snapshots.
-    #[error("{0}")]
-    NewestDamaged(String),
+    #[error("{refusal}{advice}")]
+    Damaged { refusal: Box<Refusal>, advice: String },
     #[error("etcd doesn't start on the restored data: {0}")]
     EtcdNotStarted(String),
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    /// The backups don't have what was asked for.
     #[error(transparent)]
-    Plan(PlanError),
-    /// Without this snapshot the newest state may be lost; with it, something may be restored that nobody has
-    /// signed.
-    #[error("snapshot {0} was stored a moment ago, and has no manifest yet: try again in a minute")]
-    Unsettled(SnapshotName),
-    #[error(
-        "authentication was enabled after the full snapshot, so anybody could read the restored data: to restore it all \
-         the same, add --without-authentication, and enable it again before clients can connect"
-    )]
-    AuthenticationLost,
-    #[error(transparent)]
-    Engine(#[from] assemble::Error),
+    Refused(Box<Refusal>),
     #[error("{path}: {source}")]
     Database { path: PathBuf, source: dump::Error },
     /// Another process has the database open for writing.
@@ -75,6 +59,30 @@ pub(super) enum CliError {
     Task(#[from] tokio::task::JoinError),
 }
 
+impl From<Refusal> for CliError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Store(error) => Self::Store(error),
+            refusal => Self::Refused(Box::new(refusal)),
+        }
+    }
+}
+
+impl From<assemble::Error> for CliError {
+    fn from(error: assemble::Error) -> Self {
+        Refusal::from(error).into()
+    }
+}
+
+impl RunError for CliError {
+    fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Refused(refusal) | Self::Damaged { refusal, .. } => Some(refusal),
+            _ => None,
+        }
+    }
+}
+
 impl CliError {
     /// For `map_err`. `action` is what failed: "open /data/db".
     pub(super) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
@@ -82,25 +90,21 @@ impl CliError {
         move |source| Self::Io { action, source }
     }
 
-    /// For `map_err`. `advice` says what to do about damaged backups.
-    pub(super) fn plan(error: FindError, advice: impl FnOnce(&Damage) -> String) -> Self {
-        match error {
-            FindError::Plan(PlanError::Damaged(damage)) => Self::Damaged {
-                advice: advice(&damage),
-                damage,
-            },
-            FindError::Plan(error) => Self::Plan(error),
-            FindError::Store(error) => Self::Store(error),
+    /// Adds what to do, if the backups are damaged.
+    pub(super) fn advised(self, advice: impl FnOnce(&Damage) -> String) -> Self {
+        match (self.damage().map(advice), self) {
+            (Some(advice), Self::Refused(refusal)) => Self::Damaged { refusal, advice },
+            (_, error) => error,
         }
     }
 
     pub(super) fn exit(&self) -> Exit {
         match self {
             Self::Usage(_) => Exit::Usage,
-            Self::Damaged { .. } | Self::NewestDamaged(_) => Exit::Damaged,
+            Self::Damaged { .. } => Exit::Damaged,
             Self::Store(error) if error.kind() == ErrorKind::InvalidConfig => Exit::Usage,
             Self::Store(error) if error.kind() == ErrorKind::Corrupt => Exit::Damaged,
-            Self::Engine(error) if catalog::is_damage(error) => Exit::Damaged,
+            Self::Refused(refusal) if refusal.is_damage() => Exit::Damaged,
             Self::Database { source, .. } if is_damage(source) => Exit::Damaged,
             Self::Copy { failed, .. }
                 if failed.iter().any(|(_, error)| error.kind() == ErrorKind::Corrupt) =>
@@ -113,15 +117,13 @@ impl CliError {
 
     /// A CamelCase word that scripts can rely on.
     pub(super) fn reason(&self) -> &'static str {
-        if let Self::Engine(error) = self
-            && let Some(reason) = setting_at_fault(error)
-        {
-            return reason;
+        match self.refusal().filter(|refusal| !refusal.is_damage()) {
+            Some(Refusal::NoChain { .. } | Refusal::Future(_)) => return "NotInBackups",
+            Some(refusal) if refusal.needs_other_spec() => return refusal.reason(),
+            _ => {}
         }
         match self {
             Self::Store(error) => error.reason(),
-            Self::Plan(_) => "NotInBackups",
-            Self::AuthenticationLost => "AuthenticationLost",
             Self::EtcdNotStarted(_) => "EtcdNotStarted",
             _ => match self.exit() {
                 Exit::Usage => "Usage",
@@ -135,17 +137,14 @@ impl CliError {
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Store(error) => error.is_retryable() || error.kind() == ErrorKind::AlreadyExists,
-            Self::Engine(error) if setting_at_fault(error).is_some() => false,
-            Self::Plan(_) | Self::AuthenticationLost | Self::EtcdNotStarted(_) => false,
+            Self::Refused(refusal) => !refusal.is_lasting(),
+            Self::EtcdNotStarted(_) => false,
             _ => self.exit() == Exit::Failed,
         }
     }
 
     pub(super) fn damage(&self) -> Option<&Damage> {
-        match self {
-            Self::Damaged { damage, .. } => Some(damage),
-            _ => None,
-        }
+        self.refusal()?.damage()
     }
 }
 

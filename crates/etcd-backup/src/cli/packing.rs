@@ -1,8 +1,13 @@
 //! Recognizes snapshot files that are compressed or in an archive, which would otherwise look damaged.
 
-use std::{fs::File, io::Read as _, path::Path};
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
 
 use etcd_storage::compression::{Compression, Decoder};
+use snapstore::Encryption;
 
 use super::error::CliError;
 
@@ -18,8 +23,18 @@ const SIGNATURES: [(&str, usize, &[u8]); 8] = [
     ("tar", 257, b"ustar"),
 ];
 
-/// The compression of a file. Fails if something is left to unpack after it.
-pub(super) fn compression_of(path: &Path) -> Result<Compression, CliError> {
+/// Opens a file, and decrypts it if there are keys.
+pub(super) fn open(path: &Path, encryption: &Encryption) -> io::Result<Box<dyn Read + Send>> {
+    let file = File::open(path)?;
+    if encryption.is_on() {
+        encryption.decrypt(&path.display(), None, file)
+    } else {
+        Ok(Box::new(file))
+    }
+}
+
+/// The compression of a file, below its encryption. Fails if something is left to unpack after it.
+pub(super) fn compression_of(path: &Path, encryption: &Encryption) -> Result<Compression, CliError> {
     // What is read from a pipe would be missing later.
     if !path.is_file() {
         return Ok(Compression::None);
@@ -28,7 +43,7 @@ pub(super) fn compression_of(path: &Path) -> Result<Compression, CliError> {
         .to_string_lossy()
         .trim_end_matches(".final")
         .ends_with(Compression::Lzw.suffix());
-    let compression = match head(path, Compression::None)[..] {
+    let compression = match head(path, encryption, Compression::None)[..] {
         [0x1f, 0x8b, ..] => Compression::Gzip,
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Compression::Zstd,
         [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] => Compression::Zlib,
@@ -37,7 +52,7 @@ pub(super) fn compression_of(path: &Path) -> Result<Compression, CliError> {
         _ if named_lzw => Compression::Lzw,
         _ => Compression::None,
     };
-    let content = head(path, compression);
+    let content = head(path, encryption, compression);
     let found = SIGNATURES
         .iter()
         .find(|(_, at, bytes)| content.get(*at..).is_some_and(|rest| rest.starts_with(bytes)));
@@ -46,23 +61,28 @@ pub(super) fn compression_of(path: &Path) -> Result<Compression, CliError> {
 
 /// Fails for a file that is packed in any way.
 pub(super) fn require_unpacked(path: &Path) -> Result<(), CliError> {
-    match compression_of(path)? {
+    match compression_of(path, &Encryption::Off)? {
         Compression::None => Ok(()),
         compression => Err(packed(path, compression.name())),
     }
 }
 
 fn packed(path: &Path, format: &str) -> CliError {
+    let other_way = if format == "age" {
+        "; or give `restore` its key with --encryption-keys"
+    } else {
+        ""
+    };
     CliError::Usage(format!(
-        "{} is packed with {format}: unpack it, and name the snapshot in it",
+        "{} is packed with {format}: unpack it, and name the snapshot in it{other_way}",
         path.display()
     ))
 }
 
 /// The first bytes of the content. Errors are left to the command, which reads all of it.
-fn head(path: &Path, compression: Compression) -> Vec<u8> {
+fn head(path: &Path, encryption: &Encryption, compression: Compression) -> Vec<u8> {
     let mut head = Vec::new();
-    let _ =
-        File::open(path).and_then(|file| Decoder::new(compression, file)?.take(512).read_to_end(&mut head));
+    let _ = open(path, encryption)
+        .and_then(|file| Decoder::new(compression, file)?.take(512).read_to_end(&mut head));
     head
 }

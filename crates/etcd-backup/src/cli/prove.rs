@@ -13,13 +13,12 @@ use std::{
     time::Instant,
 };
 
-use etcd_storage::restore::restore_without_auth;
+use etcd_storage::{assemble::History, restore::restore_without_auth};
 use service::{
     error_chain,
     job_report::{JobReport, Restored},
 };
 use snapstore::SnapshotStore;
-use tokio::runtime::Handle;
 use tracing::warn;
 
 use self::server::Server;
@@ -30,9 +29,11 @@ use super::{
     store::CommonArgs,
 };
 use crate::{
-    auth::RestoredAuth,
-    catalog::{Catalog, RestorePlan, RestorePoint},
     keyspace,
+    restore::{
+        Backups, Credentials, Destination, LastStored, NewDataDir, OnDamage, Purpose, Recorded, Refusal,
+        Replaces, Rules, RunError as _,
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -52,54 +53,88 @@ pub struct Args {
     /// Accept backups whose full snapshot is from before authentication was enabled, as `restore` does with this flag.
     #[arg(long)]
     without_authentication: bool,
+    /// What the stewards would log in with. Data that a restore would refuse for that isn't proven.
+    #[arg(long, value_enum, env = "RESTORE_CREDENTIALS")]
+    credentials: Option<Credentials>,
+    /// etcd's quota. A larger database isn't proven.
+    #[arg(long, value_name = "BYTES", env = "RESTORE_QUOTA")]
+    quota: Option<u64>,
+    /// The size of a member's volume. A larger database isn't proven.
+    #[arg(long, value_name = "BYTES", env = "RESTORE_VOLUME_SIZE")]
+    volume_size: Option<u64>,
+}
+
+impl Args {
+    fn rules(&self) -> Rules {
+        Rules {
+            on_damage: OnDamage::Refuse,
+            recorded: Recorded {
+                last_stored: self.revision.map(|revision| LastStored {
+                    snapshot: "snapshots that are missing now".to_owned(),
+                    revision,
+                }),
+                owner: None,
+                is_strict: true,
+            },
+            destination: Some(Destination {
+                credentials: self.credentials,
+                accepts_open: self.without_authentication,
+                replaces: Replaces::Nothing,
+                quota: self.quota.filter(|quota| *quota > 0),
+                volume: self.volume_size,
+            }),
+            ..Rules::newest(Purpose::Check, self.etcd_uid.as_deref())
+        }
+    }
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let restored = match attempt(&args, &store).await {
+    let history = args.revision.map_or(History::Dropped, History::After);
+    let is_too_large = |error: &CliError| {
+        matches!(
+            error.refusal(),
+            Some(Refusal::QuotaTooSmall { .. } | Refusal::VolumeTooSmall(_))
+        )
+    };
+    let restored = match attempt(&args, &store, history).await {
         // A bad download, or a listing during which retention deletes, looks like damage too.
         Err(error) if error.exit() == Exit::Damaged => {
             warn!(error = error_chain(&error), "reading the backups a second time");
-            attempt(&args, &store).await
+            attempt(&args, &store, history).await
+        }
+        // A real restore wouldn't write the history after the hashed revision.
+        Err(error) if is_too_large(&error) && history != History::Dropped => {
+            attempt(&args, &store, History::Dropped).await
         }
         result => result,
-    };
-    let restored = restored.map_err(|error| match error.exit() {
-        Exit::Damaged => CliError::NewestDamaged(error_chain(&error)),
-        _ => error,
-    })?;
+    }?;
     args.common.output.print(&restored)?;
     write_job_report(&JobReport::Restored(restored));
     Ok(Exit::Done)
 }
 
-async fn attempt(args: &Args, store: &Arc<SnapshotStore>) -> Result<Restored, CliError> {
+async fn attempt(args: &Args, store: &Arc<SnapshotStore>, history: History) -> Result<Restored, CliError> {
     // Only this folder's mode protects the data and etcd's socket.
     let folder = tempfile::Builder::new()
         .permissions(Permissions::from_mode(0o700))
         .tempdir();
     let folder = folder.map_err(CliError::io("make a folder in $TMPDIR"))?;
     let server = Server::new(&args.etcd, folder.path())?;
-    let options = server.restore_options().await?;
+    let options = server.restore_options(history).await?;
 
     let begin = Instant::now();
-    let listing = store.list().await?;
-    let unsettled = listing
-        .awaiting_manifest
-        .first()
-        .map(|stored| stored.name.clone());
-    let mut catalog = Catalog::new(listing);
-    let plan = match (newest_chain(args, store, &mut catalog).await, unsettled) {
-        (Err(error), Some(name)) if error.exit() == Exit::Damaged => return Err(CliError::Unsettled(name)),
-        (plan, _) => plan?,
-    };
-    let newest_auth = catalog.newest_auth(store).await?;
-    let chain = catalog.open(store, &plan.chain, &Handle::current());
-    let restore = move || restore_without_auth(&chain.objects, &options, &mut |_| ControlFlow::Continue(()));
-    let restored = tokio::task::spawn_blocking(restore).await??;
-    if RestoredAuth::of(restored.auth, newest_auth) == RestoredAuth::Lost && !args.without_authentication {
-        return Err(CliError::AuthenticationLost);
-    }
+    let mut backups = Backups::open(store, args.rules()).await?;
+    let outcome = backups.restore(|_, chain| {
+        let (path, options) = (options.data_dir.clone(), options.clone());
+        let restore =
+            move || restore_without_auth(&chain.objects, &options, &mut |_| ControlFlow::Continue(()));
+        async move {
+            let restored = tokio::task::spawn_blocking(restore).await??;
+            Ok::<_, CliError>(NewDataDir { path, restored })
+        }
+    });
+    let restored = outcome.await?.data.restored;
     let (mut process, client) = server.start().await?;
     let seconds = begin.elapsed().as_secs() + 1;
 
@@ -115,30 +150,6 @@ async fn attempt(args: &Args, store: &Arc<SnapshotStore>) -> Result<Restored, Cl
         sha256: hash.sha256.to_string(),
         seconds,
     })
-}
-
-/// Unlike a restore, a proof takes no detour around a damaged snapshot: retention may delete that detour at any time.
-async fn newest_chain(
-    args: &Args,
-    store: &Arc<SnapshotStore>,
-    catalog: &mut Catalog,
-) -> Result<RestorePlan, CliError> {
-    if let Some(uid) = &args.etcd_uid {
-        catalog.exclude_other_clusters(store, uid).await?;
-    }
-    let last = catalog.last_revision();
-    if let Some(wanted) = args.revision.filter(|wanted| *wanted > last) {
-        return Err(CliError::NewestDamaged(format!(
-            "snapshots are missing: the backups end at revision {last}, and should reach {wanted}"
-        )));
-    }
-    let plan = catalog.find_plan(store, &RestorePoint::Latest, false).await;
-    let plan = plan.map_err(|error| CliError::plan(error, |_| String::new()))?;
-    if let Some(unusable) = plan.left_out.first() {
-        return Err(CliError::NewestDamaged(unusable.to_string()));
-    }
-    catalog.require_keys(store, &plan.chain)?;
-    Ok(plan)
 }
 
 impl Report for Restored {

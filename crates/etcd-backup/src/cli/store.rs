@@ -107,14 +107,17 @@ impl StoreArgs {
         self.open_with_settings(config)
     }
 
+    pub(super) fn encryption(&self) -> Encryption {
+        self.encryption_keys
+            .clone()
+            .map_or(Encryption::Off, Encryption::Keys)
+    }
+
     fn open_with_settings(&self, place: StoreConfig) -> Result<Arc<SnapshotStore>, CliError> {
         let max_size = self.max_snapshot_size;
         let config = StoreConfig {
             allow_http: self.allow_http,
-            encryption: self
-                .encryption_keys
-                .clone()
-                .map_or(Encryption::Off, Encryption::Keys),
+            encryption: self.encryption(),
             size_limit: SizeLimit::new(move || max_size),
             ..place
         };

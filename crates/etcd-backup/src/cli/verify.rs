@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use self::report::{ChainView, NewestState, SnapshotVerdict, VerifyReport};
 use super::{error::CliError, exit::Exit, progress::ProgressBar, store::CommonArgs};
 use crate::{
-    catalog::{Catalog, FindError, PlanError, RestorePoint},
+    restore::{Backups, Plan, Purpose, Rules},
     verify::{Verdict, verify_snapshot},
 };
 
@@ -34,7 +34,7 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let (listing, mut catalog) = list(&store, args.etcd_uid.as_deref()).await?;
+    let (listing, mut backups) = list(&store, args.etcd_uid.as_deref()).await?;
     let (mut chains, _) = chain::group(&listing.snapshots, |snapshot| !snapshot.excluded);
     if !args.all {
         chains = chains.split_off(chains.len().saturating_sub(1));
@@ -49,21 +49,20 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let mut views: Vec<_> = chains.iter().map(ChainView::new).collect();
     let mut results = Results::default();
     for (index, stored, verdict) in verify_all(&store, snapshots).await? {
-        results.add(&mut catalog, &stored, &verdict);
+        results.add(&mut backups, &stored, &verdict);
         views[index]
             .snapshots
             .push(SnapshotVerdict::new(&stored, verdict));
     }
     // If snapshots are damaged, the plan has others in their place, which must be verified too.
     let plan = loop {
-        let plan = match catalog.find_plan(&store, &RestorePoint::Latest, false).await {
-            Err(FindError::Plan(error @ PlanError::Damaged(_))) => break Err(error),
-            Err(FindError::Plan(error)) => return Err(CliError::Plan(error)),
-            Err(FindError::Store(error)) => return Err(error.into()),
-            Ok(plan) => plan,
+        let plan = match backups.plan().await {
+            Err(refusal) if refusal.is_damage() => break Err(refusal),
+            plan => plan?,
         };
-        let unverified = catalog
-            .snapshots(&plan.chain)
+        let unverified = plan
+            .snapshots()
+            .map(|snapshot| &snapshot.stored)
             .filter(|stored| !results.has(stored));
         let unverified: Vec<_> = unverified.map(|stored| (0, stored.clone())).collect();
         if unverified.is_empty() {
@@ -71,12 +70,12 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         }
         let mut others = ChainView::default();
         for (_, stored, verdict) in verify_all(&store, unverified).await? {
-            results.add(&mut catalog, &stored, &verdict);
+            results.add(&mut backups, &stored, &verdict);
             others.snapshots.push(SnapshotVerdict::new(&stored, verdict));
         }
         views.insert(0, others);
     };
-    let newest = NewestState::new(&plan, |chain| results.last_revision(catalog.snapshots(chain)));
+    let newest = NewestState::new(&plan, |plan| results.last_revision(plan));
     let report = VerifyReport {
         store: store.location().to_owned(),
         chains: views,
@@ -87,15 +86,16 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 }
 
 /// All snapshots, or those that a restore of this Etcd may use.
-async fn list(store: &Arc<SnapshotStore>, etcd_uid: Option<&str>) -> Result<(Listing, Catalog), CliError> {
+async fn list(store: &Arc<SnapshotStore>, etcd_uid: Option<&str>) -> Result<(Listing, Backups), CliError> {
     let mut listing = store.list().await?;
-    let mut catalog = Catalog::new(listing.clone());
-    if let Some(uid) = etcd_uid {
-        catalog.exclude_other_clusters(store, uid).await?;
-        let others = catalog.of_other_clusters();
+    // A missing key is reported for each snapshot that needs it.
+    let rules = Rules::newest(Purpose::Survey, etcd_uid);
+    let backups = Backups::of_listing(store, listing.clone(), rules).await?;
+    if etcd_uid.is_some() {
+        let others = backups.of_other_clusters();
         listing.snapshots.retain(|stored| !others.contains(&stored.name));
     }
-    Ok((listing, catalog))
+    Ok((listing, backups))
 }
 
 /// The last revision of each snapshot that was verified; `None` if it isn't intact.
@@ -103,9 +103,9 @@ async fn list(store: &Arc<SnapshotStore>, etcd_uid: Option<&str>) -> Result<(Lis
 struct Results(HashMap<SnapshotName, Option<i64>>);
 
 impl Results {
-    fn add(&mut self, catalog: &mut Catalog, stored: &StoredSnapshot, verdict: &Verdict) {
+    fn add(&mut self, backups: &mut Backups, stored: &StoredSnapshot, verdict: &Verdict) {
         if let Verdict::Damaged { reason } = verdict {
-            catalog.mark_damaged(&stored.name.to_string(), reason);
+            backups.mark_damaged(&stored.name.to_string(), reason);
         }
         let revision = match verdict {
             Verdict::Intact { revision, .. } => Some(*revision),
@@ -118,10 +118,11 @@ impl Results {
         self.0.contains_key(&stored.name)
     }
 
-    /// The last revision of several snapshots; `None` unless all are intact.
-    fn last_revision<'a>(&self, snapshots: impl Iterator<Item = &'a StoredSnapshot>) -> Option<i64> {
-        let revisions: Option<Vec<i64>> = snapshots
-            .map(|stored| self.0.get(&stored.name).copied().flatten())
+    /// The last revision of a plan; `None` unless all its snapshots are intact.
+    fn last_revision(&self, plan: &Plan) -> Option<i64> {
+        let revisions: Option<Vec<i64>> = plan
+            .snapshots()
+            .map(|snapshot| self.0.get(&snapshot.stored.name).copied().flatten())
             .collect();
         revisions?.into_iter().max()
     }

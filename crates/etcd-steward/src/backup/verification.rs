@@ -10,14 +10,13 @@ use api::{
     v1alpha1::{ConditionStatus, find_condition},
 };
 use etcd_backup::{
-    catalog::{Catalog, FindError, RestorePoint},
+    restore::{Backups, Destination, OnDamage, Plan, Purpose, Refusal, Replaces, Rules},
     verify::{Verdict, verify_snapshot},
 };
 use service::{Backoff, error_chain};
-use snapstore::{ErrorKind, StoredSnapshot};
+use snapstore::{ErrorKind, Listing, StoredSnapshot};
 use tokio::{
     runtime::Handle,
-    task::JoinError,
     time::{Instant, sleep, timeout},
 };
 use tracing::{debug, warn};
@@ -44,6 +43,8 @@ enum ChainVerdict {
     NeedsSetting(ErrorKind, String),
     /// It has snapshots from before encryption was switched on.
     Unencrypted,
+    /// It is intact, and a restore would refuse its authentication. A new chain would have the same.
+    Refused(Refusal),
     Unknown(String),
 }
 
@@ -66,6 +67,8 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
         let full = state.borrow().chain.full.as_ref().map(|full| full.name.clone());
         let verdict = verify_newest_chain(context).await;
         let is_unknown = matches!(verdict, ChainVerdict::Unknown(_));
+        // A change of the Secret may end a refusal, and causes no snapshot.
+        let is_open = is_unknown || matches!(verdict, ChainVerdict::Refused(_));
         let is_unfit = verdict.needs_new_chain();
         let unreadable_for = if is_unknown {
             unreadable_since.get_or_insert_with(Instant::now).elapsed()
@@ -84,7 +87,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             backoff.reset();
         }
         was_unfit = is_unfit;
-        let delay = if is_unknown { FIRST_RETRY } else { INTERVAL };
+        let delay = if is_open { FIRST_RETRY } else { INTERVAL };
         let new_full = state.wait_for(|state| {
             let newest = state.chain.full.as_ref();
             newest.map(|full| &full.name) != full.as_ref()
@@ -110,74 +113,78 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
     if NewestChain::new(&listing).full.is_none() {
         return ChainVerdict::NoChain;
     }
-    // Manifests are checked each time: the keys for their signatures may have changed.
-    let mut catalog = Catalog::new(listing);
-    let plan = match catalog
-        .find_plan(&context.store, &RestorePoint::Latest, false)
-        .await
-    {
-        Ok(plan) => plan,
-        Err(FindError::Plan(error)) => return ChainVerdict::Damaged(error_chain(&error)),
-        Err(FindError::Store(error)) => return ChainVerdict::Unknown(error_chain(&error)),
-    };
-    match catalog.require_keys(&context.store, &plan.chain) {
-        Ok(()) => {}
-        Err(error) if error.kind() == ErrorKind::EncryptionKeyMissing => {
-            return ChainVerdict::NeedsSetting(error.kind(), error_chain(&error));
+    judge(context, listing).await.unwrap_or_else(|refusal| {
+        let why = error_chain(&refusal);
+        match (refusal.missing_setting(), refusal) {
+            (Some(kind), _) => ChainVerdict::NeedsSetting(kind, why),
+            (None, Refusal::NoChain { .. } | Refusal::Unusable(_)) => ChainVerdict::Damaged(why),
+            (None, _) => ChainVerdict::Unknown(why),
         }
-        Err(error) => return ChainVerdict::Unknown(error_chain(&error)),
-    }
-    if context.store.encryption().is_on() {
-        match catalog.is_encrypted(&context.store, &plan.chain).await {
-            Ok(true) => {}
-            Ok(false) => return ChainVerdict::Unencrypted,
-            Err(error) => return ChainVerdict::Unknown(error_chain(&error)),
-        }
-    }
-    for stored in catalog.snapshots(&plan.chain) {
-        let name = &stored.name;
-        match verify_once(context, stored).await {
-            None => {}
-            Some(Verdict::Intact { revision, warning }) => match warning {
-                None => debug!(%name, revision, "verified"),
-                Some(warning) => warn!(%name, revision, warning, "verified"),
-            },
-            Some(Verdict::Damaged { reason }) => return ChainVerdict::Damaged(format!("{name}: {reason}")),
-            Some(Verdict::Unknown {
-                reason,
-                cause: Some(kind),
-            }) if kind.needs_setting() => {
-                return ChainVerdict::NeedsSetting(kind, format!("{name}: {reason}"));
-            }
-            Some(Verdict::Unknown { reason, .. }) => {
-                return ChainVerdict::Unknown(format!("{name}: {reason}"));
-            }
-        }
-    }
-    match plan.left_out.first() {
-        None => ChainVerdict::Intact(plan.chain.end),
-        // A restore would use other snapshots and lose nothing, but the chain isn't what was stored.
-        Some(snapshot) => ChainVerdict::Damaged(snapshot.to_string()),
-    }
+    })
 }
 
-/// Verifies a snapshot, unless that was done before (`None`). The check continues if this steward stops being
+/// Manifests are checked each time: the keys for their signatures may have changed.
+async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict, Refusal> {
+    let rules = Rules {
+        on_damage: OnDamage::Refuse,
+        ..Rules::newest(Purpose::Check, None)
+    };
+    let mut backups = Backups::of_listing(&context.store, listing, rules).await?;
+    if context.store.encryption().is_on() && !is_encrypted(context, &backups.plan().await?).await? {
+        return Ok(ChainVerdict::Unencrypted);
+    }
+    let plan = backups.verify(|stored| verify_once(context, stored)).await?;
+    // This comes last, since retention needs the snapshots verified either way.
+    let destination = Destination {
+        credentials: Some(context.connector.login()),
+        accepts_open: context.settings.may_lose_auth,
+        replaces: Replaces::LostData,
+        ..Destination::default()
+    };
+    Ok(destination
+        .admit(&plan)
+        .map_or_else(ChainVerdict::Refused, |()| ChainVerdict::Intact(plan.revision)))
+}
+
+/// Of the snapshots without a manifest, only the full one is looked at.
+async fn is_encrypted(context: &BackupContext, plan: &Plan) -> snapstore::Result<bool> {
+    if plan.snapshots().any(|snapshot| {
+        snapshot
+            .metadata()
+            .is_some_and(|metadata| metadata.encryption.is_none())
+    }) {
+        return Ok(false);
+    }
+    Ok(plan.full.manifest.is_some() || context.store.is_encrypted(&plan.full.stored).await?)
+}
+
+/// Verifies a snapshot, unless that was done before. The check continues if this steward stops being
 /// the backup owner, and its result is kept; the next check waits for it.
-async fn verify_once(context: &BackupContext, stored: &StoredSnapshot) -> Option<Verdict> {
+async fn verify_once(context: &BackupContext, stored: StoredSnapshot) -> Verdict {
+    let known = Verdict::Intact {
+        revision: stored.name.last_revision,
+        warning: None,
+    };
     if context.verified.contains(&stored.name) {
-        return None;
+        return known;
     }
     let reading = context.verified.lock_reading().await;
     if context.verified.contains(&stored.name) {
-        return None;
+        return known;
     }
     let (store, verified) = (Arc::clone(&context.store), context.verified.clone());
-    let (stored, metrics) = (stored.clone(), context.metrics.clone());
+    let metrics = context.metrics.clone();
     let check = tokio::spawn(async move {
         let _reading = reading;
         let start = Instant::now();
         let checked = verify_snapshot(&store, &stored, &Handle::current()).await;
-        let verdict = checked.unwrap_or_else(|error| interrupted(&error));
+        let verdict = checked.unwrap_or_else(Verdict::from);
+        if let Verdict::Intact { revision, warning } = &verdict {
+            match warning {
+                None => debug!(name = %stored.name, revision, "verified"),
+                Some(warning) => warn!(name = %stored.name, revision, warning, "verified"),
+            }
+        }
         if let Some(is_intact) = verdict.is_intact() {
             metrics.verified(stored.name.kind, is_intact, start.elapsed());
             if is_intact {
@@ -186,14 +193,7 @@ async fn verify_once(context: &BackupContext, stored: &StoredSnapshot) -> Option
         }
         verdict
     });
-    Some(check.await.unwrap_or_else(|error| interrupted(&error)))
-}
-
-fn interrupted(error: &JoinError) -> Verdict {
-    Verdict::Unknown {
-        reason: format!("the check broke off: {error}"),
-        cause: None,
-    }
+    check.await.unwrap_or_else(Verdict::from)
 }
 
 async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: Duration) {
@@ -203,6 +203,11 @@ async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: 
             warn!(why, "the newest backups can't be read with the present settings");
             (ConditionStatus::Unknown, kind.reason(), why)
         }
+        ChainVerdict::Refused(refusal) => (
+            ConditionStatus::False,
+            refusal.reason(),
+            format!("the newest chain is whole, but a restore would be refused: {refusal}"),
+        ),
         ChainVerdict::Intact(revision) => (
             ConditionStatus::True,
             condition::VERIFIED,

@@ -4,14 +4,13 @@ use api::{
     conditions::member as condition,
     v1alpha1::{EtcdMemberStatus, RestorationStatus},
 };
-use etcd_backup::catalog::{Catalog, FindError, RestorePoint};
-use jiff::Timestamp;
-use snapstore::{SnapshotStore, StoredSnapshot};
+use etcd_backup::restore::{Backups, PassedOver, Refusal, RestorePoint};
+use snapstore::lineage::Lineage;
 
 use super::{
     backup_source::BackupSource,
     decision::input::SourceState,
-    restore::{self, Occasion, RestoreError},
+    restore::{self, Occasion, RestoreError, rules},
 };
 use crate::member::MemberContext;
 
@@ -25,13 +24,10 @@ pub struct RestoreSource {
 pub(super) enum SourceError {
     #[error("there are no snapshots")]
     Empty,
-    #[error("{0} is in the future")]
-    Future(Timestamp),
     #[error(
-        "two clusters have stored backups there: {highest} has the highest revision, but {newest} was taken last. Name \
-         one of them in point.snapshot"
+        "two clusters have stored backups there, up to {0} and up to {1}. Name one of them in point.snapshot"
     )]
-    TwoClusters { highest: String, newest: String },
+    TwoClusters(String, String),
     #[error(
         "spec.backup.store has the same backups, and their newest state would win over the point: give it a new \
          prefix; or, for the newest state, remove spec.restoreFrom"
@@ -40,7 +36,7 @@ pub(super) enum SourceError {
     #[error(transparent)]
     Store(#[from] snapstore::Error),
     #[error(transparent)]
-    Find(#[from] FindError),
+    Refused(#[from] Refusal),
     #[error(transparent)]
     Restore(#[from] RestoreError),
 }
@@ -76,9 +72,9 @@ impl RestoreSource {
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
-        still_decided: impl Future<Output = bool>,
+        still_decided: impl Future<Output = Option<Vec<Lineage>>>,
     ) -> Result<(), SourceError> {
-        self.check().await?;
+        self.check(context).await?;
         Ok(Box::pin(restore::run(
             context,
             Some(&self.backups),
@@ -90,44 +86,22 @@ impl RestoreSource {
 
     /// Finds what is wrong without a download. The pod of a member that reports a restore isn't replaced, and only a new
     /// pod gets a corrected source.
-    async fn check(&self) -> Result<(), SourceError> {
-        let BackupSource { store, point, .. } = &self.backups;
-        if let RestorePoint::Time(time) = point
-            && *time > Timestamp::now()
-        {
-            return Err(SourceError::Future(*time));
-        }
+    async fn check(&self, context: &MemberContext) -> Result<(), SourceError> {
+        let store = &self.backups.store;
         let listing = store.list().await?;
         if listing.is_empty() {
             return Err(SourceError::Empty);
         }
-        let described: Vec<_> = listing
-            .snapshots
-            .iter()
-            .filter(|stored| stored.manifest.is_some() && !stored.excluded)
-            .collect();
-        if *point == RestorePoint::Latest
-            && let Some(highest) = described.iter().max_by_key(|stored| stored.name.last_revision)
-            && let Some(newest) = described.iter().max_by_key(|stored| stored.name.created_on)
-            && cluster_of(store, highest).await? != cluster_of(store, newest).await?
-        {
-            return Err(SourceError::TwoClusters {
-                highest: highest.name.to_string(),
-                newest: newest.name.to_string(),
-            });
+        let rules = rules::of_source(context, &self.backups);
+        let plan = Backups::of_listing(store, listing, rules).await?.plan().await?;
+        for passed_over in &plan.passed_over {
+            if let PassedOver::OtherCluster(other) = passed_over {
+                return Err(SourceError::TwoClusters(
+                    plan.last().stored.name.to_string(),
+                    other.clone(),
+                ));
+            }
         }
-        let mut catalog = Catalog::new(listing);
-        let plan = catalog.find_plan(store, point, false).await?;
-        Ok(catalog.require_keys(store, &plan.chain)?)
+        Ok(())
     }
-}
-
-async fn cluster_of(
-    store: &SnapshotStore,
-    stored: &StoredSnapshot,
-) -> Result<Option<String>, snapstore::Error> {
-    Ok(store
-        .metadata(stored)
-        .await?
-        .and_then(|metadata| metadata.cluster_id))
 }

@@ -2,29 +2,23 @@
 //! call, so each check runs in the background, once for each recovery.
 
 use std::{
-    collections::BTreeSet,
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use anyhow::bail;
 use etcd_backup::{
-    catalog::{FindError, RestorePoint},
+    restore::{Backups, Mismatch, PinnedPlan, Plan, Recorded, Refusal, RestorePoint},
     verify::{Verdict, verify_snapshot},
 };
 use etcd_storage::validate::DatabaseSummary;
 use service::error_chain;
 use snapstore::SnapshotStore;
-use steward_proto::v1::SourceCheck;
+use steward_proto::v1::{RestorePlan, SourceCheck};
 use tokio::{runtime::Handle, sync::Mutex, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    backup_source::catalog_of_etcd,
-    expected_backups::{ExpectedBackups, admit},
-    restore::{auth, rewind::rehearse},
-};
+use super::restore::{RestoreError, rewind::rehearse, rules};
 use crate::member::MemberContext;
 
 /// How long a caller waits for the result. Small sources need no second call.
@@ -65,8 +59,9 @@ impl SourceChecks {
         context: MemberContext,
         store: Arc<SnapshotStore>,
         point: RestorePoint,
+        pinned: Option<PinnedPlan>,
     ) -> SourceCheck {
-        let check = Box::pin(rehearse(context, store, point));
+        let check = Box::pin(check_rewind(context, store, point, pinned));
         self.backups.result(recovery_uid.to_owned(), check).await
     }
 
@@ -89,7 +84,7 @@ struct LatestCheck<Subject>(Mutex<Option<(Subject, CheckState)>>);
 #[derive(Debug)]
 enum CheckState {
     Running(AbortOnDropHandle<anyhow::Result<SourceCheck>>),
-    Done(SourceCheck),
+    Done(Box<SourceCheck>),
 }
 
 impl<Subject: PartialEq> LatestCheck<Subject> {
@@ -105,14 +100,14 @@ impl<Subject: PartialEq> LatestCheck<Subject> {
         let (_, state) = latest.get_or_insert_with(|| (subject, start()));
         let task = match state {
             CheckState::Running(task) => task,
-            CheckState::Done(result) => return result.clone(),
+            CheckState::Done(result) => return (**result).clone(),
         };
         let Ok(ended) = timeout(ANSWER_TIMEOUT, task).await else {
             return SourceCheck::default();
         };
         match ended.map_err(anyhow::Error::from).flatten() {
             Ok(result) => {
-                *state = CheckState::Done(result.clone());
+                *state = CheckState::Done(Box::new(result.clone()));
                 result
             }
             Err(error) => {
@@ -151,77 +146,114 @@ pub(super) async fn check_database(
     })
 }
 
-/// Plans again without each snapshot that turns out to be damaged, until all snapshots of the plan are intact.
+pub(super) async fn check_rewind(
+    context: MemberContext,
+    store: Arc<SnapshotStore>,
+    point: RestorePoint,
+    pinned: Option<PinnedPlan>,
+) -> anyhow::Result<SourceCheck> {
+    let outcome = match rehearse(&context, &store, point, pinned).await {
+        Ok(outcome) => outcome,
+        Err(RestoreError::Refused(refusal)) => return refused(*refusal),
+        Err(RestoreError::Unexpected(mismatch)) => {
+            return Ok(SourceCheck {
+                damage: format!("{mismatch}: to restore it all the same, name a snapshot"),
+                ..refused(mismatch.into())?
+            });
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let restored = &outcome.data.restored;
+    Ok(SourceCheck {
+        warnings: outcome
+            .warnings
+            .iter()
+            .cloned()
+            .chain(restored.leases.warning())
+            .collect(),
+        ..offered(&outcome.plan, outcome.pin(), restored.db_size.try_into().ok())
+    })
+}
+
+/// Verifies the backups without writing them: the volume may have room only once a recovery may delete old data.
 pub(super) async fn check_backups(
     store: Arc<SnapshotStore>,
     context: MemberContext,
     may_lose_auth: bool,
 ) -> anyhow::Result<SourceCheck> {
-    let mut catalog = catalog_of_etcd(&store, &context.cluster.uid).await?;
-    let mut verified = BTreeSet::new();
-    'plan: loop {
-        let chain = match catalog.find_plan(&store, &RestorePoint::Latest, true).await {
-            Ok(plan) => plan.chain,
-            Err(FindError::Plan(error)) => {
-                return Ok(SourceCheck {
-                    damage: error_chain(&error),
-                    ..done()
-                });
-            }
-            Err(FindError::Store(error)) => return Err(error.into()),
-        };
-        catalog.require_keys(&store, &chain)?;
-        let snapshots: Vec<_> = catalog.snapshots(&chain).cloned().collect();
-        for stored in &snapshots {
-            if !verified.insert(stored.object.key.clone()) {
-                continue;
-            }
-            match verify_snapshot(&store, stored, &Handle::current()).await? {
-                Verdict::Intact { .. } => {}
-                Verdict::Damaged { reason } => {
-                    catalog.mark_damaged(&stored.name.to_string(), &reason);
-                    continue 'plan;
-                }
-                Verdict::Unknown { reason, .. } => bail!("read {}: {reason}", stored.name),
-            }
+    let mut rules = rules::recovery(&context, may_lose_auth, 0, None);
+    // A recovery is the way to accept a mismatch.
+    rules.recorded = Recorded {
+        is_strict: false,
+        ..rules::recorded(&context).await?
+    };
+    let (store, runtime) = (&store, &Handle::current());
+    let verify = |stored| async move {
+        verify_snapshot(store, &stored, runtime)
+            .await
+            .unwrap_or_else(Verdict::from)
+    };
+    let verified = async { Backups::open(store, rules).await?.verify(verify).await };
+    let plan = match verified.await {
+        Ok(plan) => plan,
+        Err(refusal) => return refused(refusal),
+    };
+    let mut doubts = Vec::from_iter(plan.gap.clone());
+    let mut warnings: Vec<_> = plan.passed_over.iter().map(ToString::to_string).collect();
+    match &plan.mismatch {
+        Some(foreign @ Mismatch::Foreign { .. }) if context.strict_restores => {
+            doubts.insert(0, foreign.to_string());
         }
-        let base = catalog.manifest(&chain.base).filter(|_| !may_lose_auth);
-        if let Some(stored) = base.and_then(|base| base.metadata.stored_auth()) {
-            let newest = catalog.newest_auth(&store).await?;
-            if let Some(refusal) = auth::refusal(stored, newest, context.connector.authenticates()) {
-                return Ok(SourceCheck {
-                    damage: refusal.to_string(),
-                    authentication_lost: true,
-                    ..done()
-                });
-            }
-        }
-        let gap = catalog.plan(&RestorePoint::Latest, false).err();
-        let expected = ExpectedBackups::read(&context).await?;
-        let foreign = expected.foreign(&store, &catalog, &chain).await?;
-        let refused = admit(&context, foreign).await.err();
-        let doubts: Vec<_> = refused
-            .iter()
-            .map(ToString::to_string)
-            .chain(gap.map(|gap| gap.to_string()))
-            .collect();
-        return Ok(SourceCheck {
-            revision: chain.end,
-            save_time: snapshots
-                .last()
-                .map(|last| SystemTime::from(last.name.created_on).into()),
-            full_snapshot: snapshots
-                .first()
-                .map(|full| full.name.to_string())
-                .unwrap_or_default(),
-            damage: doubts.join("; "),
-            ..done()
-        });
+        Some(mismatch) => warnings.insert(0, mismatch.to_string()),
+        None => {}
     }
+    Ok(SourceCheck {
+        damage: doubts.join("; "),
+        warnings,
+        ..offered(&plan, plan.pin(plan.revision, None), None)
+    })
+}
+
+fn offered(plan: &Plan, pinned: PinnedPlan, db_size: Option<i64>) -> SourceCheck {
+    let PinnedPlan {
+        full_snapshot,
+        sha256,
+        revision,
+        keys,
+    } = pinned;
+    SourceCheck {
+        revision,
+        keys,
+        save_time: Some(SystemTime::from(plan.covered_until()).into()),
+        full_snapshot: full_snapshot.clone(),
+        plan: Some(RestorePlan {
+            full_snapshot,
+            sha256,
+            revision,
+            keys,
+            db_size,
+        }),
+        ..done()
+    }
+}
+
+/// A refusal that waiting can't cure is the result of the check. After any other, the check runs again.
+fn refused(refusal: Refusal) -> anyhow::Result<SourceCheck> {
+    if !refusal.is_lasting() {
+        return Err(refusal.into());
+    }
+    Ok(SourceCheck {
+        damage: error_chain(&refusal),
+        refusal: refusal.reason().to_owned(),
+        authentication_lost: matches!(refusal, Refusal::AuthenticationLost { .. }),
+        ..done()
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use anyhow::bail;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use api::{
     conditions::member as condition,
     v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
-use etcd_backup::catalog::RestorePoint;
+use etcd_backup::restore::{PinnedPlan, RestorePoint};
 use etcd_storage::{auth::AuthState, validate::DatabaseSummary};
 use jiff::Timestamp;
 use service::error_chain;
@@ -64,9 +64,19 @@ impl Api {
     async fn check_backups(&self, request: &GetRecoveryStateRequest) -> Option<SourceCheck> {
         if let Some(point) = &request.rehearse {
             let (context, store) = (self.context.clone(), Arc::clone(&self.backups.as_ref()?.store));
-            let check =
-                self.source_checks
-                    .rehearsal(&request.recovery_uid, context, store, restore_point(point)?);
+            let pinned = request.plan.clone().map(|plan| PinnedPlan {
+                full_snapshot: plan.full_snapshot,
+                sha256: plan.sha256,
+                revision: plan.revision,
+                keys: plan.keys,
+            });
+            let check = self.source_checks.rehearsal(
+                &request.recovery_uid,
+                context,
+                store,
+                restore_point(point)?,
+                pinned,
+            );
             return Some(check.await);
         }
         let backups = self.backups.as_ref().filter(|_| request.check_backups)?;
@@ -98,10 +108,7 @@ impl Api {
             ..GetRecoveryStateResponse::default()
         };
         state.auth_revision = AuthState::of_data_dir(&context.data_dir).map_or(0, |auth| auth.revision);
-        if revision
-            .as_ref()
-            .is_err_and(|error| error.message().contains("authentication failed"))
-        {
+        if revision.as_ref().is_err_and(etcd::EtcdError::is_unauthenticated) {
             let message = "etcd refuses the password in spec.etcd.authSecretRef: restored data needs the one that it had then";
             let refused = Condition::new(
                 condition::READY,

@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use etcd_backup::catalog::RestorePoint;
+use etcd_backup::restore::RestorePoint;
 use nix::sys::stat::{Mode, umask};
 use snapstore::SnapshotStore;
 use steward_proto::v1::bootstrap_service_server::BootstrapServiceServer;

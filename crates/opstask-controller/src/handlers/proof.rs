@@ -85,15 +85,8 @@ impl Handler for VerifyBackups {
         if progress.enter("Restore") {
             // Without the cluster's hash, the members' records say how far the backups have to reach.
             let records = context.members.iter().filter_map(|member| member.status.as_ref());
-            let stored = EtcdMemberStatus::last_stored(records).map(|last| last.end_revision);
-            return self
-                .restore(
-                    context,
-                    etcd,
-                    hashed.or(stored.filter(|stored| *stored > 0)),
-                    progress,
-                )
-                .await;
+            let stored = EtcdMemberStatus::last_stored(records).map(|last| last.end_revision.max(1));
+            return self.restore(context, etcd, hashed.or(stored), progress).await;
         }
         // A full snapshot that was stored meanwhile may lack the history with the hashed revision.
         let restored = result(progress).restored.as_ref().map(|hash| hash.revision);

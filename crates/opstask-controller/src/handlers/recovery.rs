@@ -3,7 +3,7 @@
 //! The task changes nothing but the status of the Etcd. The etcd-controller passes `status.recovery` on to the members, and their
 //! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
 
-mod offer;
+pub(super) mod offer;
 pub(super) mod plan;
 pub(super) mod survey;
 
@@ -11,10 +11,11 @@ use std::{ops::ControlFlow, time::Duration};
 
 use api::{
     capability::Capability,
+    conditions::task::SUCCEEDED,
     conditions::{member as member_condition, ready},
     v1alpha1::{
         Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption,
-        RecoveryPhase, RecoverySource,
+        RecoveryPhase, RecoverySource, find_condition,
     },
 };
 use async_trait::async_trait;
@@ -76,7 +77,7 @@ impl Handler for QuorumLossRecovery {
             [
                 preconditions::awake(etcd).and_then(|()| not_ready(etcd)),
                 preconditions::some_steward_can(context, Capability::Recover, ERROR_CODE),
-                preconditions::has_only_own_members(etcd),
+                preconditions::has_only_own_members(context, etcd),
                 if needs_store {
                     preconditions::backups_enabled(etcd)
                 } else {
@@ -149,7 +150,8 @@ impl Handler for QuorumLossRecovery {
         };
         self.unlock(&context.task, etcd).await?;
         let status = context.task.status.as_ref();
-        if status.and_then(|status| status.progress.as_deref()) == Some(plan::NEWER_DATA_FOUND) {
+        let end = status.and_then(|status| find_condition(&status.conditions, SUCCEEDED));
+        if end.is_some_and(|end| end.reason == plan::NEWER_DATA_FOUND) {
             // The failure has told the user of the newer data, so the next task is a new choice.
             set_known_revisions(&self.client, etcd, &[]).await?;
         }
@@ -366,6 +368,9 @@ fn wait_for<'a>(
 ) -> Execution {
     let (done, others): (Vec<_>, Vec<_>) = members.partition(|member| member.is(wanted));
     progress.message = format!("{}/{} members {verb}", done.len(), done.len() + others.len());
+    progress.percent = (100 * done.len())
+        .checked_div(done.len() + others.len())
+        .and_then(|percent| percent.try_into().ok());
     if others.is_empty() {
         return progress.complete(progress.message.clone());
     }

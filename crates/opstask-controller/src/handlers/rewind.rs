@@ -12,7 +12,9 @@ use std::{
 
 use api::{
     conditions::all_members_ready,
-    v1alpha1::{Etcd, EtcdOpsTask, Recovery, RecoveryPhase, RecoverySource, RewindConfig, RewindResult},
+    v1alpha1::{
+        Etcd, EtcdOpsTask, Recovery, RecoveryPhase, RecoverySource, RewindConfig, RewindLoss, RewindResult,
+    },
 };
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
@@ -24,7 +26,9 @@ use steward_proto::v1::{Availability, CreateSnapshotRequest, GetRecoveryStateReq
 use self::plan::{ERROR_CODE, NOT_ALL_MEMBERS_READY};
 use super::{
     recovery::{
-        self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS, held_lock, own_recovery,
+        self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS, held_lock,
+        offer::checked_plan,
+        own_recovery,
         survey::{self, Member, describe},
     },
     snapshot::snapshot_result,
@@ -33,7 +37,10 @@ use crate::{
     preconditions,
     status::{etcd::set_recovery, lifecycle},
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
-    work::operation::{locate, steward_error, take_snapshot},
+    work::{
+        backup_access::{await_secrets, snapshot_request},
+        operation::{locate, steward_error, take_snapshot},
+    },
 };
 
 const FLUSH: &str = "Flush";
@@ -62,7 +69,7 @@ impl Handler for Rewind {
                     preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
                 }),
                 config(&context.task).and_then(|config| plan::check_past(&config.to, Timestamp::now())),
-                preconditions::has_only_own_members(etcd),
+                preconditions::has_only_own_members(context, etcd),
             ]
         })
     }
@@ -135,6 +142,9 @@ impl Run<'_> {
             return Ok(WAIT_FOR_MEMBERS);
         }
         if progress.enter(FLUSH) {
+            if let Some(waiting) = await_secrets(task, etcd, self.config.consent.is_some(), progress) {
+                return Ok(waiting);
+            }
             // The point may be later than the last delta.
             return self
                 .snapshot(self.request(FLUSH, SnapshotType::Delta), progress)
@@ -187,6 +197,20 @@ impl Run<'_> {
             .map_or(0, |loss| loss.after_revision);
         progress.message = format!("went back to revision {revision}");
         let undo = result(progress).undo_snapshot.clone().unwrap_or_default();
+        // A steward of an earlier release plans again after the members have stopped, and compares only the revision.
+        if let (Some(shown), Some(restored)) = (result(progress).keys, self.restored_keys())
+            && shown != restored
+        {
+            let message = format!(
+                "{}, but with {restored} keys instead of {shown}: rewind to a snapshot by its name, or to {undo} to undo that",
+                progress.message
+            );
+            return Err(TaskError::permanent(
+                ERROR_CODE,
+                recovery::plan::CONSENT_MISMATCH,
+                message,
+            ));
+        }
         Ok(Execution::Done(format!(
             "{}. To undo that, rewind to snapshot {undo}",
             progress.message
@@ -198,6 +222,7 @@ impl Run<'_> {
         let request = GetRecoveryStateRequest {
             recovery_uid: self.uid(),
             rehearse: Some(plan::point_request(&self.config.to)),
+            plan: plan::plan_request(self.config),
             ..GetRecoveryStateRequest::default()
         };
         let steward = locator::location(self.etcd, RESTORING_ORDINAL);
@@ -211,7 +236,10 @@ impl Run<'_> {
             progress.message = format!("{} restores the state on trial", steward.pod);
             return Ok(WAIT_FOR_MEMBERS);
         };
-        let loss = plan::loss(self.etcd, &self.members().await, check.revision)?;
+        let loss = RewindLoss {
+            plan: checked_plan(&check),
+            ..plan::loss(self.etcd, &self.members().await, check.revision)?
+        };
         progress.message = plan::describe_loss(&loss, &check);
         *result(progress) = RewindResult {
             loss: Some(loss),
@@ -228,7 +256,10 @@ impl Run<'_> {
             preconditions::unlocked(self.etcd)?;
             let members = self.members().await;
             let loss = result(progress).loss.get_or_insert_default();
-            *loss = plan::loss(self.etcd, &members, loss.after_revision)?;
+            *loss = RewindLoss {
+                plan: loss.plan.clone(),
+                ..plan::loss(self.etcd, &members, loss.after_revision)?
+            };
             plan::check_consent(self.config, loss)?;
             let lock = Recovery {
                 task: self.task.name_any(),
@@ -242,6 +273,7 @@ impl Run<'_> {
                 highest_revision: loss.last_revision,
                 etcd_uid: self.etcd.uid(),
                 deadline: Some(Time(self.deadline())),
+                plan: loss.plan.clone(),
                 rewind_to: Some(plan::in_whole_seconds(&self.config.to)),
             };
             set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
@@ -356,8 +388,17 @@ impl Run<'_> {
             r#type: type_.into(),
             request_id: format!("{}-{step}", self.uid()),
             r#async: true,
-            ..CreateSnapshotRequest::default()
+            ..snapshot_request(self.task, self.etcd)
         }
+    }
+
+    /// The keys that etcd has counted in the restored state.
+    fn restored_keys(&self) -> Option<i64> {
+        let members = self.context.members.iter();
+        let mut restorations = members.filter_map(|member| member.status.as_ref()?.last_restoration.as_ref());
+        restorations
+            .find(|restoration| restoration.recovery_uid == self.task.uid())?
+            .keys
     }
 
     async fn members(&self) -> Vec<Member> {

@@ -197,6 +197,41 @@ async fn a_proof_needs_no_password() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn what_is_proven_restores_and_what_a_restore_refuses_is_not_proven() -> anyhow::Result<()> {
+    let etcd = tool("etcd-3.6")?.join("etcd").display().to_string();
+    let password = [("RESTORE_CREDENTIALS", Path::new("password"))];
+    let mut rig = Rig::new(Setup::single())?;
+    rig.members[0].set_etcd_user("root", "secret")?;
+    rig.start_all()?;
+    rig.wait_until_reported(1).await?;
+    let revision = rig.put("/a/", 5).await?;
+    rig.wait_until_reported(revision).await?;
+    for (limit, reason) in [
+        ("RESTORE_QUOTA", "QuotaTooSmall"),
+        ("RESTORE_VOLUME_SIZE", "VolumeTooSmall"),
+    ] {
+        let refused = prove_with(&rig, &etcd, revision, &[(limit, Path::new("4096"))]).await?;
+        ensure!(refused["error"]["reason"] == reason, "{refused}");
+    }
+    let proven = prove_with(&rig, &etcd, revision, &password).await?;
+    rig.lose_all_volumes().await?;
+    ensure!(proven["sha256"] == cluster_hash(&rig).await?.sha256, "{proven}");
+
+    // With a user, authentication may be enabled at any moment.
+    rig.client().await?.user_add("root", "secret", None).await?;
+    rig.wait_until_reported(rig.put("/b/", 1).await?).await?;
+    rig.take_full_snapshot().await?;
+    let refused = prove_with(&rig, &etcd, revision, &password).await?;
+    ensure!(refused["error"]["reason"] == "AuthenticationLost", "{refused}");
+    rig.wait_for_condition("BackupVerified", "AuthenticationLost")
+        .await?;
+    rig.kill_all();
+    rig.members[0].wipe_volume()?;
+    rig.start_all()?;
+    rig.wait_for_condition("Initialized", "AuthenticationLost").await
+}
+
+#[tokio::test]
 async fn another_value_gives_another_hash() -> anyhow::Result<()> {
     let mut hashes = Vec::new();
     for value in ["a", "b"] {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     open_enum::open_enum,
-    v1alpha1::{RecoverySource, RestorePoint, TaskState},
+    v1alpha1::{RecoverySource, RestorePlan, RestorePoint, TaskState},
 };
 
 /// A recovery from the loss of the quorum, or a rewind. It locks the Etcd: meanwhile no change of the spec is carried out, no pod is
@@ -48,6 +48,9 @@ pub struct Recovery {
     /// For a rewind: the state to restore, which is at `minRevision`. The members stop even if they serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewind_to: Option<RestorePoint>,
+    /// With `Backup`: the snapshots that were checked. Unset if the steward is of a release that names none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
 }
 
 impl Recovery {

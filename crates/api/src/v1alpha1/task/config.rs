@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::RewindConfig;
+use super::{RestorePlan, RewindConfig};
 use crate::{
     open_enum::open_enum,
     schema::quantity,
@@ -273,6 +273,9 @@ pub struct QuorumLossRecoveryConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub min_revision: Option<i64>,
+    /// With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups give another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
 }
 
 open_enum! {

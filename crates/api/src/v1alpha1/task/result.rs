@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Ti
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{RecoverySource, RewindResult};
+use super::{RecoverySource, RestorePlan, RewindResult};
 use crate::{
     tolerant::null_as_default,
     v1alpha1::{KnownRevision, SnapshotInfo, VerifyBackupsResult},
@@ -128,6 +128,9 @@ pub struct RecoveryOption {
     /// When that revision was saved, or when the survivor's database was last written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<Time>,
+    /// For the backups: the snapshots that would be restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
     /// Advantages and disadvantages of this source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]

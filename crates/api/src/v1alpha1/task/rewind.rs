@@ -43,6 +43,27 @@ pub struct RewindLoss {
     pub last_revision: i64,
     /// The revision of its users and roles, which etcd counts separately.
     pub auth_revision: i64,
+    /// What takes its place. A consent without it is for the plan that its own task rehearses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
+}
+
+/// The snapshots that a restore reads, and what they have to give. Other snapshots or another result are refused.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestorePlan {
+    /// The full snapshot that the restore begins with.
+    #[schemars(length(max = 253))]
+    pub full_snapshot: String,
+    /// SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+    #[schemars(length(max = 64))]
+    pub sha256: String,
+    /// The number of keys, if the plan was rehearsed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<i64>,
+    /// Bytes of the database in the rehearsal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_size: Option<i64>,
 }
 
 /// What a rewind gives up, and what it has made.

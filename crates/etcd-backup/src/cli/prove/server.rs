@@ -8,7 +8,9 @@ use std::{
 };
 
 use etcd_client::Client;
-use etcd_storage::{cluster::NewCluster, full::IntegrityOverrides, object::RestoreTarget, restore::Options};
+use etcd_storage::{
+    assemble::History, cluster::NewCluster, full::IntegrityOverrides, object::RestoreTarget, restore::Options,
+};
 use tokio::{
     process::{Child, Command},
     time::{sleep, timeout},
@@ -45,7 +47,7 @@ impl<'a> Server<'a> {
     }
 
     /// How to restore a data directory for this etcd and its version.
-    pub(super) async fn restore_options(&self) -> Result<Options, CliError> {
+    pub(super) async fn restore_options(&self, history: History) -> Result<Options, CliError> {
         let output = self.command().arg("--version").output().await;
         let output = output.map_err(|error| self.not_started(&error))?;
         let newest = String::from_utf8_lossy(&output.stdout)
@@ -57,6 +59,7 @@ impl<'a> Server<'a> {
             cluster: cluster.map_err(|error| self.not_started(&error))?,
             member: MEMBER.to_owned(),
             target: RestoreTarget::Latest,
+            history,
             minor: None,
             newest,
             bump_revision: None,

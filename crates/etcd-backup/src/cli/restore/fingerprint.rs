@@ -5,14 +5,10 @@ use std::{fs::File, io, path::Path};
 
 use crc32c::{Crc32cWriter, crc32c};
 
-use crate::{
-    catalog::{Catalog, RestorePlan},
-    cli::error::CliError,
-};
+use crate::{cli::error::CliError, restore::Plan};
 
-pub(super) fn of_plan(catalog: &Catalog, plan: &RestorePlan) -> u32 {
-    let last = catalog.snapshots(&plan.chain).last();
-    let name = last.map(|stored| stored.name.to_string()).unwrap_or_default();
+pub(super) fn of_plan(plan: &Plan) -> u32 {
+    let name = &plan.last().stored.name;
     crc32c(format!("{name} {:?}", plan.target).as_bytes())
 }
 

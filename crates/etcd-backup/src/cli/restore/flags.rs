@@ -8,9 +8,8 @@ use etcd_storage::{
 use jiff::Timestamp;
 
 use crate::{
-    catalog::RestorePoint,
     cli::{error::CliError, output::Output, store::StoreArgs},
-    restore::unique_cluster_token,
+    restore::{Destination, OnDamage, RestorePoint, Rules, unique_cluster_token},
 };
 
 #[derive(Debug, clap::Args)]
@@ -19,7 +18,7 @@ pub struct Args {
     pub(super) store: StoreArgs,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
-    /// Restore a full snapshot, compressed or not, from this file instead of a store. With --skip-hash-check also
+    /// Restore a full snapshot, compressed and encrypted or not, from this file instead of a store. With --skip-hash-check also
     /// the database of a data directory whose etcd doesn't run.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "RestorePointArgs", "fallback"])]
     pub(super) db: Option<PathBuf>,
@@ -52,9 +51,8 @@ pub struct Args {
     /// caches notice the restore. The revision must stay below 2^62.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=MAX_START_REVISION))]
     pub(super) bump_revision: Option<i64>,
-    /// TTL in seconds of leases whose TTL is in no snapshot. Without it, these leases aren't created, and
-    /// their keys never expire.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i64).range(1..))]
+    /// TTL of leases whose TTL is in no snapshot. By default 30 seconds.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i64, 1>)]
     pub(super) unknown_lease_ttl: Option<i64>,
     /// Minor version of the etcd that will start from the data directory: 3.5, 3.6 or 3.7. By default that of
     /// the etcd that was backed up.
@@ -63,6 +61,23 @@ pub struct Args {
 }
 
 impl Args {
+    pub(super) fn rules(&self) -> Rules {
+        Rules {
+            point: self.point.restore_point(),
+            etcd_uid: self.etcd_uid.clone(),
+            on_damage: if self.fallback {
+                OnDamage::FallBack { min_revision: 0 }
+            } else {
+                OnDamage::Detour
+            },
+            destination: Some(Destination {
+                accepts_open: self.without_authentication,
+                ..Destination::default()
+            }),
+            ..Rules::default()
+        }
+    }
+
     pub(super) fn overrides(&self) -> IntegrityOverrides {
         IntegrityOverrides {
             use_previous_meta: self.use_previous_meta,
@@ -100,7 +115,7 @@ pub(super) struct RestorePointArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
     /// Restore the state at this time, for example 2026-05-01T08:00:00Z.
-    #[arg(long, value_parser = crate::cli::time::parse)]
+    #[arg(long, value_parser = time_flags::time)]
     time: Option<Timestamp>,
     /// Restore the state at the end of this snapshot.
     #[arg(long, value_name = "NAME")]

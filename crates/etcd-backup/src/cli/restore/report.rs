@@ -11,9 +11,8 @@ use serde::Serialize;
 
 use super::Args;
 use crate::{
-    auth::RestoredAuth,
-    catalog::{RestorePlan, RevisionRange, UnusableSnapshot},
     cli::output::Report,
+    restore::{Outcome, PinnedPlan, RestoredAuth, RevisionRange, UnusableSnapshot},
 };
 
 #[derive(Serialize)]
@@ -34,6 +33,10 @@ pub(super) struct RestoreReport {
     warning: Option<String>,
     /// `None` for a file, which has its own users and roles.
     authentication: Option<RestoredAuth>,
+    /// `None` for a file.
+    plan: Option<PinnedPlan>,
+    /// What else to know about the data, and about backups that weren't used.
+    notes: Vec<String>,
     cluster_id: String,
     member_id: String,
     initial_cluster_token: String,
@@ -47,14 +50,14 @@ pub(super) struct RestoreReport {
 struct Leases {
     kept: u64,
     created: u64,
-    /// IDs, in hex, of leases that were not made because no snapshot has their time to live; at most 1000.
+    /// IDs, in hex, of leases whose time to live is assumed, because no snapshot has it; at most 1000.
     unknown: Vec<String>,
     unknown_count: u64,
 }
 
 impl RestoreReport {
-    pub(super) fn new(args: &Args, token: String, snapshots: Vec<String>, restored: Restored) -> Self {
-        let leases = restored.leases;
+    pub(super) fn new(args: &Args, token: String, snapshots: Vec<String>, restored: &Restored) -> Self {
+        let leases = &restored.leases;
         Self {
             data_dir: args.data_dir.clone(),
             revision: restored.revision,
@@ -64,6 +67,8 @@ impl RestoreReport {
             left_out: Vec::new(),
             lost: None,
             authentication: None,
+            plan: None,
+            notes: leases.warning().into_iter().collect(),
             warning: restored.warnings.text(),
             cluster_id: restored.cluster_id.to_string(),
             member_id: restored.member_id.to_string(),
@@ -79,13 +84,17 @@ impl RestoreReport {
         }
     }
 
-    /// Adds what the restore had to do without.
-    pub(super) fn with_losses(self, plan: RestorePlan, auth: RestoredAuth) -> Self {
+    pub(super) fn of_plan(args: &Args, token: String, outcome: Outcome) -> Self {
+        let pinned = outcome.pin();
+        let Outcome { plan, data, warnings } = outcome;
+        let mut report = Self::new(args, token, plan.names(), &data.restored);
+        report.notes.extend(warnings);
         Self {
             left_out: plan.left_out,
             lost: plan.lost,
-            authentication: Some(auth),
-            ..self
+            authentication: Some(RestoredAuth::of(data.restored.auth, plan.newest_auth)),
+            plan: Some(pinned),
+            ..report
         }
     }
 }
@@ -114,8 +123,8 @@ impl Report for RestoreReport {
         if let Some(warning) = &self.warning {
             writeln!(out, "warning: {base}: {warning}")?;
         }
-        if let Some(warning) = self.authentication.and_then(RestoredAuth::warning) {
-            writeln!(out, "note: {warning}")?;
+        for note in &self.notes {
+            writeln!(out, "note: {note}")?;
         }
         if let Some(lost) = &self.lost {
             writeln!(out, "lost: {lost}")?;
@@ -129,7 +138,7 @@ impl Report for RestoreReport {
         if kept + created + unknown_count > 0 {
             writeln!(
                 out,
-                "leases: {kept} kept, {created} made, {unknown_count} of unknown time to live left out"
+                "leases: {kept} kept, {created} made, {unknown_count} of unknown time to live"
             )?;
         }
         if self.alarms_dropped > 0 {

@@ -2,16 +2,15 @@
 
 use std::io::{self, Write};
 
-use etcd_storage::chain::ChainPlan;
 use serde::Serialize;
 use snapstore::{StoredSnapshot, chain::Chain};
 
 use crate::{
-    catalog::{PlanError, RestorePlan, RevisionRange, UnusableSnapshot},
     cli::{
         exit::Exit,
         output::{DamageView, Report, SnapshotView, new_table, write_table},
     },
+    restore::{Plan, Refusal, RevisionRange, UnusableSnapshot},
     verify::Verdict,
 };
 
@@ -58,6 +57,8 @@ pub(super) struct NewestState {
     /// Damaged snapshots that others replace.
     left_out: Vec<UnusableSnapshot>,
     damage: Option<DamageView>,
+    /// Objects that a restore doesn't use, each with the way to use it.
+    passed_over: Vec<String>,
 }
 
 impl ChainView {
@@ -99,15 +100,9 @@ impl SnapshotVerdict {
 
 impl NewestState {
     /// `last_revision` returns that of a chain, and `None` if a snapshot of it couldn't be read.
-    pub(super) fn new(
-        plan: &Result<RestorePlan, PlanError>,
-        last_revision: impl Fn(&ChainPlan) -> Option<i64>,
-    ) -> Self {
-        let damage = match plan {
-            Err(PlanError::Damaged(damage)) => Some(DamageView::new(damage)),
-            _ => None,
-        };
-        let revision = plan.as_ref().ok().and_then(|plan| last_revision(&plan.chain));
+    pub(super) fn new(plan: &Result<Plan, Refusal>, last_revision: impl Fn(&Plan) -> Option<i64>) -> Self {
+        let damage = plan.as_ref().err().and_then(Refusal::damage).map(DamageView::new);
+        let revision = plan.as_ref().ok().and_then(last_revision);
         Self {
             restorable: revision.is_some(),
             unknown: plan.is_ok() && revision.is_none(),
@@ -117,6 +112,11 @@ impl NewestState {
                 .map(|plan| plan.left_out.clone())
                 .unwrap_or_default(),
             damage,
+            passed_over: plan
+                .iter()
+                .flat_map(|plan| &plan.passed_over)
+                .map(ToString::to_string)
+                .collect(),
         }
     }
 
@@ -175,6 +175,9 @@ impl Report for VerifyReport {
         write_table(&table, out)?;
         for missing in self.chains.iter().flat_map(|chain| &chain.missing) {
             writeln!(out, "{missing} are in no snapshot")?;
+        }
+        for note in &self.newest.passed_over {
+            writeln!(out, "note: {note}")?;
         }
         writeln!(out, "{}", self.newest.summary())
     }

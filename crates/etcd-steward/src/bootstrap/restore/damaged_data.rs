@@ -3,7 +3,7 @@
 
 use std::{io, path::Path};
 
-use etcd_backup::catalog::{Catalog, is_damage};
+use etcd_backup::restore::{Backups, NewDataDir, Refusal};
 use etcd_storage::{assemble, checksum, cluster::Id, full, validate::StoredDatabase};
 use jiff::Timestamp;
 use service::error_chain;
@@ -11,14 +11,10 @@ use tracing::warn;
 
 use super::{
     RestoreError,
-    engine::{FirstRevision, NewDataDir, Source, write_data_dir},
-    store_error,
+    engine::{FirstRevision, Source, write_data_dir},
 };
 use crate::{
-    bootstrap::{
-        backup_source::{BackupSource, newest_state},
-        observation::data_dir_check::LOCK_TIMEOUT,
-    },
+    bootstrap::observation::data_dir_check::LOCK_TIMEOUT,
     etcd::hex_id,
     member::MemberContext,
     volume::{self, VolumeError},
@@ -38,18 +34,19 @@ impl NewerDatabase {
     /// `None` if the data directory has no such database.
     pub(super) async fn find(
         context: &MemberContext,
-        source: &BackupSource,
-        catalog: &mut Catalog,
+        backups: &mut Backups,
     ) -> Result<Option<Self>, RestoreError> {
         let database = find_database(&context.data_dir).await?;
-        let backups_end = catalog.last_revision();
+        let backups_end = backups.last_revision();
         let Some(database) = database.filter(|database| database.revision > backups_end) else {
             return Ok(None);
         };
         let is_own_cluster = is_recorded(context, database.cluster_id)? || {
-            let newest = newest_state(&source.store, catalog).await;
-            let newest = newest.map_err(|error| store_error(source, error))?;
-            newest.is_some_and(|(cluster, _)| Some(cluster) == database.cluster_id)
+            let newest = backups
+                .newest_metadata()
+                .await?
+                .and_then(|newest| newest.cluster_id);
+            newest.is_some() && newest == database.cluster_id.map(|id| hex_id(id.0))
         };
         Ok(Some(Self {
             database,
@@ -66,7 +63,7 @@ impl NewerDatabase {
     ) -> Result<Result<NewDataDir, String>, RestoreError> {
         let revision = self.revision();
         match write_data_dir(context, Source::of_database(&self.database), first_revision).await {
-            Err(RestoreError::Engine(error)) if is_damaged_database(&error) => {
+            Err(RestoreError::Refused(error)) if is_damaged_database(&error) => {
                 let error = error_chain(&error);
                 warn!(error, "the newer database is damaged, too");
                 Ok(Err(format!(
@@ -118,13 +115,13 @@ fn is_recorded(context: &MemberContext, cluster: Option<Id>) -> Result<bool, Vol
 }
 
 /// A disk that has failed says nothing about the data.
-pub(super) fn is_damaged_database(error: &assemble::Error) -> bool {
-    is_damage(error)
+pub(super) fn is_damaged_database(refusal: &Refusal) -> bool {
+    refusal.is_damage()
         && !matches!(
-            error,
-            assemble::Error::Base {
+            refusal,
+            Refusal::Engine(assemble::Error::Base {
                 source: full::Error::Damaged(checksum::Error::Read { .. }),
                 ..
-            }
+            })
         )
 }

@@ -3,17 +3,16 @@
 use std::{
     error::Error,
     ops::ControlFlow,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
 
-use etcd_backup::{
-    catalog::RemoteChain,
-    restore::{MIN_REVISION_BUMP, unique_cluster_token},
+use etcd_backup::restore::{
+    MIN_REVISION_BUMP, NewDataDir, Plan, Refusal, RemoteChain, RunError as _, unique_cluster_token,
 };
 use etcd_launcher::files::is_out_of_space;
 use etcd_storage::{
-    assemble::{self, Progress},
+    assemble::{self, History, Progress},
     cluster::NewCluster,
     full::IntegrityOverrides,
     object::{Chain, RestoreTarget},
@@ -21,15 +20,20 @@ use etcd_storage::{
     validate::StoredDatabase,
 };
 use jiff::{SignedDuration, Timestamp};
+use nix::sys::statvfs::statvfs;
 use service::error_chain;
+use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tracing::{info_span, warn};
 
-use super::{RestoreError, progress::RestoreProgress};
+use super::{RestoreError, progress::RestoreProgress, rules::quota};
 use crate::{member::MemberContext, volume};
 
 /// etcd can't write faster: each write is replicated and synced to disk.
 const MAX_WRITES_PER_SECOND: i64 = 100_000;
+
+/// The room that a rehearsal leaves on the volume. etcd allocates its log in files of 64 MB, and panics if it can't.
+const RESERVED_BYTES: u64 = 256 << 20;
 
 /// Held while the engine writes: it goes on for a moment after its caller is gone, and the next restore writes to the same
 /// place.
@@ -49,6 +53,16 @@ pub(super) struct Source {
 }
 
 impl Source {
+    pub(super) fn of_plan(plan: &Plan, chain: RemoteChain) -> Self {
+        Self {
+            chain,
+            end: plan.revision,
+            covered_until: plan.covered_until(),
+            target: plan.target,
+            overrides: IntegrityOverrides::default(),
+        }
+    }
+
     /// The database of a data directory.
     pub(super) fn of_database(database: &StoredDatabase) -> Self {
         let downloaded = Arc::default();
@@ -79,13 +93,6 @@ pub(super) enum FirstRevision {
     Raised(Option<i64>),
 }
 
-/// A complete data directory that doesn't have its name yet.
-#[derive(Debug)]
-pub(super) struct NewDataDir {
-    pub(super) path: PathBuf,
-    pub(super) restored: Restored,
-}
-
 /// Writes the data directory of a new cluster, whose only member is this one.
 pub(super) async fn write_data_dir(
     context: &MemberContext,
@@ -93,15 +100,84 @@ pub(super) async fn write_data_dir(
     first_revision: FirstRevision,
 ) -> Result<NewDataDir, RestoreError> {
     let path = context.data_dir.with_extension("restored");
+    let options = options(context, &source, first_revision, &path)?;
+    let progress = Arc::new(RestoreProgress::new(
+        context.status.clone(),
+        source.end,
+        &source.chain,
+    ));
+    let chain = Arc::new(source.chain.objects);
+    let stop = CancellationToken::new();
+    let _stop_on_drop = stop.clone().drop_guard();
+    loop {
+        let reported = Arc::clone(&progress);
+        let engine = spawn(Arc::clone(&chain), options.clone(), stop.clone(), move |step| {
+            reported.update(step);
+            true
+        });
+        match joined(progress.report_until_done(engine).await) {
+            Err(error) if is_full(&error) => {
+                let error = error_chain(&error);
+                if !volume::make_room(&context.data_dir)? {
+                    return Err(Refusal::VolumeTooSmall(format!("the restored data ({error})")).into());
+                }
+                warn!(error, "deleted old data that was moved aside, trying again");
+            }
+            restored => {
+                return Ok(NewDataDir {
+                    path,
+                    restored: restored?,
+                });
+            }
+        }
+    }
+}
+
+/// Writes to `path` what [`write_data_dir`] would write for a rewind. etcd still serves, so it reports no progress, deletes
+/// nothing, and leaves room.
+pub(super) async fn write_on_trial(
+    context: &MemberContext,
+    source: Source,
+    path: PathBuf,
+) -> Result<NewDataDir, RestoreError> {
+    let options = options(context, &source, FirstRevision::Raised(None), &path)?;
+    let (stop, volume) = (CancellationToken::new(), context.volume.clone());
+    let _stop_on_drop = stop.clone().drop_guard();
+    let has_room = move |_| {
+        statvfs(&volume)
+            .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) >= RESERVED_BYTES)
+    };
+    match joined(spawn(Arc::new(source.chain.objects), options, stop, has_room).await) {
+        Err(error)
+            if is_full(&error)
+                || matches!(error.refusal(), Some(Refusal::Engine(assemble::Error::Stopped))) =>
+        {
+            Err(Refusal::VolumeTooSmall(format!("a second database and {} MiB", RESERVED_BYTES >> 20)).into())
+        }
+        restored => Ok(NewDataDir {
+            path,
+            restored: restored?,
+        }),
+    }
+}
+
+fn options(
+    context: &MemberContext,
+    source: &Source,
+    first_revision: FirstRevision,
+    path: &Path,
+) -> Result<Options, RestoreError> {
     let member = &context.member;
-    let options = Options {
-        data_dir: path.clone(),
+    Ok(Options {
+        data_dir: path.to_owned(),
         cluster: NewCluster::new(
             &unique_cluster_token(),
             [(member.name.clone(), member.peer_urls.clone())],
         )?,
         member: member.name.clone(),
         target: source.target,
+        // The history must leave room for writes.
+        history: quota(context).map_or(History::Kept, |quota| History::KeptWithin(quota / 4 * 3)),
         minor: None,
         newest: context.etcd.version().borrow().parse().ok(),
         bump_revision: match first_revision {
@@ -122,63 +198,42 @@ pub(super) async fn write_data_dir(
         },
         unknown_lease_ttl: None,
         overrides: source.overrides,
-    };
-    let progress = Arc::new(RestoreProgress::new(
-        context.status.clone(),
-        source.end,
-        &source.chain,
-    ));
-    let chain = Arc::new(source.chain.objects);
-    loop {
-        match run(&chain, &options, &progress).await {
-            Err(error) if is_full(&error) && volume::make_room(&context.data_dir)? => {
-                warn!(
-                    error = error_chain(&error),
-                    "deleted old data that was moved aside, trying again"
-                );
-            }
-            restored => {
-                return Ok(NewDataDir {
-                    path,
-                    restored: restored?,
-                });
-            }
-        }
-    }
+    })
 }
 
-/// The engine stops when this future is dropped.
-async fn run(
-    chain: &Arc<Chain>,
-    options: &Options,
-    progress: &Arc<RestoreProgress>,
-) -> Result<Restored, RestoreError> {
-    let (chain, options) = (Arc::clone(chain), options.clone());
+/// Runs the engine until `stop` is cancelled, or `goes_on` returns false.
+fn spawn(
+    chain: Arc<Chain>,
+    options: Options,
+    stop: CancellationToken,
+    goes_on: impl Fn(Progress) -> bool + Send + 'static,
+) -> JoinHandle<Result<Restored, RestoreError>> {
     let span = info_span!("assemble", full = chain.base.name, deltas = chain.deltas.len());
-    let stop = CancellationToken::new();
-    let _stop_on_drop = stop.clone().drop_guard();
-    let engine = tokio::task::spawn_blocking({
-        let progress = Arc::clone(progress);
-        move || {
-            let _entered = span.entered();
-            let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-            if stop.is_cancelled() {
-                return Err(assemble::Error::Stopped.into());
-            }
-            // A failed attempt may have left something there.
-            volume::remove(&options.data_dir)?;
-            let mut report = |step: Progress| {
-                if stop.is_cancelled() {
-                    return ControlFlow::Break(());
-                }
-                progress.update(step);
+    tokio::task::spawn_blocking(move || {
+        let _entered = span.entered();
+        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut report = |step| {
+            if !stop.is_cancelled() && goes_on(step) {
                 ControlFlow::Continue(())
-            };
-            Ok(etcd_storage::restore::restore(&chain, &options, &mut report)?)
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        let start = Progress {
+            objects: chain.deltas.len() + 1,
+            ..Progress::default()
+        };
+        if report(start).is_break() {
+            return Err(assemble::Error::Stopped.into());
         }
-    });
-    let restored = progress.report_until_done(engine).await;
-    restored.map_err(|error| RestoreError::Aborted(error.to_string()))?
+        // A failed attempt may have left something there.
+        volume::remove(&options.data_dir)?;
+        Ok(etcd_storage::restore::restore(&chain, &options, &mut report)?)
+    })
+}
+
+fn joined(ended: Result<Result<Restored, RestoreError>, JoinError>) -> Result<Restored, RestoreError> {
+    ended.map_err(|error| RestoreError::Aborted(error.to_string()))?
 }
 
 /// Whether the volume has no space left.

@@ -8,7 +8,7 @@ use etcd_storage::validate::DatabaseSummary;
 use super::RestoreError;
 use crate::{
     etcd::hex_id,
-    member::MemberContext,
+    member::{MemberContext, cluster_record},
     volume::{self, recovery_mark},
 };
 
@@ -32,7 +32,7 @@ pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> R
         let reported = kubernetes.report_now(&context.status).await;
         reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
     }
-    identity.record_cluster(&context.volume, &old)?;
+    cluster_record::record_cluster(context, &old, &[])?;
     Ok(volume::remove(&unused)?)
 }
 
@@ -52,7 +52,7 @@ mod tests {
         let unused = context.data_dir.with_extension("restored");
         std::fs::rename(member_with_data(other.path()).await.data_dir, &unused).unwrap();
         recovery_mark::write(volume.path(), "u").unwrap();
-        record_cluster(&context, &cluster_of(&unused).unwrap(), None)
+        record_cluster(&context, &cluster_of(&unused).unwrap(), &[], None)
             .await
             .unwrap();
 

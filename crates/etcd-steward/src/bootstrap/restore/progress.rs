@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_backup::catalog::RemoteChain;
+use etcd_backup::restore::RemoteChain;
 use etcd_storage::assemble::Progress;
 use tokio::{
     sync::watch,

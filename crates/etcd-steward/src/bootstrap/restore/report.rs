@@ -6,8 +6,8 @@ use api::{
     conditions::member as condition,
     v1alpha1::{BootstrapDecision, EtcdMemberStatus, Restoration, RestorationStatus, RestorationType},
 };
-use etcd_backup::catalog::{Catalog, RestorePlan, UnusableSnapshot};
-use etcd_storage::{object::RestoreTarget, restore::Restored};
+use etcd_backup::restore::{Plan, UnusableSnapshot};
+use etcd_storage::restore::Restored;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -33,10 +33,8 @@ pub(super) struct RestoredFrom {
     pub(super) covered_until: Timestamp,
     /// What is lost if the cluster has lost all its data.
     pub(super) data_loss: Option<String>,
-    /// Why a database that reaches beyond the backups wasn't used.
-    pub(super) unused_database: Option<String>,
-    /// Set unless users, roles and authentication are proven to be the cluster's last ones.
-    pub(super) auth_warning: Option<&'static str>,
+    /// What users have to know about the data, and about sources that weren't used.
+    pub(super) warnings: Vec<String>,
 }
 
 impl RestoredFrom {
@@ -62,23 +60,18 @@ impl RestoredFrom {
         }
     }
 
-    pub(super) fn backups(catalog: &Catalog, plan: &RestorePlan) -> Self {
-        let names: Vec<_> = catalog
-            .snapshots(&plan.chain)
-            .map(|snapshot| &snapshot.name)
-            .collect();
-        let last_taken = names.last().map(|name| name.created_on).unwrap_or_default();
+    pub(super) fn backups(plan: &Plan, warnings: Vec<String>) -> Self {
         Self {
-            full: names.first().map(ToString::to_string),
-            sha256: catalog
-                .manifest(&plan.chain.base)
+            full: Some(plan.full.stored.name.to_string()),
+            sha256: plan
+                .full
+                .manifest
+                .as_ref()
                 .map(|manifest| manifest.sha256.clone()),
-            deltas: names.len().saturating_sub(1),
+            deltas: plan.deltas.len(),
             left_out: plan.left_out.clone(),
-            covered_until: match plan.target {
-                RestoreTarget::Time(time) => last_taken.min(time),
-                RestoreTarget::Latest | RestoreTarget::Revision(_) => last_taken,
-            },
+            covered_until: plan.covered_until(),
+            warnings,
             ..Self::default()
         }
     }
@@ -104,22 +97,12 @@ impl RestoredFrom {
         for snapshot in &self.left_out {
             let _ = write!(text, "; without {snapshot}");
         }
-        if restored.leases.unknown_count > 0 {
-            let _ = write!(
-                text,
-                "; no snapshot has the TTL of {} leases, so their keys never expire: delete them if they aren't needed",
-                restored.leases.unknown_count
-            );
-        }
         // A database never has the checksum that a snapshot ends with.
         if let (Some(warning), None) = (restored.warnings.text(), &self.database) {
             let _ = write!(text, "; {full}: {warning}");
         }
-        if let Some(warning) = self.auth_warning {
+        for warning in restored.leases.warning().iter().chain(&self.warnings) {
             let _ = write!(text, "; {warning}");
-        }
-        if let Some(unused) = &self.unused_database {
-            let _ = write!(text, "; {unused}");
         }
         text
     }

@@ -2,12 +2,13 @@
 //! is, checks every page, and gives the cluster another ID and no other members.
 
 use api::v1alpha1::Recovery;
+use etcd_backup::restore::NewDataDir;
 use service::error_chain;
 
 use super::{
     RestoreError,
     damaged_data::{find_database, is_damaged_database},
-    engine::{FirstRevision, NewDataDir, Source, write_data_dir},
+    engine::{FirstRevision, Source, write_data_dir},
     report::RestoredFrom,
 };
 use crate::{etcd::hex_id, member::MemberContext, volume};
@@ -31,7 +32,7 @@ pub(super) async fn restore(
         let source = Source::of_database(&database);
         let from = RestoredFrom::survivor(cluster, source.covered_until);
         return match write_data_dir(context, source, first_revision).await {
-            Err(RestoreError::Engine(error)) if is_damaged_database(&error) => {
+            Err(RestoreError::Refused(error)) if is_damaged_database(&error) => {
                 Err(RestoreError::SourceUnusable(error_chain(&error)))
             }
             new => Ok((new?, from)),

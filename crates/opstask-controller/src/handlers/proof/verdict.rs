@@ -2,14 +2,22 @@
 
 use api::{
     conditions::task as condition,
-    v1alpha1::{BackupProof, EtcdOpsTask, ProofVerdict, VerifyBackupsResult, find_condition},
+    v1alpha1::{BackupProof, ChainIdentity, EtcdOpsTask, ProofVerdict, VerifyBackupsResult, find_condition},
 };
 
 use crate::{status::lifecycle, task::TaskError};
 
 pub(super) const ERROR_CODE: &str = "ERR_VERIFY_BACKUPS";
-pub(super) const HIBERNATES: &str = "it hibernates";
 pub(super) const REMEDY: &str = "Take a full snapshot of the running cluster, and verify the backups again";
+/// The reasons of a Job whose backups may be intact, and wouldn't serve with the Etcd's settings.
+pub(super) const REFUSALS: [&str; 6] = [
+    "AuthenticationLost",
+    "CredentialsMissing",
+    "EncryptionKeyMissing",
+    "QuotaTooSmall",
+    "SnapshotTooLarge",
+    "VolumeTooSmall",
+];
 const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// The verdict on backups that were restored, and the end of the task. Without a comparison, the task succeeds only if there
@@ -42,15 +50,21 @@ pub(super) fn judge(result: &VerifyBackupsResult) -> (ProofVerdict, Result<Strin
             format!("restored in {seconds} s, but not compared with the cluster: {cause}"),
         ),
     };
-    if verdict == ProofVerdict::Proven || (verdict == ProofVerdict::NotCompared && cause == HIBERNATES) {
+    if verdict == ProofVerdict::Proven
+        || (verdict == ProofVerdict::NotCompared && result.hibernated == Some(true))
+    {
         return (verdict, Ok(message));
     }
     let error = TaskError::permanent(ERROR_CODE, verdict.as_str(), message);
     (verdict, Err(error))
 }
 
-/// The Etcd's `backupProof` after a task. `None` if the task was deleted before its end.
-pub(super) fn record(before: Option<&BackupProof>, task: &EtcdOpsTask) -> Option<BackupProof> {
+/// The Etcd's `backupProof` after a task on `chain`. `None` if the task was deleted before its end.
+pub(super) fn record(
+    before: Option<&BackupProof>,
+    task: &EtcdOpsTask,
+    chain: Option<ChainIdentity>,
+) -> Option<BackupProof> {
     let status = task.status.as_ref().filter(|_| lifecycle::is_finished(task))?;
     let time = status.last_transition_time.clone()?;
     let result = status.result.verify_backups.clone().unwrap_or_default();
@@ -70,6 +84,11 @@ pub(super) fn record(before: Option<&BackupProof>, task: &EtcdOpsTask) -> Option
             .map(|end| end.message[..end.message.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned())
             .unwrap_or_default(),
         store: result.store,
+        chain: if result.restored.is_some() {
+            chain
+        } else {
+            before.and_then(|before| before.chain.clone())
+        },
         last_attempt_time: time,
         last_proven_time: proven.or_else(|| before?.last_proven_time.clone()),
         restore_seconds: result.restore_seconds.or_else(|| before?.restore_seconds),
@@ -100,7 +119,7 @@ mod tests {
             (json!({"cluster": hash(4, "a")}), "NotCompared", false),
             (json!({"cluster": hash(4, "b")}), "NotCompared", false),
             (json!({"notCompared": "no quorum"}), "NotCompared", false),
-            (json!({"notCompared": HIBERNATES}), "NotCompared", true),
+            (json!({"hibernated": true}), "NotCompared", true),
         ] {
             result["restored"] = hash(5, "a");
             let (found, end) = judge(&serde_json::from_value(result).unwrap());
@@ -141,16 +160,16 @@ mod tests {
             } else {
                 "Failed"
             };
-            let next = record(last.as_ref(), &task(state, verdict, second)).unwrap();
+            let next = record(last.as_ref(), &task(state, verdict, second), None).unwrap();
             assert_eq!(next.verdict.as_str(), expected);
             assert_eq!(next.last_attempt_time.0.as_second(), second);
             assert_eq!(next.last_proven_time.as_ref().unwrap().0.as_second(), proven_at);
             last = Some(next);
         }
-        assert_eq!(record(last.as_ref(), &task("InProgress", None, 9)), None);
+        assert_eq!(record(last.as_ref(), &task("InProgress", None, 9), None), None);
 
         last.as_mut().unwrap().store = Some("an earlier store".to_owned());
-        let next = record(last.as_ref(), &task("Failed", None, 9)).unwrap();
+        let next = record(last.as_ref(), &task("Failed", None, 9), None).unwrap();
         assert_eq!(next.last_proven_time, None);
     }
 }

@@ -1,7 +1,8 @@
 //! How far each source can be restored, by the checks of the stewards. Pure.
 
-use api::conditions::member::{
-    AUTHENTICATION_LOST, CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE,
+use api::{
+    conditions::member::{AUTHENTICATION_LOST, CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE},
+    v1alpha1::RestorePlan,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use steward_proto::v1::{Database, SourceCheck};
@@ -24,6 +25,18 @@ pub(crate) struct Offer<'a> {
     pub(crate) time: Option<Time>,
     /// Why the source's later revisions can't be restored.
     pub(crate) gap: Option<String>,
+    /// `None` if the steward is too old to check the source.
+    pub(crate) check: Option<&'a SourceCheck>,
+}
+
+/// The plan that a steward has checked, as a consent and the Etcd's lock name it.
+pub(crate) fn checked_plan(check: &SourceCheck) -> Option<RestorePlan> {
+    check.plan.clone().map(|plan| RestorePlan {
+        full_snapshot: plan.full_snapshot,
+        sha256: plan.sha256,
+        keys: plan.keys,
+        db_size: plan.db_size,
+    })
 }
 
 impl<'a> Offer<'a> {
@@ -37,6 +50,7 @@ impl<'a> Offer<'a> {
                 revision: data.revision,
                 time: data.write_time.and_then(time),
                 gap: None,
+                check: None,
             }),
         }
     }
@@ -67,13 +81,14 @@ impl<'a> Offer<'a> {
             revision: end,
             time: last.create_time.and_then(time),
             gap: None,
+            check: None,
         })
     }
 
     fn checked(
         member: &'a Member,
         name: String,
-        check: &SourceCheck,
+        check: &'a SourceCheck,
         if_damaged: &str,
     ) -> Result<Self, TaskError> {
         let SourceCheck { damage, error, .. } = check;
@@ -99,13 +114,19 @@ impl<'a> Offer<'a> {
         }
         if check.revision == 0 {
             let message = format!("{name} can't be restored: {damage:.1000}");
-            return Err(TaskError::permanent(ERROR_CODE, if_damaged, message));
+            let reason = if check.refusal.is_empty() {
+                if_damaged
+            } else {
+                &check.refusal
+            };
+            return Err(TaskError::permanent(ERROR_CODE, reason, message));
         }
         Ok(Self {
             member,
             name,
             revision: check.revision,
             time: check.save_time.and_then(time),
+            check: Some(check),
             gap: (!damage.is_empty()).then(|| {
                 format!(
                     "{damage:.1000}. To restore it all the same, set minRevision to {}",

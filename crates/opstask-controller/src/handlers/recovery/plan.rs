@@ -14,12 +14,13 @@ use kube::ResourceExt as _;
 use steward_proto::v1::{Availability, Database};
 
 use super::{
-    offer::{ERROR_CODE, Offer, SOURCE_MISSING},
+    offer::{ERROR_CODE, Offer, SOURCE_MISSING, checked_plan},
     survey::{Member, describe},
 };
 use crate::task::TaskError;
 
 pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";
+pub(crate) const CONSENT_MISMATCH: &str = "ConsentMismatch";
 pub(crate) const NEWER_DATA_FOUND: &str = "NewerDataFound";
 
 /// What is left of a cluster.
@@ -201,10 +202,13 @@ impl<'a> Remains<'a> {
     }
 
     fn option(self, survivor: Option<&Member>, offer: Result<Offer<'_>, String>) -> RecoveryOption {
+        let plan = offer.as_ref().ok().and_then(|offer| checked_plan(offer.check?));
         let (revision, timestamp, message) = match offer {
             Ok(offer) => {
-                let gap = offer.gap.map(|gap| format!("; {gap}")).unwrap_or_default();
-                let message = format!("{} {}{gap}", offer.name, self.describe_loss(offer.revision));
+                let mut parts = vec![format!("{} {}", offer.name, self.describe_loss(offer.revision))];
+                parts.extend(offer.gap);
+                parts.extend(offer.check.into_iter().flat_map(|check| check.warnings.clone()));
+                let message = format!("{:.2000}", parts.join("; "));
                 (Some(offer.revision), offer.time, message)
             }
             Err(why) => (None, None, why),
@@ -214,6 +218,7 @@ impl<'a> Remains<'a> {
             member: survivor.map(|member| member.name.clone()),
             revision,
             timestamp,
+            plan,
             message: Some(message),
         }
     }
@@ -259,6 +264,14 @@ impl<'a> Remains<'a> {
             let message = format!("the source ends at revision {revision}, before minRevision {wanted}");
             return Err(TaskError::permanent(ERROR_CODE, "RevisionNotReached", message));
         }
+        let plan = offer.check.and_then(checked_plan);
+        if config.plan.is_some() && config.plan != plan {
+            let message = format!(
+                "{} isn't the plan that was chosen: status.result has what is on offer now",
+                offer.name
+            );
+            return Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message));
+        }
         let answering = self.members.iter().filter(|member| !member.is_unknown());
         Ok(Recovery {
             task: task.name_any(),
@@ -273,6 +286,7 @@ impl<'a> Remains<'a> {
             etcd_uid: None,
             deadline: None,
             rewind_to: None,
+            plan,
         })
     }
 

@@ -8,7 +8,7 @@ use steward_proto::v1::{self as proto, Availability, Database, GetRecoveryStateR
 
 use crate::{
     handlers::recovery::{
-        plan::NEWER_DATA_FOUND,
+        plan::{CONSENT_MISMATCH, NEWER_DATA_FOUND},
         survey::{Member, describe},
     },
     task::TaskError,
@@ -50,6 +50,18 @@ pub(super) fn point_request(point: &RestorePoint) -> proto::RestorePoint {
     }
 }
 
+/// The plan that the consent names, if it names one.
+pub(super) fn plan_request(config: &RewindConfig) -> Option<proto::RestorePlan> {
+    let consent = config.consent.as_ref()?;
+    consent.plan.clone().map(|plan| proto::RestorePlan {
+        full_snapshot: plan.full_snapshot,
+        sha256: plan.sha256,
+        revision: consent.after_revision,
+        keys: plan.keys,
+        db_size: plan.db_size,
+    })
+}
+
 /// The result of a successful rehearsal; `None` while it runs.
 pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<SourceCheck>, TaskError> {
     let member = &state.member;
@@ -64,7 +76,12 @@ pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<Source
     }
     if !check.damage.is_empty() {
         let message = format!("{member} can't restore that state: {}", check.damage);
-        return Err(TaskError::permanent(ERROR_CODE, POINT_NOT_RESTORABLE, message));
+        let reason = if check.refusal == CONSENT_MISMATCH {
+            CONSENT_MISMATCH
+        } else {
+            POINT_NOT_RESTORABLE
+        };
+        return Err(TaskError::permanent(ERROR_CODE, reason, message));
     }
     Ok(check.done.then_some(check))
 }
@@ -81,7 +98,7 @@ pub(super) fn all_are(members: &[Member], availability: Availability) -> bool {
     members.iter().all(|member| member.is(availability))
 }
 
-/// What going back to `after_revision` loses now. Fails unless all members can take part.
+/// What going back to `after_revision` loses now, by whichever plan. Fails unless all members can take part.
 pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Result<RewindLoss, TaskError> {
     let is_outdated = |member: &&Member| member.is(Availability::Serving) && member.state.revision == 0;
     if let Some(member) = members.iter().find(is_outdated) {
@@ -104,6 +121,7 @@ pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Resu
         etcd_uid: etcd.uid().unwrap_or_default(),
         cluster_id: cluster.to_owned(),
         after_revision,
+        plan: None,
         auth_revision: auth_revision(members),
         last_revision: members
             .iter()
@@ -146,6 +164,11 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
             "revision {}, and that state is at {}",
             consent.after_revision, loss.after_revision
         )
+    } else if consent
+        .plan
+        .is_some_and(|shown| loss.plan.as_ref().is_none_or(|plan| plan.sha256 != shown.sha256))
+    {
+        "other snapshots".to_owned()
     } else if consent.auth_revision != loss.auth_revision {
         "other users, roles or passwords".to_owned()
     } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
@@ -159,7 +182,7 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         return Ok(());
     };
     let message = format!("the consent is for {other}: status.result.rewind.loss has what would be lost now");
-    Err(TaskError::permanent(ERROR_CODE, "ConsentMismatch", message))
+    Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message))
 }
 
 /// The phase that the members need next in order to stop cleanly, if it is another one.

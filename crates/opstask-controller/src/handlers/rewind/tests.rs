@@ -52,6 +52,29 @@ fn consent_covers_what_was_shown_and_nothing_else() {
 }
 
 #[test]
+fn a_consent_holds_only_for_the_plan_that_it_names() {
+    let loss = |sha256: Option<&str>| RewindLoss {
+        plan: sha256.map(|sha256| from_value(json!({"fullSnapshot": "f", "sha256": sha256})).unwrap()),
+        ..RewindLoss::default()
+    };
+    for (named, rehearsed, expected) in [
+        (None, Some("a"), None),
+        (Some("a"), Some("a"), None),
+        (Some("a"), Some("b"), Some("ConsentMismatch")),
+        (Some("a"), None, Some("ConsentMismatch")),
+    ] {
+        let config = RewindConfig {
+            consent: Some(loss(named)),
+            ..RewindConfig::default()
+        };
+        let reason = plan::check_consent(&config, &loss(rehearsed))
+            .err()
+            .map(|error| error.reason);
+        assert_eq!(reason.as_deref(), expected, "{named:?} {rehearsed:?}");
+    }
+}
+
+#[test]
 fn all_members_have_to_take_part() {
     let etcd = from_value(json!({"metadata": {}, "spec": {"replicas": 2}})).unwrap();
     let leaving = Member {

@@ -2,17 +2,19 @@ use std::fs;
 
 use jiff::Timestamp;
 use snapstore::{Provider, StoreConfig, manifest::Signing};
+use steward_proto::v1::SourceCheck;
+use testkit::small_volume::SmallVolume;
 
 use super::*;
-use crate::{
-    bootstrap::restore::tests::{backups, member, member_with_data},
-    volume::testing::SmallVolume,
+use crate::bootstrap::{
+    restore::tests::{backups, member, member_with_data},
+    source_check::check_rewind,
 };
 
 const FULL: &str = "Full-00000000-00000030-1796004621.gz";
 
 async fn rehearsed(context: &MemberContext, fixture: &str, point: &RestorePoint) -> SourceCheck {
-    let check = rehearse(context.clone(), backups(fixture).store, point.clone()).await;
+    let check = check_rewind(context.clone(), backups(fixture).store, point.clone(), None).await;
     assert!(!rehearsal_folder(context).exists());
     check.unwrap()
 }
@@ -31,13 +33,24 @@ async fn a_rewind_reaches_the_rehearsed_revision_and_no_other() {
     ] {
         let check = rehearsed(&context, "etcd36", &point).await;
         assert!(check.revision == revision && check.keys > Some(0), "{check:?}");
-        let raised = FirstRevision::Raised(Some(1 << 60));
-        let (new, _) = restore(&context, &source, point.clone(), revision, raised)
+        let shown = rehearse(&context, &source.store, point.clone(), None)
             .await
-            .unwrap();
-        assert!(new.restored.revision > 1 << 60);
-        let other = restore(&context, &source, point, revision - 1, raised).await;
-        assert_eq!(other.unwrap_err().reason(), "RecoverySourceUnusable");
+            .unwrap()
+            .pin();
+        let fewer = PinnedPlan {
+            keys: Some(0),
+            ..shown.clone()
+        };
+        let run = |revision, pinned| restore(&context, &source, point.clone(), revision, pinned, 1 << 60);
+        for pinned in [None, Some(shown)] {
+            let (new, _) = run(revision, pinned).await.unwrap();
+            assert!(new.restored.revision > 1 << 60 && new.restored.keys == check.keys);
+        }
+        for (revision, pinned) in [(revision - 1, None), (revision, Some(fewer))] {
+            let other = run(revision, pinned).await.unwrap_err();
+            assert_eq!(other.for_task().reason(), "RecoverySourceUnusable");
+            assert!(!context.data_dir.with_extension("restored").exists());
+        }
     }
 }
 
@@ -72,7 +85,7 @@ async fn a_time_between_two_full_snapshots_is_refused() {
     let store =
         StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "").open(&Signing::default());
     let point = RestorePoint::Time(Timestamp::from_second(1_796_005_000).unwrap());
-    let check = rehearse(member(folder.path()), Arc::new(store.unwrap()), point)
+    let check = check_rewind(member(folder.path()), Arc::new(store.unwrap()), point, None)
         .await
         .unwrap();
     assert!(check.damage.contains("no delta snapshot says"), "{check:?}");
@@ -80,54 +93,9 @@ async fn a_time_between_two_full_snapshots_is_refused() {
 
 #[tokio::test]
 async fn a_rehearsal_leaves_room_for_etcd() {
-    let Some(volume) = SmallVolume::mount() else {
+    let Some(volume) = SmallVolume::mount(4 << 20) else {
         return;
     };
     let check = rehearsed(&member(volume.path()), "etcd36", &RestorePoint::Revision(42)).await;
     assert!(check.damage.contains("no room"), "{check:?}");
-}
-
-#[test]
-fn data_comes_back_neither_open_nor_locked() {
-    let state = |revision, enabled| AuthState { revision, enabled };
-    for (present, earlier, has_password, warns) in [
-        (state(3, true), state(3, true), true, Some(false)),
-        (state(5, true), state(3, true), true, Some(true)),
-        (state(4, false), state(3, true), true, Some(true)),
-        (state(4, false), state(3, true), false, None),
-        (state(3, true), state(3, false), true, None),
-    ] {
-        let change = auth_change(present, earlier, has_password);
-        assert_eq!(
-            change.ok().map(|warning| warning.is_some()),
-            warns,
-            "{present:?} {earlier:?}"
-        );
-    }
-}
-
-#[test]
-fn later_snapshots_stay_out_of_the_plan() {
-    let delta = RestorePoint::Snapshot("Incr-00000009-00000014-110.gz".to_owned());
-    for (name, point, expected) in [
-        ("Incr-00000021-00000026-130.gz", &RestorePoint::Revision(20), true),
-        (
-            "Incr-00000021-00000026-130.gz",
-            &RestorePoint::Revision(21),
-            false,
-        ),
-        (
-            "Full-00000000-00000026-130.gz",
-            &RestorePoint::Revision(20),
-            false,
-        ),
-        ("Full-00000000-00000014-111.gz", &delta, true),
-        ("Full-00000000-00000008-100.gz", &delta, false),
-    ] {
-        assert_eq!(
-            misleads(&name.parse().unwrap(), point),
-            expected,
-            "{name} {point:?}"
-        );
-    }
 }

@@ -1,5 +1,5 @@
-//! Plans a restore: with the newest chain if it is intact, else with other snapshots that have the same
-//! revisions, or with those that come closest.
+//! Chooses the chain for a point: the newest if it is intact, else other snapshots that have the same
+//! revisions, or those that come closest.
 
 use etcd_storage::{
     chain::{self, ChainPlan, SnapshotKind, SnapshotRef},
@@ -7,12 +7,16 @@ use etcd_storage::{
 };
 use jiff::Timestamp;
 
-use super::{Catalog, Damage, DamageCause, Fallback, RevisionRange, UnusableSnapshot};
-use crate::restore::MIN_REVISION_BUMP;
+use super::{Catalog, Damage, DamageCause, Entry, Fallback, RevisionRange, UnusableSnapshot};
+
+/// How far a restore raises the revision at least, so that no client has seen a higher one. Kubernetes'
+/// instructions for restoring etcd recommend the same.
+pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 
 /// The state to restore.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RestorePoint {
+    #[default]
     Latest,
     /// After this revision.
     Revision(i64),
@@ -23,36 +27,100 @@ pub enum RestorePoint {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PlanError {
+pub enum ChainError {
     /// Snapshots are missing or can't be used.
     #[error("{0}")]
     Damaged(Box<Damage>),
     /// The snapshots are intact, but don't have that state.
     #[error(transparent)]
     NotInBackups(chain::Error),
-    #[error("no full snapshot was taken before {0}")]
-    TooEarly(Timestamp),
+    #[error("no full snapshot was taken before {time}: the earliest time that can be restored is {earliest}")]
+    TooEarly { time: Timestamp, earliest: Timestamp },
+    /// Only deltas say when a revision was written.
+    #[error(
+        "no delta snapshot says what was written between {before} and {time}: choose that snapshot, the next one \
+         ({after}), or a revision"
+    )]
+    Uncovered {
+        time: Timestamp,
+        before: String,
+        after: String,
+    },
     #[error("the store has no snapshot {0:?}")]
     NoSuchSnapshot(String),
 }
 
 /// The snapshots to restore.
 #[derive(Debug, Clone)]
-pub struct RestorePlan {
-    pub chain: ChainPlan,
+pub(crate) struct ChosenChain {
+    pub(crate) chain: ChainPlan,
     /// Where the storage engine has to stop.
-    pub target: RestoreTarget,
+    pub(crate) target: RestoreTarget,
     /// Snapshots that can't be used, and would have been.
-    pub left_out: Vec<UnusableSnapshot>,
+    pub(crate) left_out: Vec<UnusableSnapshot>,
     /// Revisions that the chain doesn't reach.
-    pub lost: Option<RevisionRange>,
+    pub(crate) lost: Option<RevisionRange>,
 }
 
 impl Catalog {
-    /// Plans a restore by what is known of the snapshots. Damaged ones are replaced by others if no revision
+    /// Chooses by what is known of the snapshots. Damaged ones are replaced by others if no revision
     /// is lost by that. With `fallback` the newest revisions may be lost, but never the revision that `point`
     /// names.
-    pub fn plan(&self, point: &RestorePoint, fallback: bool) -> Result<RestorePlan, PlanError> {
+    pub(super) fn chain(&self, point: &RestorePoint, fallback: bool) -> Result<ChosenChain, ChainError> {
+        let mut chosen = self.intact_chain(point, fallback)?;
+        let last = chosen.chain.deltas.last().unwrap_or(&chosen.chain.base);
+        if let (RestorePoint::Time(time), None) = (point, chosen.lost)
+            && last.created_on < time.as_second()
+            && !self.was_still_at(chosen.chain.end, *time)
+            && let Some(next) = self.next_after(&chosen.chain)
+        {
+            if !fallback {
+                return Err(ChainError::Uncovered {
+                    time: *time,
+                    before: self.entries[last.index].name.clone(),
+                    after: next.name.clone(),
+                });
+            }
+            chosen.lost = RevisionRange::new(chosen.chain.end + 1, next.link.last);
+        }
+        Ok(chosen)
+    }
+
+    /// Whether a later snapshot shows that the cluster had no revision beyond this one at `time`.
+    fn was_still_at(&self, revision: i64, time: Timestamp) -> bool {
+        self.own()
+            .any(|entry| entry.link.last == revision && entry.link.created_on >= time.as_second())
+    }
+
+    /// The first snapshot which shows that revisions may have followed those of a chain.
+    fn next_after(&self, chain: &ChainPlan) -> Option<&Entry> {
+        let later = self
+            .entries
+            .iter()
+            .filter(|entry| entry.link.last > chain.end && self.fits_pin(entry));
+        let signs = later.filter(|entry| {
+            if entry.link.last - chain.end < MIN_REVISION_BUMP {
+                return !entry.is_other_cluster;
+            }
+            // A restore has ended this history. Retention deletes the last deltas of a chain only with the others.
+            chain.deltas.is_empty() && entry.link.created_on >= chain.base.created_on
+        });
+        signs.min_by_key(|entry| entry.link.last)
+    }
+
+    fn fits_pin(&self, entry: &Entry) -> bool {
+        entry.link.kind == SnapshotKind::Delta
+            || self.pinned_full.as_ref().is_none_or(|full| *full == entry.name)
+    }
+
+    fn named(&self, name: &str) -> Result<SnapshotRef, ChainError> {
+        let found = self.entries.iter().find(|entry| entry.name == name);
+        Ok(found
+            .ok_or_else(|| ChainError::NoSuchSnapshot(name.to_owned()))?
+            .link)
+    }
+
+    fn intact_chain(&self, point: &RestorePoint, fallback: bool) -> Result<ChosenChain, ChainError> {
         let (links, target) = self.candidates(point)?;
         let revision = match target {
             RestoreTarget::Revision(revision) => Some(revision),
@@ -61,7 +129,7 @@ impl Catalog {
         let cause = match plan_chain(&links, revision) {
             Ok(chain) => match self.first_unusable(&chain) {
                 None => {
-                    return Ok(RestorePlan {
+                    return Ok(ChosenChain {
                         chain,
                         target,
                         left_out: Vec::new(),
@@ -72,23 +140,23 @@ impl Catalog {
             },
             Err(chain::Error::Gap(gap)) => match self.first_unusable(&gap.reachable) {
                 None => DamageCause::Gap {
-                    before: self.0[gap.before.index].name.clone(),
-                    after: self.0[gap.after.index].name.clone(),
+                    before: self.entries[gap.before.index].name.clone(),
+                    after: self.entries[gap.after.index].name.clone(),
                 },
                 Some(snapshot) => DamageCause::Unusable(snapshot),
             },
             Err(chain::Error::NoFull { .. }) => DamageCause::NoFull,
-            Err(other) => return Err(PlanError::NotInBackups(other)),
+            Err(other) => return Err(ChainError::NotInBackups(other)),
         };
         let other = self.fallback_chain(&links, revision);
         match other.chain {
-            Some(chain) if fallback || other.lost.is_none() => Ok(RestorePlan {
+            Some(chain) if fallback || other.lost.is_none() => Ok(ChosenChain {
                 left_out: self.left_out(&links, &chain),
                 lost: other.lost,
                 chain,
                 target,
             }),
-            chain => Err(PlanError::Damaged(Box::new(Damage {
+            chain => Err(ChainError::Damaged(Box::new(Damage {
                 cause,
                 missing: other.missing,
                 fallback: chain.map(|chain| Fallback {
@@ -100,19 +168,30 @@ impl Catalog {
     }
 
     /// The snapshots that a plan may use, and where the storage engine has to stop.
-    fn candidates(&self, point: &RestorePoint) -> Result<(Vec<SnapshotRef>, RestoreTarget), PlanError> {
-        let entries = self.0.iter().filter(|entry| !entry.is_other_cluster);
+    fn candidates(&self, point: &RestorePoint) -> Result<(Vec<SnapshotRef>, RestoreTarget), ChainError> {
+        if let Some(full) = &self.pinned_full {
+            self.named(full)?;
+        }
+        let entries = self.own().filter(|entry| self.fits_pin(entry));
         let links = entries.map(|entry| entry.link);
         match point {
             RestorePoint::Latest => Ok((links.collect(), RestoreTarget::Latest)),
             RestorePoint::Revision(revision) => Ok((links.collect(), RestoreTarget::Revision(*revision))),
             RestorePoint::Time(time) => Ok((candidates_at(links, *time)?, RestoreTarget::Time(*time))),
             RestorePoint::Snapshot(name) => {
-                let found = self.0.iter().find(|entry| entry.name == *name);
-                let link = found.ok_or_else(|| PlanError::NoSuchSnapshot(name.clone()))?.link;
+                let link = self.named(name)?;
+                // A later full snapshot of that revision has the same keys, but may have been taken because the users changed.
+                let had_begun = |other: &SnapshotRef| {
+                    other.kind == SnapshotKind::Delta
+                        || other.last != link.last
+                        || other.created_on <= link.created_on
+                };
                 Ok(match link.kind {
                     SnapshotKind::Full => (vec![link], RestoreTarget::Latest),
-                    SnapshotKind::Delta => (links.collect(), RestoreTarget::Revision(link.last)),
+                    SnapshotKind::Delta => (
+                        links.filter(had_begun).collect(),
+                        RestoreTarget::Revision(link.last),
+                    ),
                 })
             }
         }
@@ -120,7 +199,7 @@ impl Catalog {
 
     /// The best chain without unusable snapshots.
     fn fallback_chain(&self, links: &[SnapshotRef], revision: Option<i64>) -> FallbackChain {
-        let is_usable = |link: &&SnapshotRef| self.0[link.index].unusable.is_none();
+        let is_usable = |link: &&SnapshotRef| self.entries[link.index].unusable.is_none();
         let usable: Vec<SnapshotRef> = links.iter().filter(is_usable).copied().collect();
         let end = links.iter().map(|link| link.last).max().unwrap_or(0);
         // A chain that doesn't reach the requested revision is of no use.
@@ -153,7 +232,7 @@ impl Catalog {
     }
 
     fn unusable(&self, link: &SnapshotRef) -> Option<UnusableSnapshot> {
-        let entry = &self.0[link.index];
+        let entry = &self.entries[link.index];
         Some(UnusableSnapshot {
             object: entry.name.clone(),
             reason: entry.unusable.clone()?,
@@ -184,10 +263,13 @@ struct FallbackChain {
 /// still have it, which the storage engine finds out.
 fn plan_chain(links: &[SnapshotRef], revision: Option<i64>) -> Result<ChainPlan, chain::Error> {
     let planned = chain::plan(links, revision);
-    let (Some(revision), Err(chain::Error::TargetTooOld { .. } | chain::Error::TargetTooNew { .. })) =
-        (revision, &planned)
-    else {
-        return planned;
+    let revision = match (revision, &planned) {
+        (Some(revision), Err(chain::Error::TargetTooOld { .. } | chain::Error::TargetTooNew { .. })) => {
+            revision
+        }
+        // Retention has deleted the deltas before that full snapshot.
+        (Some(revision), Err(chain::Error::Gap(gap))) if revision <= gap.to => revision,
+        _ => return planned,
     };
     let newer = links
         .iter()
@@ -206,7 +288,7 @@ fn plan_chain(links: &[SnapshotRef], revision: Option<i64>) -> Result<ChainPlan,
 fn candidates_at(
     links: impl Iterator<Item = SnapshotRef>,
     time: Timestamp,
-) -> Result<Vec<SnapshotRef>, PlanError> {
+) -> Result<Vec<SnapshotRef>, ChainError> {
     let links: Vec<_> = links.collect();
     let bumped = first_bump_after(&links, time);
     let links = links
@@ -215,7 +297,11 @@ fn candidates_at(
     // Names have whole seconds: a snapshot of the same second may be from before or after the time.
     let (mut before, after): (Vec<_>, Vec<_>) = links.partition(|link| link.created_on < time.as_second());
     if before.iter().all(|link| link.kind == SnapshotKind::Delta) {
-        return Err(PlanError::TooEarly(time));
+        let fulls = after.iter().filter(|link| link.kind == SnapshotKind::Full);
+        let first = fulls.map(|full| full.created_on).min();
+        if let Some(earliest) = first.and_then(|first| Timestamp::from_second(first + 1).ok()) {
+            return Err(ChainError::TooEarly { time, earliest });
+        }
     }
     let mut deltas: Vec<_> = after
         .into_iter()

@@ -1,0 +1,107 @@
+//! Objects that may be backups, and that a restore doesn't use.
+
+use std::fmt::{self, Write as _};
+
+use etcd_storage::chain::ChainPlan;
+
+use super::{Catalog, Unread};
+
+/// So many unknown objects are named. Messages have a limited length.
+const MAX_UNKNOWN: usize = 3;
+
+/// Displays as a sentence with the way to use the object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PassedOver {
+    /// The first few objects whose names aren't those of snapshots, and the number of all.
+    Unknown { keys: Vec<String>, count: usize },
+    /// The newest snapshot that a user has marked as excluded.
+    Excluded(String),
+    /// A snapshot of another cluster than the one that is restored.
+    OtherCluster(String),
+}
+
+impl PassedOver {
+    /// Text to append to a message.
+    pub fn describe(all: &[Self]) -> String {
+        all.iter().fold(String::new(), |mut text, one| {
+            let _ = write!(text, "; {one}");
+            text
+        })
+    }
+}
+
+impl fmt::Display for PassedOver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown { keys, count } => {
+                write!(
+                    f,
+                    "not named like a snapshot, and not used: {:.600}",
+                    keys.join(", ")
+                )?;
+                if *count > keys.len() {
+                    write!(f, " and {} more", count - keys.len())?;
+                }
+                f.write_str(
+                    ". To restore a file of `etcdctl snapshot save`, store it as v2/Full-00000000-00000001-1700000000 \
+                     under a prefix without other snapshots",
+                )
+            }
+            Self::Excluded(name) => write!(
+                f,
+                "{name} is excluded: to use it, remove its x-etcd-snapshot-exclude"
+            ),
+            Self::OtherCluster(name) => write!(
+                f,
+                "{name} isn't known to be of this cluster, and isn't used: to restore it, name it as the snapshot of a \
+                 rewind, of spec.restoreFrom.point or of --snapshot"
+            ),
+        }
+    }
+}
+
+impl Catalog {
+    /// Unknown objects, and excluded snapshots with revisions after `end`.
+    pub(crate) fn set_aside(&self, end: i64) -> Vec<PassedOver> {
+        let unknown = (!self.unknown.is_empty()).then(|| PassedOver::Unknown {
+            keys: self.unknown.iter().take(MAX_UNKNOWN).cloned().collect(),
+            count: self.unknown.len(),
+        });
+        let excluded = self
+            .newest_excluded
+            .iter()
+            .filter(|name| name.last_revision > end);
+        excluded
+            .map(|name| PassedOver::Excluded(name.to_string()))
+            .chain(unknown)
+            .collect()
+    }
+
+    pub(crate) fn newest_of_other_clusters(&self) -> Option<PassedOver> {
+        let others = self.entries.iter().filter(|entry| entry.is_other_cluster);
+        let newest = others.max_by_key(|entry| entry.link.created_on)?;
+        Some(PassedOver::OtherCluster(newest.name.clone()))
+    }
+
+    /// The snapshot that was taken last, or else the one with the highest revision, if it is of another cluster than
+    /// `chain`. A person may take either for the newest state.
+    pub(crate) fn rival_of(&self, chain: &ChainPlan) -> Result<Option<PassedOver>, Unread> {
+        let links = || self.entries.iter().map(|entry| entry.link);
+        let newest = links().max_by_key(|link| (link.created_on, link.last));
+        let highest = links().max_by_key(|link| (link.last, link.created_on));
+        let cluster_of = |index| self.metadata(index)?.cluster_id.as_deref();
+        let own = chain
+            .deltas
+            .iter()
+            .chain([&chain.base])
+            .find_map(|link| cluster_of(link.index));
+        for link in newest.into_iter().chain(highest) {
+            self.require_read([link.index])?;
+            let entry = &self.entries[link.index];
+            if entry.is_other_cluster || cluster_of(link.index).is_some_and(|cluster| Some(cluster) != own) {
+                return Ok(Some(PassedOver::OtherCluster(entry.name.clone())));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,285 @@
+//! Plans from a store, and runs the plan.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    fs,
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicU64},
+};
+
+use etcd_storage::{
+    object::{Chain, RestoreTarget},
+    restore::Restored,
+};
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use snapstore::{
+    Listing, SnapshotName, SnapshotStore, StoredSnapshot, lineage::Origin, manifest::SnapshotMetadata,
+};
+use tokio::runtime::Handle;
+use tracing::info;
+
+use super::{
+    plan::{PinnedPlan, Plan, PlannedSnapshot},
+    planner::{select, try_plan},
+    refusal::Refusal,
+    rules::{Purpose, Rules},
+};
+use crate::{
+    catalog::{Catalog, RestorePoint, Unread, UnusableSnapshot},
+    snapshot::{ReadManifest, object},
+    verify::Verdict,
+};
+
+const MAX_CONCURRENT_READS: usize = 16;
+
+/// One listing of a store, seen by one set of rules.
+#[derive(Debug)]
+pub struct Backups {
+    store: Arc<SnapshotStore>,
+    rules: Rules,
+    catalog: Catalog,
+}
+
+/// A chain that is downloaded while it is read, on a thread outside the runtime.
+#[derive(Debug)]
+pub struct RemoteChain {
+    pub objects: Chain,
+    /// Bytes downloaded so far.
+    pub downloaded: Arc<AtomicU64>,
+    /// Bytes of all objects in the store.
+    pub size: u64,
+}
+
+/// A complete data directory that no etcd has started on.
+#[derive(Debug)]
+pub struct NewDataDir {
+    pub path: PathBuf,
+    pub restored: Restored,
+}
+
+/// A restore that has passed all checks.
+#[derive(Debug)]
+pub struct Outcome {
+    pub plan: Plan,
+    pub data: NewDataDir,
+    /// What users have to know about the data, and about backups that weren't used.
+    pub warnings: Vec<String>,
+}
+
+impl Outcome {
+    /// What a consent to this restore has to name.
+    pub fn pin(&self) -> PinnedPlan {
+        let restored = &self.data.restored;
+        self.plan.pin(restored.data_revision, restored.keys)
+    }
+}
+
+/// The error of work on a plan, which may have found a damaged snapshot.
+pub trait RunError: From<Refusal> {
+    fn refusal(&self) -> Option<&Refusal>;
+}
+
+impl Backups {
+    pub async fn open(store: &Arc<SnapshotStore>, rules: Rules) -> Result<Self, Refusal> {
+        Self::of_listing(store, store.list().await?, rules).await
+    }
+
+    pub async fn of_listing(
+        store: &Arc<SnapshotStore>,
+        listing: Listing,
+        rules: Rules,
+    ) -> Result<Self, Refusal> {
+        if let RestorePoint::Time(time) = rules.point
+            && time > Timestamp::now()
+        {
+            return Err(Refusal::Future(time));
+        }
+        let mut backups = Self {
+            store: Arc::clone(store),
+            rules,
+            catalog: Catalog::new(listing),
+        };
+        while let Err(unread) = select(&mut backups.catalog, &backups.rules) {
+            backups.read(unread).await?;
+        }
+        Ok(backups)
+    }
+
+    /// The plan by the names and the manifests. No snapshot is downloaded.
+    pub async fn plan(&mut self) -> Result<Plan, Refusal> {
+        loop {
+            match try_plan(&mut self.catalog, &self.rules, || {
+                self.store.encryption().recipients()
+            }) {
+                Ok(planned) => return planned,
+                Err(unread) => self.read(unread).await?,
+            }
+        }
+    }
+
+    /// Has `write` make a data directory of the plan, and checks that against the consent and the destination. Data that is
+    /// refused is removed.
+    pub async fn restore<E: RunError, F: Future<Output = Result<NewDataDir, E>>>(
+        &mut self,
+        write: impl FnMut(&Plan, RemoteChain) -> F,
+    ) -> Result<Outcome, E> {
+        let (plan, data) = self.run(write).await?;
+        match self.check(&plan, &data.restored) {
+            Ok(warnings) => Ok(Outcome { plan, data, warnings }),
+            Err(refusal) => Err(E::from(match fs::remove_dir_all(&data.path) {
+                Ok(()) => refusal,
+                Err(source) => Refusal::NotRemoved {
+                    refusal: refusal.to_string(),
+                    source,
+                },
+            })),
+        }
+    }
+
+    /// The plan whose snapshots are all intact. `verify` is called once for each snapshot that a plan has.
+    pub async fn verify<F: Future<Output = Verdict>>(
+        &mut self,
+        mut verify: impl FnMut(StoredSnapshot) -> F,
+    ) -> Result<Plan, Refusal> {
+        let mut seen = HashSet::new();
+        'plan: loop {
+            let plan = self.plan().await?;
+            let snapshots: Vec<_> = plan.snapshots().map(|snapshot| snapshot.stored.clone()).collect();
+            for stored in snapshots {
+                if !seen.insert(stored.object.key.clone()) {
+                    continue;
+                }
+                let snapshot = stored.name.to_string();
+                match verify(stored).await {
+                    Verdict::Intact { .. } => {}
+                    Verdict::Damaged { reason } => {
+                        self.mark_damaged(&snapshot, &reason);
+                        continue 'plan;
+                    }
+                    Verdict::Unknown { reason, cause } => {
+                        return Err(Refusal::Unreadable {
+                            snapshot,
+                            reason,
+                            cause,
+                        });
+                    }
+                }
+            }
+            return Ok(plan);
+        }
+    }
+
+    /// Runs `work` on the plan, and again on another one after each snapshot that it finds damaged.
+    pub(crate) async fn run<T, E: RunError, F: Future<Output = Result<T, E>>>(
+        &mut self,
+        mut work: impl FnMut(&Plan, RemoteChain) -> F,
+    ) -> Result<(Plan, T), E> {
+        loop {
+            let plan = self.plan().await?;
+            let error = match work(&plan, self.download(&plan)).await {
+                Ok(done) => return Ok((plan, done)),
+                Err(error) => error,
+            };
+            match error.refusal().and_then(Refusal::damaged_snapshot) {
+                Some(UnusableSnapshot { object, reason }) if self.mark_damaged(&object, &reason) => {
+                    info!(object, reason, "a snapshot turned out to be damaged");
+                }
+                _ => return Err(error),
+            }
+        }
+    }
+
+    /// The highest revision that a snapshot has by its name, damaged ones included; 0 if there is none.
+    pub fn last_revision(&self) -> i64 {
+        self.catalog.last_revision()
+    }
+
+    /// Like [`Self::last_revision`], of all clusters that have stored snapshots here.
+    pub fn highest_revision(&self) -> i64 {
+        let others = self
+            .of_other_clusters()
+            .into_iter()
+            .map(|name| name.last_revision);
+        others.fold(self.last_revision(), i64::max)
+    }
+
+    /// What the newest manifest says, even if the snapshots form no chain.
+    pub async fn newest_metadata(&mut self) -> Result<Option<SnapshotMetadata>, Refusal> {
+        loop {
+            match self
+                .catalog
+                .newest_metadata()
+                .map(|newest| newest.first().copied().cloned())
+            {
+                Ok(newest) => return Ok(newest),
+                Err(unread) => self.read(unread).await?,
+            }
+        }
+    }
+
+    /// The clusters that have stored snapshots here.
+    pub fn origins(&self) -> Vec<Origin> {
+        self.catalog.origins()
+    }
+
+    /// Keeps a snapshot out of later plans. Returns false if it was kept out before.
+    pub(crate) fn mark_damaged(&mut self, name: &str, reason: &str) -> bool {
+        self.catalog.mark_damaged(name, reason)
+    }
+
+    /// The snapshots that no plan uses, because they are of other clusters.
+    pub(crate) fn of_other_clusters(&self) -> BTreeSet<&SnapshotName> {
+        self.catalog.of_other_clusters()
+    }
+
+    fn check(&self, plan: &Plan, restored: &Restored) -> Result<Vec<String>, Refusal> {
+        if let Some(pinned) = &self.rules.pinned {
+            pinned.compare(plan, restored.data_revision, restored.keys)?;
+        }
+        let mut warnings = match &self.rules.destination {
+            Some(destination) => destination.check(plan, restored.auth, restored.db_size)?,
+            None => Vec::new(),
+        };
+        // Nothing tells a cluster that was idle from one that hasn't stored its last writes.
+        if let (RestoreTarget::Time(time), Purpose::Restore) = (plan.target, self.rules.purpose)
+            && plan.covered_until() < time
+        {
+            let end = plan.covered_until();
+            warnings.push(format!(
+                "the backups end at {end}: if anything was written between then and {time}, it is missing"
+            ));
+        }
+        warnings.extend(plan.mismatch.iter().map(ToString::to_string));
+        warnings.extend(plan.passed_over.iter().map(ToString::to_string));
+        Ok(warnings)
+    }
+
+    fn download(&self, plan: &Plan) -> RemoteChain {
+        let (downloaded, runtime) = (Arc::default(), Handle::current());
+        let open = |PlannedSnapshot { stored, manifest }: &PlannedSnapshot| {
+            object(&self.store, stored, manifest.clone(), &runtime, &downloaded)
+        };
+        RemoteChain {
+            objects: Chain {
+                base: open(&plan.full),
+                deltas: plan.deltas.iter().map(open).collect(),
+            },
+            size: plan.stored_size(),
+            downloaded,
+        }
+    }
+
+    async fn read(&mut self, Unread(indices): Unread) -> snapstore::Result<()> {
+        let read = |index| {
+            let (store, stored) = (Arc::clone(&self.store), self.catalog.stored(index).clone());
+            async move { (index, ReadManifest::read(&store, &stored).await) }
+        };
+        let reads: Vec<_> = indices.into_iter().map(read).collect();
+        let mut reads = stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS);
+        while let Some((index, manifest)) = reads.next().await {
+            self.catalog.add_manifest(index, manifest?);
+        }
+        Ok(())
+    }
+}

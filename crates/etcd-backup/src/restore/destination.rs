@@ -1,0 +1,188 @@
+//! What can keep a cluster from serving data that is intact: its authentication, its quota and its volume.
+
+use etcd_storage::auth::AuthState;
+use serde::Serialize;
+
+use super::{plan::Plan, refusal::Refusal};
+
+/// The cluster that is to start on the restored data.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Destination {
+    /// `None` if that isn't known, as on the command line.
+    pub credentials: Option<Credentials>,
+    /// Whether the user accepts data without the authentication that the cluster had.
+    pub accepts_open: bool,
+    pub replaces: Replaces,
+    /// etcd's quota in bytes.
+    pub quota: Option<u64>,
+    /// Bytes of a member's volume, if the data is restored elsewhere.
+    pub volume: Option<u64>,
+}
+
+/// What the stewards can log in to etcd with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Credentials {
+    /// Nothing.
+    None,
+    /// A client certificate, whose common name may be a user of etcd.
+    Certificate,
+    /// The name and the password of a user.
+    Password,
+}
+
+/// What the restored data takes the place of.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Replaces {
+    /// The cluster is new, or only a trial.
+    #[default]
+    Nothing,
+    /// The cluster is down, and the backups are all that is left.
+    LostData,
+    /// The cluster serves, with this authentication. That tells more than the manifests.
+    Serving(AuthState),
+}
+
+impl Destination {
+    /// Checks what the manifests tell about the authentication, before anything is downloaded.
+    pub fn admit(&self, plan: &Plan) -> Result<(), Refusal> {
+        plan.auth()
+            .map_or(Ok(()), |auth| self.check_auth(plan, auth).map(drop))
+    }
+
+    /// Checks the authentication and the size of the state that `plan` gives. Returns what users have to know.
+    pub fn check(&self, plan: &Plan, auth: AuthState, size: u64) -> Result<Vec<String>, Refusal> {
+        let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
+        if self.volume.is_some_and(|volume| size > volume) {
+            return Err(Refusal::VolumeTooSmall(format!(
+                "a database of {} MiB",
+                size >> 20
+            )));
+        }
+        if let Some(quota) = self.quota.filter(|quota| size > *quota) {
+            let refusal = Refusal::QuotaTooSmall { size, quota };
+            if self.replaces != Replaces::LostData {
+                return Err(refusal);
+            }
+            // A full cluster serves reads and deletions, which is better than none.
+            warnings.push(refusal.to_string());
+        }
+        Ok(warnings)
+    }
+
+    fn check_auth(&self, plan: &Plan, restored: AuthState) -> Result<Option<&'static str>, Refusal> {
+        let is_locked_out = match self.credentials {
+            Some(Credentials::None) => true,
+            Some(Credentials::Certificate) => {
+                plan.full.metadata().is_some_and(|full| full.auth == Some(true))
+            }
+            Some(Credentials::Password) | None => false,
+        };
+        if restored.enabled && is_locked_out {
+            return Err(Refusal::CredentialsMissing);
+        }
+        if let Replaces::Serving(present) = self.replaces {
+            if present.enabled && !restored.enabled {
+                return Err(Refusal::AuthenticationLost {
+                    cause: "it is on in the cluster",
+                    remedy: "Choose a later state, or keep clients away and disable it first",
+                });
+            }
+            return Ok((present != restored).then_some(
+                "users, roles and passwords go back too. If the password in spec.etcd.authSecretRef has changed since, put \
+                 the old one back once the members have stopped",
+            ));
+        }
+        let auth = RestoredAuth::of(restored, plan.newest_auth);
+        // With users, authentication may have been enabled after the last snapshot.
+        let is_never_used = auth == RestoredAuth::Current && restored == AuthState::INITIAL;
+        let may_be_lost =
+            !restored.enabled && !is_never_used && self.credentials == Some(Credentials::Password);
+        if self.accepts_open || !(auth == RestoredAuth::Lost || may_be_lost) {
+            return Ok(auth.warning());
+        }
+        Err(Refusal::AuthenticationLost {
+            cause: match auth {
+                RestoredAuth::Lost => "the cluster enabled it later",
+                _ => {
+                    "the Etcd has spec.etcd.authSecretRef, so it may have been enabled after the last snapshot"
+                }
+            },
+            remedy: match self.credentials {
+                Some(_) => {
+                    "A full snapshot of the cluster with authentication enabled mends that. To do without, keep clients \
+                     away, set spec.backup.restoreWithoutAuthentication, and enable it after the restore"
+                }
+                None => {
+                    "To restore it all the same, add --without-authentication, and enable it before clients can connect"
+                }
+            },
+        })
+    }
+}
+
+/// Whether a restore has brought back the cluster's users, roles and authentication. It has those of its full snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum RestoredAuth {
+    /// As the cluster had them at its newest snapshot.
+    Current,
+    /// No manifest says what the cluster had.
+    Unproven,
+    /// The cluster has changed them since the full snapshot.
+    Outdated,
+    /// The cluster has enabled authentication since the full snapshot: anybody could read the restored data.
+    Lost,
+}
+
+impl RestoredAuth {
+    /// `newest`: see [`Plan::newest_auth`].
+    pub fn of(restored: AuthState, newest: Option<AuthState>) -> Self {
+        match newest {
+            None => Self::Unproven,
+            Some(newest) if restored >= newest => Self::Current,
+            Some(newest) if newest.enabled && !restored.enabled => Self::Lost,
+            Some(_) => Self::Outdated,
+        }
+    }
+
+    /// What users have to know.
+    pub fn warning(self) -> Option<&'static str> {
+        match self {
+            Self::Current => None,
+            Self::Unproven => Some(
+                "users, roles and authentication are those of the full snapshot, and no manifest says whether they \
+                 changed after it",
+            ),
+            Self::Outdated => {
+                Some("users, roles or passwords changed after the full snapshot: make these changes again")
+            }
+            Self::Lost => {
+                Some("authentication was enabled after the full snapshot, and is off in the restored data")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compares_the_restored_state_with_the_newest() {
+        let state = |revision, enabled| AuthState { revision, enabled };
+        for (restored, newest, expected) in [
+            (state(3, true), None, RestoredAuth::Unproven),
+            (state(3, true), Some(state(3, true)), RestoredAuth::Current),
+            // It was disabled while the full snapshot began.
+            (state(4, false), Some(state(3, true)), RestoredAuth::Current),
+            (state(3, true), Some(state(5, true)), RestoredAuth::Outdated),
+            (state(3, true), Some(state(4, false)), RestoredAuth::Outdated),
+            (state(3, false), Some(state(3, true)), RestoredAuth::Lost),
+        ] {
+            assert_eq!(
+                RestoredAuth::of(restored, newest),
+                expected,
+                "{restored:?} {newest:?}"
+            );
+        }
+    }
+}

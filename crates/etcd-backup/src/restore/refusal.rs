@@ -1,0 +1,176 @@
+//! Why backups aren't restored, and whether waiting helps.
+
+use std::io;
+
+use etcd_storage::assemble;
+use jiff::Timestamp;
+use snapstore::{ErrorKind, SnapshotName};
+
+use super::recorded::Mismatch;
+use crate::catalog::{ChainError, Damage, PassedOver, UnusableSnapshot, is_damage};
+
+const MIB: u64 = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    /// The store can't be read, or a key is missing.
+    #[error(transparent)]
+    Store(#[from] snapstore::Error),
+    /// Without this snapshot the newest state may be lost; with it, something may be restored that nobody has signed.
+    #[error("snapshot {0} was stored a moment ago, and has no manifest yet: that takes a minute at most")]
+    ManifestPending(SnapshotName),
+    #[error("{0} is in the future: check the time zone")]
+    Future(Timestamp),
+    /// No chain leads to the point.
+    #[error("{cause}{}", PassedOver::describe(.passed_over))]
+    NoChain {
+        cause: ChainError,
+        passed_over: Vec<PassedOver>,
+    },
+    /// A snapshot of the chain is damaged, whether or not others could replace it.
+    #[error("{0}")]
+    Unusable(UnusableSnapshot),
+    /// A snapshot couldn't be read, which says nothing about it.
+    #[error("{snapshot}: {reason}")]
+    Unreadable {
+        snapshot: String,
+        reason: String,
+        cause: Option<ErrorKind>,
+    },
+    #[error(transparent)]
+    Engine(#[from] assemble::Error),
+    #[error(transparent)]
+    Unexpected(#[from] Mismatch),
+    #[error(
+        "the backups no longer give what the consent names: {0}. Look at them again, and consent to what is shown"
+    )]
+    PlanChanged(String),
+    #[error("anybody could read the restored data: authentication is off in it, but {cause}. {remedy}")]
+    AuthenticationLost {
+        cause: &'static str,
+        remedy: &'static str,
+    },
+    #[error(
+        "authentication is on in the restored data, and Druid couldn't log in: set spec.etcd.authSecretRef to a Secret \
+         with the name and the password that a user with the role root had then"
+    )]
+    CredentialsMissing,
+    #[error(
+        "the restored database has {} MiB, and etcd takes no writes beyond its quota of {} MiB: raise spec.etcd.quota",
+        .size.div_ceil(MIB), .quota / MIB
+    )]
+    QuotaTooSmall { size: u64, quota: u64 },
+    /// Has what doesn't fit.
+    #[error("the volume has no room for {0}: raise spec.storageCapacity")]
+    VolumeTooSmall(String),
+    #[error("remove the restored data, which must not be used ({refusal})")]
+    NotRemoved { refusal: String, source: io::Error },
+}
+
+impl Refusal {
+    /// The word in conditions, and in the reports of Jobs.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Store(error) => error.reason(),
+            Self::ManifestPending(_) => "ManifestPending",
+            Self::Future(_) | Self::NoChain { .. } | Self::Unusable(_) => "ChainDamaged",
+            Self::Unreadable { .. } | Self::Engine(_) | Self::NotRemoved { .. } => self
+                .missing_setting()
+                .map_or("RestorationFailed", ErrorKind::reason),
+            Self::Unexpected(mismatch) => mismatch.reason(),
+            Self::PlanChanged(_) => "ConsentMismatch",
+            Self::AuthenticationLost { .. } => "AuthenticationLost",
+            Self::CredentialsMissing => "CredentialsMissing",
+            Self::QuotaTooSmall { .. } => "QuotaTooSmall",
+            Self::VolumeTooSmall(_) => "VolumeTooSmall",
+        }
+    }
+
+    /// Whether it stays until a person changes something. A task that gets such a refusal ends at once.
+    pub fn is_lasting(&self) -> bool {
+        use ErrorKind::{AccessDenied, BucketNotFound, CredentialsUnavailable, InvalidConfig};
+        use assemble::Error::{NoTime, RevisionTooHigh, TargetCompacted, TargetNotReached, TimeUnknown};
+        match self {
+            Self::ManifestPending(_) | Self::NotRemoved { .. } => false,
+            Self::Future(_)
+            | Self::NoChain { .. }
+            | Self::Unusable(_)
+            | Self::Unexpected(_)
+            | Self::PlanChanged(_)
+            | Self::AuthenticationLost { .. }
+            | Self::CredentialsMissing
+            | Self::QuotaTooSmall { .. }
+            | Self::VolumeTooSmall(_)
+            | Self::Engine(
+                NoTime { .. }
+                | RevisionTooHigh { .. }
+                | TargetCompacted { .. }
+                | TargetNotReached { .. }
+                | TimeUnknown { .. },
+            ) => true,
+            Self::Store(_) | Self::Unreadable { .. } | Self::Engine(_) => {
+                self.is_damage()
+                    || self.missing_setting().is_some()
+                    || matches!(
+                        self.store_error(),
+                        Some(AccessDenied | BucketNotFound | CredentialsUnavailable | InvalidConfig)
+                    )
+            }
+        }
+    }
+
+    /// Whether snapshots that were stored are damaged or gone.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Unusable(_) | Self::Unexpected(Mismatch::Behind { .. }) => true,
+            Self::Engine(error) => is_damage(error),
+            _ => self.damage().is_some(),
+        }
+    }
+
+    /// The revisions that are missing, and what can be restored without them.
+    pub fn damage(&self) -> Option<&Damage> {
+        match self {
+            Self::NoChain {
+                cause: ChainError::Damaged(damage),
+                ..
+            } => Some(damage),
+            _ => None,
+        }
+    }
+
+    /// Whether the backups may be intact, and the settings of the Etcd, or the flags, are in the way.
+    pub fn needs_other_spec(&self) -> bool {
+        self.missing_setting().is_some()
+            || matches!(
+                self,
+                Self::AuthenticationLost { .. }
+                    | Self::CredentialsMissing
+                    | Self::QuotaTooSmall { .. }
+                    | Self::VolumeTooSmall(_)
+            )
+    }
+
+    /// Set if the snapshots may be intact, and the reader needs another key or size limit.
+    pub fn missing_setting(&self) -> Option<ErrorKind> {
+        self.store_error().filter(|kind| kind.needs_setting())
+    }
+
+    fn store_error(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Store(error) => Some(error.kind()),
+            Self::Unreadable { cause, .. } => *cause,
+            Self::Engine(error) => ErrorKind::of_cause(error),
+            _ => None,
+        }
+    }
+
+    /// The snapshot that turned out to be damaged when it was read.
+    pub(super) fn damaged_snapshot(&self) -> Option<UnusableSnapshot> {
+        match self {
+            Self::Unusable(snapshot) => Some(snapshot.clone()),
+            Self::Engine(error) => UnusableSnapshot::found_by(error),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,272 @@
+use std::sync::Arc;
+
+use etcd_storage::auth::AuthState;
+use serde_json::{Value, json};
+use snapstore::{
+    Body, Provider, StoreConfig,
+    manifest::{Signing, SnapshotMetadata},
+};
+
+use super::*;
+use crate::catalog::tests::{D14, D20, D26, F8, F20, listing};
+
+/// Plans with snapshots whose manifests all have these `fields`.
+fn planned(names: &[&str], fields: &Value, rules: &Rules) -> Result<Plan, Refusal> {
+    let mut listing = listing(names);
+    for stored in &mut listing.snapshots {
+        stored.manifest = Some(stored.object.clone());
+    }
+    plan(listing, rules, &[], |stored| {
+        let mut manifest = json!({"snapshot": stored.name.to_string(), "size": 1000, "sha256": "a"});
+        manifest
+            .as_object_mut()
+            .unwrap()
+            .extend(fields.as_object().unwrap().clone());
+        ReadManifest::Signed(serde_json::from_value(manifest).unwrap())
+    })
+}
+
+fn at(point: RestorePoint) -> Rules {
+    Rules {
+        point,
+        ..Rules::default()
+    }
+}
+
+fn time(second: i64) -> RestorePoint {
+    RestorePoint::Time(Timestamp::from_second(second).unwrap())
+}
+
+#[test]
+fn a_time_without_its_deltas_is_refused_for_good() {
+    for next in [F20, "Full-00000000-1000000020-140.gz"] {
+        let refusal = planned(&[F8, next], &json!({}), &at(time(115))).unwrap_err();
+        let text = refusal.to_string();
+        assert!(
+            refusal.is_lasting() && text.contains(F8) && text.contains(next),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn an_idle_time_before_a_rewind_is_covered() {
+    let names = [
+        F8,
+        "Full-00000000-00000008-130.gz",
+        "Full-00000000-1000000020-140.gz",
+    ];
+    assert_eq!(planned(&names, &json!({}), &at(time(115))).unwrap().names(), [F8]);
+}
+
+#[test]
+fn later_snapshots_stay_out_of_the_plan() {
+    for (names, point, expected) in [
+        (&[F8, F20, D26][..], RestorePoint::Revision(17), &[F20][..]),
+        (
+            &[F8, D14, D20, F20],
+            RestorePoint::Snapshot(D20.to_owned()),
+            &[F8, D14, D20],
+        ),
+    ] {
+        assert_eq!(planned(names, &json!({}), &at(point)).unwrap().names(), expected);
+    }
+}
+
+#[test]
+fn a_pinned_plan_runs_whatever_was_stored_since_and_no_other() {
+    let shown = planned(&[F8, D14, D20, D26], &json!({}), &at(time(120)))
+        .unwrap()
+        .pin(20, Some(7));
+    let rules = Rules {
+        pinned: Some(shown.clone()),
+        ..at(RestorePoint::Revision(20))
+    };
+    let run = |names: &[&str], sha256: &str, revision, keys| {
+        let plan = planned(names, &json!({"sha256": sha256}), &rules)?;
+        shown.compare(&plan, revision, Some(keys)).map(|()| plan.names())
+    };
+    let all = [F8, D14, D20, F20, D26];
+    assert_eq!(run(&all, "a", 20, 7).unwrap(), [F8, D14, D20]);
+    for (result, cause) in [
+        (run(&all, "b", 20, 7), "were replaced"),
+        (run(&all, "a", 19, 7), "revision 19 instead of 20"),
+        (run(&all, "a", 20, 2), "2 keys instead of 7"),
+        (run(&[F20, D26], "a", 20, 7), F8),
+    ] {
+        let refusal = result.unwrap_err();
+        assert!(
+            matches!(&refusal, Refusal::PlanChanged(why) if why.contains(cause)),
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn a_missing_key_stops_all_who_read() {
+    let fields = json!({"encryption": {"key": "old", "recipient": "age1"}});
+    for purpose in [Purpose::Restore, Purpose::Check] {
+        let refusal = planned(&[F8], &fields, &Rules::newest(purpose, None)).unwrap_err();
+        assert_eq!(
+            (refusal.reason(), refusal.is_lasting()),
+            ("EncryptionKeyMissing", true)
+        );
+    }
+    assert_eq!(
+        planned(&[F8], &fields, &Rules::newest(Purpose::Survey, None))
+            .unwrap()
+            .revision,
+        8
+    );
+}
+
+#[test]
+fn an_unknown_file_is_named_with_or_without_a_plan() {
+    let refusal = planned(&["nightly.db"], &json!({}), &Rules::default()).unwrap_err();
+    let plan = planned(&[F8, "nightly.db"], &json!({}), &Rules::default()).unwrap();
+    for text in [refusal.to_string(), PassedOver::describe(&plan.passed_over)] {
+        assert!(
+            text.contains("v2/nightly.db") && text.contains("store it as"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn data_comes_back_neither_open_nor_locked() {
+    use Credentials::{Certificate, Password};
+    use Replaces::{LostData, Nothing, Serving};
+    let state = |revision, enabled| AuthState { revision, enabled };
+    let (on, off) = (state(3, true), state(3, false));
+    for (restored, had_password, credentials, replaces, warnings) in [
+        (AuthState::INITIAL, true, Password, LostData, Ok(0)),
+        (off, true, Password, LostData, Err("AuthenticationLost")),
+        (off, true, Password, Nothing, Err("AuthenticationLost")),
+        (on, true, Credentials::None, Nothing, Err("CredentialsMissing")),
+        (on, true, Certificate, Nothing, Err("CredentialsMissing")),
+        (on, false, Certificate, LostData, Ok(0)),
+        (on, true, Password, Serving(on), Ok(0)),
+        (on, true, Password, Serving(state(5, true)), Ok(1)),
+        (on, true, Password, Serving(state(4, false)), Ok(1)),
+        (
+            on,
+            true,
+            Credentials::None,
+            Serving(state(4, false)),
+            Err("CredentialsMissing"),
+        ),
+        (off, true, Password, Serving(on), Err("AuthenticationLost")),
+    ] {
+        let destination = Destination {
+            credentials: Some(credentials),
+            replaces,
+            ..Destination::default()
+        };
+        let plan = planned(
+            &[F8],
+            &json!({"authState": restored, "auth": had_password}),
+            &Rules::default(),
+        )
+        .unwrap();
+        let checked = destination
+            .check(&plan, restored, 0)
+            .map_err(|refusal| refusal.reason());
+        assert_eq!(
+            checked.map(|found| found.len()),
+            warnings,
+            "{restored:?} {destination:?}"
+        );
+        assert_eq!(
+            destination.admit(&plan).err().map(|refusal| refusal.reason()),
+            warnings.err()
+        );
+    }
+}
+
+#[test]
+fn only_the_last_copy_may_exceed_the_quota() {
+    let plan = planned(
+        &[F8],
+        &json!({"authState": AuthState::INITIAL}),
+        &Rules::default(),
+    )
+    .unwrap();
+    for (size, replaces, warnings) in [
+        (10, Replaces::Nothing, Ok(0)),
+        (11, Replaces::Nothing, Err("QuotaTooSmall")),
+        (11, Replaces::Serving(AuthState::INITIAL), Err("QuotaTooSmall")),
+        (11, Replaces::LostData, Ok(1)),
+        (21, Replaces::Nothing, Err("VolumeTooSmall")),
+    ] {
+        let destination = Destination {
+            replaces,
+            quota: Some(10),
+            volume: Some(20),
+            ..Destination::default()
+        };
+        let checked = destination
+            .check(&plan, AuthState::INITIAL, size)
+            .map_err(|refusal| refusal.reason());
+        assert_eq!(checked.map(|found| found.len()), warnings, "{size} {replaces:?}");
+    }
+}
+
+#[test]
+fn only_the_newest_state_has_to_reach_what_was_stored() {
+    for (point, reason) in [
+        (RestorePoint::Latest, Some("BackupsBehind")),
+        (time(125), Some("BackupsBehind")),
+        (time(105), None),
+        (RestorePoint::Revision(14), None),
+    ] {
+        let mut rules = at(point);
+        rules.recorded.last_stored = Some(LastStored {
+            snapshot: D20.to_owned(),
+            revision: 20,
+        });
+        let mismatch = planned(&[F8, D14], &json!({}), &rules).unwrap().mismatch;
+        assert_eq!(mismatch.as_ref().map(Mismatch::reason), reason);
+        rules.recorded.is_strict = true;
+        assert_eq!(
+            planned(&[F8, D14], &json!({}), &rules)
+                .err()
+                .as_ref()
+                .map(Refusal::reason),
+            reason
+        );
+    }
+}
+
+/// Another Etcd with higher revisions has used the prefix for a moment.
+#[tokio::test]
+async fn snapshots_of_another_etcd_leave_no_gap() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+    let store = Arc::new(config.open(&Signing::default()).unwrap());
+    for (name, etcd) in [
+        (F8, "a"),
+        (D14, "a"),
+        ("Full-00000000-00000500-111.gz", "b"),
+        ("Incr-00000501-00000510-112.gz", "b"),
+    ] {
+        let metadata = SnapshotMetadata {
+            cluster_id: Some(etcd.to_owned()),
+            etcd_uid: Some(etcd.to_owned()),
+            ..SnapshotMetadata::default()
+        };
+        let body = Body::from_bytes(vec![0; 100]).with_metadata(move || metadata);
+        store.put(&name.parse().unwrap(), body).await.unwrap();
+    }
+    let rules = Rules::newest(Purpose::Restore, Some("a"));
+    let mut backups = Backups::open(&store, rules).await.unwrap();
+    assert_eq!(backups.last_revision(), 14);
+    let plan = backups.plan().await.unwrap();
+    assert_eq!(plan.names(), [F8, D14]);
+    assert!(plan.left_out.is_empty() && plan.lost.is_none());
+    assert_eq!(
+        plan.passed_over,
+        [PassedOver::OtherCluster(
+            "Incr-00000501-00000510-112.gz".to_owned()
+        )]
+    );
+}

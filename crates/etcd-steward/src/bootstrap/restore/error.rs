@@ -1,0 +1,120 @@
+use api::conditions::member as condition;
+use etcd_backup::restore::{Mismatch, Refusal, RunError};
+use etcd_storage::{assemble, cluster};
+use service::error_chain;
+
+use crate::volume::VolumeError;
+
+/// Why the backups weren't restored. The old data directory is still in place.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::bootstrap) enum RestoreError {
+    #[error("no backup store is configured")]
+    NoStore,
+    #[error("the backups can't be restored: {0}")]
+    Refused(#[source] Box<Refusal>),
+    /// The configuration doesn't describe a valid cluster.
+    #[error("the restored cluster: {0}")]
+    Cluster(#[from] cluster::Error),
+    #[error("the restored data directory: {0}")]
+    Volume(#[from] VolumeError),
+    #[error("record the restored cluster in this member's EtcdMember: {0}")]
+    Record(#[source] Box<kube::Error>),
+    #[error("the restore was aborted: {0}")]
+    Aborted(String),
+    #[error("the source of the recovery can't be used: {0}")]
+    SourceUnusable(String),
+    #[error(
+        "the damaged data directory has an intact database up to revision {revision}, and the backups end at \
+         {backups_end}, but nothing shows that both are of the same cluster. Nothing was changed. Choose between them \
+         with a task of type quorumLossRecovery, or move the data directory away"
+    )]
+    NewerDatabase { revision: i64, backups_end: i64 },
+    #[error(
+        "{0}. Nothing was changed. Put the right backups into the store, or accept these with a task of type \
+         quorumLossRecovery and source Backup"
+    )]
+    Unexpected(Mismatch),
+    #[error("read what the members have recorded about their backups: {0}")]
+    RecordsUnreadable(#[source] Box<kube::Error>),
+    /// Two clusters might serve.
+    #[error(
+        "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
+         Deciding again"
+    )]
+    Superseded,
+}
+
+impl From<Refusal> for RestoreError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Unexpected(mismatch) => Self::Unexpected(mismatch),
+            refusal => Self::Refused(Box::new(refusal)),
+        }
+    }
+}
+
+impl From<assemble::Error> for RestoreError {
+    fn from(error: assemble::Error) -> Self {
+        Refusal::from(error).into()
+    }
+}
+
+impl RunError for RestoreError {
+    fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Refused(refusal) => Some(refusal),
+            _ => None,
+        }
+    }
+}
+
+impl RestoreError {
+    /// Gives a refusal that waiting can't cure one of the reasons on which a task ends.
+    pub(super) fn for_task(self) -> Self {
+        let ends_task = matches!(
+            self.reason(),
+            condition::CHAIN_DAMAGED | condition::AUTHENTICATION_LOST
+        );
+        match self {
+            Self::Refused(refusal) if refusal.is_lasting() && !ends_task => {
+                Self::SourceUnusable(error_chain(&*refusal))
+            }
+            other => other,
+        }
+    }
+
+    /// The reason in the member's condition.
+    pub(in crate::bootstrap) fn reason(&self) -> &'static str {
+        match self {
+            Self::NoStore => condition::NO_STORE,
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Unexpected(mismatch) => mismatch.reason(),
+            Self::RecordsUnreadable(_) => condition::RESTORATION_FAILED,
+            Self::Cluster(_) => condition::INVALID_CONFIGURATION,
+            Self::Volume(error) => error.reason(),
+            Self::Record(_) => condition::RECORD_UNWRITABLE,
+            Self::Aborted(_) | Self::Superseded => condition::BROKEN_OFF,
+            Self::SourceUnusable(_) => condition::RECOVERY_SOURCE_UNUSABLE,
+            Self::NewerDatabase { .. } => condition::NEWER_DATABASE,
+        }
+    }
+
+    /// Whether backups were downloaded in vain, which shouldn't be repeated often.
+    pub(in crate::bootstrap) fn has_downloaded(&self) -> bool {
+        if let Some(refusal) = self.refusal() {
+            return !matches!(
+                refusal,
+                Refusal::Store(_) | Refusal::ManifestPending(_) | Refusal::NoChain { .. }
+            );
+        }
+        matches!(
+            self,
+            Self::SourceUnusable(_)
+                | Self::NewerDatabase { .. }
+                | Self::Volume(_)
+                | Self::Record(_)
+                | Self::Aborted(_)
+                | Self::Superseded
+        )
+    }
+}

@@ -1,0 +1,195 @@
+//! The rules of each kind of restore, from the Etcd and the records of its members. A check before a restore takes the same
+//! rules as the restore.
+
+use api::{conditions::policy_met, v1alpha1::EtcdMemberStatus};
+use etcd_backup::restore::{
+    Destination, LastStored, Mismatch, OnDamage, Owner, PinnedPlan, Purpose, Recorded, Replaces,
+    RestorePoint, Rules,
+};
+use etcd_storage::auth::AuthState;
+use tracing::warn;
+
+use super::RestoreError;
+use crate::{bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext};
+
+/// No member has usable data, and nobody has chosen these backups.
+pub(super) async fn automatic(context: &MemberContext, source: &BackupSource) -> Result<Rules, RestoreError> {
+    Ok(Rules {
+        recorded: Box::pin(recorded(context)).await?,
+        ..of_etcd(context, Replaces::LostData, source.may_lose_auth)
+    })
+}
+
+/// A new Etcd begins with `spec.restoreFrom`.
+pub(in crate::bootstrap) fn of_source(context: &MemberContext, source: &BackupSource) -> Rules {
+    Rules {
+        point: source.point.clone(),
+        ..of_etcd(context, Replaces::Nothing, source.may_lose_auth)
+    }
+}
+
+/// A person accepts the loss of what follows `min_revision`.
+pub(in crate::bootstrap) fn recovery(
+    context: &MemberContext,
+    accepts_open: bool,
+    min_revision: i64,
+    pinned: Option<PinnedPlan>,
+) -> Rules {
+    Rules {
+        on_damage: OnDamage::FallBack { min_revision },
+        pinned,
+        ..of_etcd(context, Replaces::LostData, accepts_open)
+    }
+}
+
+/// An earlier state replaces one that serves.
+pub(super) fn rewind(context: &MemberContext, point: RestorePoint, pinned: Option<PinnedPlan>) -> Rules {
+    // An interrupted attempt may have moved the database aside. Then the manifests tell the authentication.
+    let replaces = AuthState::of_data_dir(&context.data_dir).map_or(Replaces::Nothing, Replaces::Serving);
+    Rules {
+        point,
+        running_cluster: context.status.read(|status| status.cluster_id.clone()),
+        // The task has had the last writes stored.
+        purpose: Purpose::Check,
+        pinned,
+        ..of_etcd(context, replaces, false)
+    }
+}
+
+fn of_etcd(context: &MemberContext, replaces: Replaces, accepts_open: bool) -> Rules {
+    Rules {
+        destination: Some(Destination {
+            credentials: Some(context.connector.login()),
+            accepts_open,
+            replaces,
+            quota: quota(context),
+            // The data is written to the volume itself.
+            volume: None,
+        }),
+        ..Rules::newest(Purpose::Restore, Some(&context.cluster.uid))
+    }
+}
+
+/// The quota that etcd would start with.
+pub(super) fn quota(context: &MemberContext) -> Option<u64> {
+    let config = etcd_config::read(&context.config_file()).ok()?;
+    config
+        .get("quota-backend-bytes")?
+        .as_u64()
+        .filter(|quota| *quota > 0)
+}
+
+/// There are no records without Kubernetes, where no task could give consent.
+pub(in crate::bootstrap) async fn recorded(context: &MemberContext) -> Result<Recorded, RestoreError> {
+    let mut records = Vec::new();
+    if let Some(kubernetes) = &context.kubernetes {
+        for (member, status) in kubernetes.member_statuses().await {
+            match status {
+                Ok(status) => records.extend(status),
+                Err(error) if context.strict_restores => {
+                    return Err(RestoreError::RecordsUnreadable(error.into()));
+                }
+                Err(error) => warn!(member, %error, "the backups aren't compared with this member's record"),
+            }
+        }
+    }
+    Ok(Recorded {
+        is_strict: context.strict_restores,
+        ..summarize(&records, &context.cluster.uid, &context.cluster.qualified_name())
+    })
+}
+
+fn summarize(records: &[EtcdMemberStatus], uid: &str, name: &str) -> Recorded {
+    let fulls = records
+        .iter()
+        .filter_map(|record| record.snapshots.last_full.as_ref());
+    let fulls: Vec<_> = fulls.map(|full| full.name.clone()).collect();
+    Recorded {
+        last_stored: EtcdMemberStatus::last_stored(records).map(|last| LastStored {
+            snapshot: last.name.clone(),
+            revision: last.end_revision,
+        }),
+        owner: Some(Owner {
+            uid: uid.to_owned(),
+            name: name.to_owned(),
+            clusters: records
+                .iter()
+                .filter_map(|record| record.cluster_id.clone())
+                .collect(),
+            has_run: !fulls.is_empty() || records.iter().any(|record| record.id.is_some()),
+            fulls,
+        }),
+        is_strict: false,
+    }
+}
+
+/// Publishes a mismatch that only strict restores refuse.
+pub(super) async fn warn_of(context: &MemberContext, mismatch: Option<&Mismatch>) {
+    let Some(mismatch) = mismatch else { return };
+    let note = format!(
+        "{mismatch}. The restricted profile would wait for consent ({})",
+        mismatch.reason()
+    );
+    warn!(note, "the backups aren't the expected ones");
+    Box::pin(context.warning_event("Restore", policy_met::WOULD_REFUSE, &note)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn expected(records: Value, name: &str) -> Recorded {
+        summarize(&serde_json::from_value::<Vec<_>>(records).unwrap(), "own", name)
+    }
+
+    fn stored(name: &str, revision: i64, day: u8) -> Value {
+        json!({"name": name, "startRevision": 0, "endRevision": revision, "timestamp": format!("2026-01-0{day}T00:00:00Z")})
+    }
+
+    #[test]
+    fn a_restore_has_to_reach_what_the_last_owner_has_stored() {
+        let former = json!({"snapshots": {"lastFull": stored("replaced", 900, 1)}});
+        let last =
+            json!({"snapshots": {"lastFull": stored("full", 10, 2), "lastDelta": stored("delta", 20, 3)}});
+        let recorded = expected(json!([former, last, {}]), "lab/main");
+        assert!(
+            recorded
+                .compare(Some(19), None)
+                .unwrap()
+                .unwrap()
+                .to_string()
+                .contains("delta, up to revision 20")
+        );
+        assert!(recorded.compare(Some(20), None).unwrap().is_none());
+        assert!(
+            expected(json!([{}]), "lab/main")
+                .compare(Some(1), None)
+                .unwrap()
+                .is_none()
+        );
+    }
+
+    #[test]
+    fn backups_of_another_etcd_are_told_from_inherited_ones() {
+        let restored =
+            json!({"id": "1", "clusterID": "b", "snapshots": {"lastFull": stored("full.final", 1, 1)}});
+        for (uid, record, name, is_foreign) in [
+            ("own", json!({"id": "1", "clusterID": "b"}), "lab/main", false),
+            ("other", json!({"id": "1", "clusterID": "b"}), "lab/main", true),
+            ("other", json!({"id": "1", "clusterID": "a"}), "lab/main", false),
+            ("other", restored, "lab/main", false),
+            // The first restore of a new Etcd was interrupted.
+            ("other", json!({"clusterID": "b"}), "lab/main", false),
+            ("other", json!({}), "lab/main", false),
+            ("other", json!({}), "lab/events", true),
+        ] {
+            let full = json!({"snapshot": "full", "size": 1, "sha256": "", "clusterID": "a", "etcdUID": uid, "etcd": "lab/main"});
+            let owner = expected(json!([record]), name)
+                .compare(None, Some(&serde_json::from_value(full).unwrap()))
+                .unwrap();
+            assert_eq!(owner.is_some(), is_foreign, "{uid} {record} {name}");
+        }
+    }
+}

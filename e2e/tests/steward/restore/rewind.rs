@@ -1,0 +1,85 @@
+//! A rewind runs the plan of its rehearsal. The tests write the order, as the etcd-controller does.
+
+use std::fs;
+
+use anyhow::{Context as _, ensure};
+use api::labels::annotation;
+use serde_json::json;
+use steward_proto::v1::{
+    GetRecoveryStateRequest, RestorePlan, RestorePoint, members_service_client::MembersServiceClient,
+};
+use testkit::{
+    kube_api::KubeApi,
+    rig::{Rig, Setup},
+};
+
+/// Rehearses a state with five keys. After that a full snapshot of it is stored, which a new plan would prefer, and
+/// three more keys are written.
+async fn rehearsed(api: &KubeApi) -> anyhow::Result<(Rig, RestorePlan)> {
+    let mut setup = Setup::single();
+    setup.backup["deltaSnapshotRetentionPeriod"] = json!("1h");
+    let mut rig = Rig::new(setup)?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_reported(1).await?;
+    let revision = rig.put("/kept/", 5).await?;
+    rig.wait_until_reported(revision).await?;
+    let rehearse = async || {
+        let request = GetRecoveryStateRequest {
+            rehearse: Some(RestorePoint {
+                revision: Some(revision),
+                ..RestorePoint::default()
+            }),
+            ..GetRecoveryStateRequest::default()
+        };
+        let mut steward = MembersServiceClient::connect(rig.members[0].api_url()).await?;
+        let state = steward.get_recovery_state(request).await?.into_inner();
+        let check = state.backups_check.context("a check")?;
+        check.plan.clone().with_context(|| format!("{check:?}"))
+    };
+    let plan = rig.wait_until("the rehearsal has a plan", rehearse).await?;
+    ensure!((plan.revision, plan.keys) == (revision, Some(5)), "{plan:?}");
+    rig.take_full_snapshot().await?;
+    rig.put("/abandoned/", 3).await?;
+    rig.members[0].stop_launcher()?;
+    rig.kill_all();
+    let order = json!({
+        "task": "t", "uid": "u", "phase": "Restoring", "members": ["t1-0"], "restoringMember": "t1-0",
+        "source": "Backup", "sourceClusterID": "", "minRevision": revision, "highestRevision": revision + 3,
+        "rewindTo": {"revision": revision},
+        "plan": {"fullSnapshot": plan.full_snapshot, "sha256": plan.sha256, "keys": plan.keys},
+    });
+    api.annotate("t1-0", &json!({annotation::RECOVERY: order.to_string()}))?;
+    Ok((rig, plan))
+}
+
+#[tokio::test]
+async fn a_rewind_restores_the_snapshots_of_its_rehearsal() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    let (mut rig, plan) = rehearsed(&api).await?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[0].count_keys("/").await? == 5);
+    let restored = async || {
+        api.member("t1-0")
+            .and_then(|member| member.status?.last_restoration?.snapshot)
+            .context("a report")
+    };
+    let full = rig.wait_until("the restore is reported", restored).await?;
+    ensure!(full == plan.full_snapshot, "{full} instead of {plan:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_rewind_whose_snapshots_are_gone_keeps_the_old_data() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    let (mut rig, plan) = rehearsed(&api).await?;
+    fs::remove_file(rig.store().join("v2").join(&plan.full_snapshot))?;
+    rig.start_all()?;
+    rig.wait_for_condition("Initialized", "no longer give what the consent names")
+        .await?;
+    api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
+    rig.wait_until_ready().await?;
+    ensure!(rig.members[0].count_keys("/").await? == 8);
+    Ok(())
+}
