@@ -105,8 +105,14 @@ pub mod backup_ready {
     pub const OVERDUE: &str = "BackupOverdue";
     /// False: the leader's etcd serves, but its steward doesn't run.
     pub const STEWARD_DOWN: &str = "StewardDown";
-    /// False: the spec wants encryption, and the backup owner's pod has no keys yet.
+    /// False: the spec wants encryption, and the newest backups are plain text.
     pub const NOT_ENCRYPTED: &str = "NotEncrypted";
+    /// False: the newest backups lack a signature by one of today's keys.
+    pub const NOT_SIGNED: &str = "NotSigned";
+    /// False: the newest backups need a key that the Secret doesn't have.
+    pub const ENCRYPTION_KEY_MISSING: &str = "EncryptionKeyMissing";
+    /// False: the newest backups are in another store than the spec names.
+    pub const OTHER_STORE: &str = "OtherStore";
     /// Unknown: the members' records couldn't be read.
     pub const UNKNOWN: &str = "Unknown";
 }

@@ -3,6 +3,7 @@
 #![expect(unreachable_pub, reason = "KubeSchema copies each struct, with its visibility, into a function")]
 #![expect(clippy::duplicated_attributes, reason = "several printer columns have the same type or priority")]
 
+mod chain;
 mod condition;
 mod copy;
 mod etcd;
@@ -15,6 +16,7 @@ mod store;
 mod task;
 mod url;
 
+pub use chain::{BackupKey, BackupKeys, BackupSecrets, ChainIdentity, NewestBackups};
 pub use condition::{Condition, ConditionStatus, find as find_condition};
 pub use copy::{
     EtcdCopyBackupsConfig, EtcdCopyBackupsTask, EtcdCopyBackupsTaskSpec, EtcdCopyBackupsTaskStatus,

@@ -2,32 +2,23 @@
 //! cluster, and alarms are raised for single members. Pure.
 
 use api::{
-    conditions::{member as member_condition, no_alarms},
+    conditions::no_alarms,
     v1alpha1::{Condition, ConditionStatus},
 };
 
 use crate::member::{AssessedMember, backup_owner};
 
-/// The conditions that the backup owner reports about the whole cluster, with its name in the message. `BackupReady`
-/// isn't among them: `backup` assesses it.
-pub(crate) fn of_cluster(members: &[AssessedMember<'_>]) -> Vec<Condition> {
-    let Some(owner) = backup_owner(members) else {
-        return Vec::new();
-    };
-    let reported = member_condition::OF_LEADER
-        .into_iter()
-        .filter(|type_| *type_ != member_condition::BACKUP_READY)
-        .filter_map(|type_| owner.condition(type_));
-    let with_name = |condition: &Condition| {
-        let message = format!("{}: {}", owner.name(), condition.message);
-        Condition::new(
-            &condition.type_,
-            condition.status.clone(),
-            &condition.reason,
-            message,
-        )
-    };
-    reported.map(with_name).collect()
+/// A condition that the backup owner reports about the whole cluster, with its name in the message.
+pub(crate) fn of_owner(members: &[AssessedMember<'_>], type_: &str) -> Option<Condition> {
+    let owner = backup_owner(members)?;
+    let condition = owner.condition(type_)?;
+    let message = format!("{}: {}", owner.name(), condition.message);
+    Some(Condition::new(
+        type_,
+        condition.status.clone(),
+        &condition.reason,
+        message,
+    ))
 }
 
 /// `NoAlarms`: whether etcd has raised an alarm for a member. `None` if no member has reported.

@@ -1,9 +1,10 @@
 //! `Ready`: whether clients are served, and why not. Pure.
 
 use api::{
-    conditions::{member as member_condition, member_fault, member_summary, no_alarms, ready, shared},
+    conditions::{member_fault, member_summary, no_alarms, ready, shared},
     quorum::majority,
-    v1alpha1::{Alarm, Condition, ConditionStatus, MemberStatus},
+    startup::MemberData,
+    v1alpha1::{Alarm, Condition, ConditionStatus, EtcdStatus, MemberStatus, find_condition},
 };
 
 use crate::{
@@ -22,18 +23,6 @@ const AFTER_QUORUM: [&str; 6] = [
     ready::NO_ENDPOINTS,
     shared::UNDECODABLE,
 ];
-/// Ends the message while another reason takes the place of `QuorumLost`. The status is all that the custodian remembers.
-const HAD_QUORUM: &str = "; the cluster had a quorum before";
-/// Reasons of members that can't vote again, because their data is gone.
-const DATA_GONE: [&str; 7] = [
-    member_condition::BACKUPS_BEHIND,
-    member_condition::FOREIGN_BACKUPS,
-    member_condition::NEWER_DATABASE,
-    member_condition::PEERS_UNREACHABLE,
-    member_condition::DATA_LOST,
-    member_condition::DATA_CORRUPT,
-    member_condition::DATA_STALE,
-];
 /// Faults after whose correction the members vote again. A recovery would only cost data.
 const CORRECTABLE: [&str; 5] = [
     member_fault::POD_NOT_CREATED,
@@ -43,11 +32,11 @@ const CORRECTABLE: [&str; 5] = [
     member_fault::ETCD_FAILING,
 ];
 
-/// `previous` is the condition that was reported last.
+/// `previous` is the status that was reported last.
 pub(crate) fn assess(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
-    previous: Option<&Condition>,
+    previous: &EtcdStatus,
 ) -> Condition {
     use ConditionStatus::{False, True, Unknown};
 
@@ -69,13 +58,7 @@ pub(crate) fn assess(
         not_serving(cluster, members)
     );
     if members.iter().filter(|member| may_serve(member)).count() < quorum {
-        let reason = why_no_quorum(cluster, members, previous);
-        let hides_loss = had_quorum(previous) && !matches!(reason, ready::QUORUM_LOST | ready::STOPPING);
-        condition(
-            False,
-            reason,
-            if hides_loss { message + HAD_QUORUM } else { message },
-        )
+        condition(False, why_no_quorum(cluster, members, previous), message)
     } else if !has_endpoint {
         let message = format!("no pod is ready, so the client Service leads to no member; {message}");
         condition(False, ready::NO_ENDPOINTS, message)
@@ -124,7 +107,7 @@ fn may_serve(member: &AssessedMember<'_>) -> bool {
 fn why_no_quorum<'a>(
     cluster: &'a ObservedCluster,
     members: &[AssessedMember<'_>],
-    previous: Option<&Condition>,
+    previous: &EtcdStatus,
 ) -> &'a str {
     let rewinds = cluster
         .etcd
@@ -136,7 +119,7 @@ fn why_no_quorum<'a>(
     let voters = voters(cluster, members);
     let without_data = members
         .iter()
-        .filter(|member| !member.joins_as_learner() && DATA_GONE.contains(&member.reason.as_str()))
+        .filter(|member| !member.joins_as_learner() && MemberData::by_reason(&member.reason).has_lost_vote())
         .count();
     if without_data > voters.saturating_sub(majority(voters)) {
         return ready::QUORUM_LOST;
@@ -152,7 +135,7 @@ fn why_no_quorum<'a>(
     match cluster.member_fault() {
         Some(fault) if !had_quorum(previous) || CORRECTABLE.contains(&fault.code.as_str()) => &fault.code,
         // After a correction, members without a fault are starting.
-        fault if fault.is_some() || previous.is_none_or(follows_quorum) => ready::QUORUM_LOST,
+        fault if fault.is_some() || last_ready(previous).is_none_or(follows_quorum) => ready::QUORUM_LOST,
         _ => cluster
             .reconcile_error()
             .map_or(ready::STARTING, |error| &error.code),
@@ -163,7 +146,19 @@ fn follows_quorum(previous: &Condition) -> bool {
     AFTER_QUORUM.contains(&previous.reason.as_str())
 }
 
-/// Whether a majority has served since the cluster was created or woke up.
-fn had_quorum(previous: Option<&Condition>) -> bool {
-    previous.is_none_or(|previous| follows_quorum(previous) || previous.message.ends_with(HAD_QUORUM))
+fn last_ready(previous: &EtcdStatus) -> Option<&Condition> {
+    find_condition(&previous.conditions, ready::TYPE)
+}
+
+/// The status of an earlier release lacks `hadQuorum`.
+fn had_quorum(previous: &EtcdStatus) -> bool {
+    previous
+        .had_quorum
+        .unwrap_or_else(|| last_ready(previous).is_none_or(follows_quorum))
+}
+
+/// `status.hadQuorum`: whether a majority has served since the cluster was created or woke up.
+pub(crate) fn has_had_quorum(ready: &Condition, has_formed: bool, previous: &EtcdStatus) -> bool {
+    let has_stopped = matches!(ready.reason.as_str(), ready::STOPPING | shared::NOT_CHECKED);
+    follows_quorum(ready) || (has_formed && !has_stopped && had_quorum(previous))
 }

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use semver::Version;
 
 use crate::{
-    backup::{self, BackupHealth},
+    backup,
     cluster::ObservedCluster,
     data_volumes::{self, data_volumes_ready},
     etcd_druid::replaced_images,
@@ -21,14 +21,16 @@ use crate::{
 };
 
 /// The fields of the status that the custodian owns.
-pub const STATUS_FIELDS: [&str; 13] = [
+pub const STATUS_FIELDS: [&str; 15] = [
     "bootstrapWithExistingCluster",
     "clusterID",
     "conditions",
     "currentReplicas",
+    "hadQuorum",
     "lastBackupTime",
     "members",
     "membersReady",
+    "newestBackups",
     "peerUrlTLSEnabled",
     "ready",
     "readyReplicas",
@@ -80,20 +82,18 @@ impl Report {
     ) -> Self {
         let members = member::assess_all(&cluster.members, &previous.members, thresholds, now);
         let now_in_seconds = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        let backup = backup::assess(&cluster.etcd.spec, &members, previous, now_in_seconds);
+        let backup = backup::assess(cluster, &members, previous, now_in_seconds);
         let valid_until = members
             .iter()
             .filter_map(|member| member.valid_until)
-            .chain(backup.as_ref().and_then(|backup| backup.valid_until))
+            .chain(backup.valid_until)
             .chain(data_volumes::valid_until(cluster, now))
             .min();
-        let covered_until = backup.as_ref().and_then(|backup| backup.covered_until.clone());
         let generation = cluster.etcd.metadata.generation;
         let checked = checked_conditions(cluster, previous);
         let joined = origin::joined(cluster, &members, previous, now_in_seconds);
-        let conditions: Vec<_> = conditions(cluster, &members, backup, previous, now)
+        let conditions: Vec<_> = conditions(cluster, &members, backup.conditions, previous, now)
             .into_iter()
-            .map(|condition| keep_while_hibernated(cluster, condition, previous))
             .chain(origin::join_condition(cluster, &members, joined.is_some()))
             .chain(origin::restore_condition(cluster, &members, previous))
             .map(|condition| condition.observed(generation).since(&checked, now_in_seconds))
@@ -119,7 +119,11 @@ impl Report {
             )),
             cluster_id: cluster_id(&members, previous),
             version: lowest_version(&members),
-            last_backup_time: covered_until,
+            last_backup_time: backup.covered_until,
+            newest_backups: backup.newest,
+            had_quorum: find_condition(&conditions, ready::TYPE).map(|ready| {
+                crate::ready::has_had_quorum(ready, health::has_formed(cluster, &members), previous)
+            }),
             bootstrap_with_existing_cluster: joined,
             reason: most_urgent_reason(&conditions, cluster),
             conditions,
@@ -141,51 +145,33 @@ pub fn leader(status: &EtcdStatus) -> Option<&str> {
 fn conditions(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
-    backup: Option<BackupHealth>,
+    of_backups: Vec<Condition>,
     previous: &EtcdStatus,
     now: Timestamp,
 ) -> Vec<Condition> {
-    let previous = |type_| find_condition(&previous.conditions, type_);
     let mut conditions = vec![
         health::all_members_ready(cluster, members),
         health::all_members_updated(cluster, members),
         health::cluster_id_mismatch(members),
-        crate::ready::assess(cluster, members, previous(ready::TYPE)),
+        crate::ready::assess(cluster, members, previous),
         data_volumes_ready(cluster, members, now),
     ];
-    conditions.extend(spread::members_spread(cluster, previous(members_spread::TYPE)));
-    if let Some(BackupHealth {
-        condition, by_kind, ..
-    }) = backup
-    {
-        conditions.push(with_compaction(condition, cluster));
-        conditions.extend(by_kind);
-    }
+    conditions.extend(spread::members_spread(
+        cluster,
+        find_condition(&previous.conditions, members_spread::TYPE),
+    ));
     conditions.extend(member_conditions::no_alarms(members));
-    conditions.extend(member_conditions::of_cluster(members));
+    conditions.extend(member_conditions::of_owner(
+        members,
+        member_condition::DATA_CONSISTENT,
+    ));
     conditions.extend(replaced_images(&cluster.etcd.spec));
+    let kept = conditions
+        .into_iter()
+        .map(|condition| keep_while_hibernated(cluster, condition, previous));
+    let mut conditions: Vec<_> = kept.chain(of_backups).collect();
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions
-}
-
-/// A compaction reads the backups as a restore does. If that fails, they may not restore either.
-fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Condition {
-    let failed = cluster
-        .etcd
-        .condition(compaction::TYPE)
-        .filter(|last| last.is_false());
-    let Some(failed) = failed.filter(|_| !backup.is_false()) else {
-        return backup;
-    };
-    if [compaction::CHAIN_DAMAGED, compaction::PROCESS_FAILURE].contains(&failed.reason.as_str()) {
-        let message = format!(
-            "the backups may not restore, their compaction has failed: {}",
-            failed.message
-        );
-        return Condition::new(backup.type_, ConditionStatus::False, compaction::FAILED, message);
-    }
-    backup.message = format!("{}; they aren't compacted: {}", backup.message, failed.reason);
-    backup
 }
 
 /// Without members there is nothing to check: each condition but `Ready` keeps its status, with a reason that says so.

@@ -24,6 +24,7 @@ mod fence;
 mod fenced_store;
 mod findings;
 mod health;
+mod mounts;
 mod owner;
 mod prefix;
 mod retention;
@@ -39,6 +40,7 @@ mod verification;
 
 pub use self::{
     context::{BackupDependencies, SecondaryStore},
+    mounts::Mounts,
     owner::BackupOwner,
     settings::{BackupSettings, SettingsError},
     snapshotter::OfflineSnapshots,

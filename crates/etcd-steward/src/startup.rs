@@ -8,7 +8,9 @@ mod member;
 mod stores;
 mod tasks;
 
-use ::api::steward::{ClusterMember, StewardConfig, store_location};
+use std::sync::Arc;
+
+use ::api::steward::{ClusterMember, StewardConfig};
 use service::{
     health::{self, Readiness, ServerConfig},
     metrics::Registry,
@@ -19,7 +21,7 @@ use tracing::{info, warn};
 
 use self::{cluster::ClusterTasks, tasks::Tasks};
 use crate::{
-    backup::OfflineSnapshots,
+    backup::{Mounts, OfflineSnapshots},
     bootstrap::source_check::SourceChecks,
     config::{self, Args},
     etcd_config::running::RunningConfig,
@@ -34,25 +36,7 @@ struct Setup {
     member: ClusterMember,
     /// The configuration that the launcher has started etcd with.
     running_config: RunningConfig,
-}
-
-impl Setup {
-    /// The store that this process has: the one in its configuration, with the credentials of its pod.
-    fn store_location(&self) -> Option<String> {
-        let store = self.config.backup.store.as_ref()?;
-        let location = store_location(store, self.args.store_secret.as_deref())?;
-        // A controller that needs a snapshot replaces the pods first if they have another store.
-        Some(if self.awaits_keys() {
-            format!("{location} without encryption keys")
-        } else {
-            location
-        })
-    }
-
-    /// Whether the configuration asks for encryption already, and only the next pod gets the keys.
-    fn awaits_keys(&self) -> bool {
-        self.config.backup.encryption.is_some() && self.args.encryption_keys.is_none()
-    }
+    mounts: Arc<Mounts>,
 }
 
 /// Why the steward has stopped.
@@ -77,6 +61,7 @@ pub async fn run(args: Args) -> anyhow::Result<Stopped> {
     let tasks = Tasks::new(signal.child_token());
     stop_when_config_changes(&args, text, tasks.shutdown.clone());
     let setup = Setup {
+        mounts: Arc::new(stores::mounts(&args, &config.backup)?),
         running_config: RunningConfig::new(&etcd_launcher::config_file(&args.socket)),
         args,
         config,
@@ -120,7 +105,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         context,
         backups,
         offline_snapshots: offline_snapshots.clone(),
-        store_location: setup.store_location(),
+        mounts: Arc::clone(&setup.mounts),
         maintenance,
         operations,
         source_checks: SourceChecks::new(setup.config.backup.restore_without_authentication == Some(true)),

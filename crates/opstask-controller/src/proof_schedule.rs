@@ -1,5 +1,5 @@
 //! The controller that creates a task `verifyBackups` when `spec.backup.proof.schedule` is due. The task has the same name each
-//! time, so that an Etcd never has more than one. It also removes the verdict on a store that the Etcd no longer has.
+//! time, so that an Etcd never has more than one. It also removes the verdict on a store or keys that the Etcd no longer has.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -31,7 +31,7 @@ use operator::{
 use service::backoff::until;
 
 use crate::status::{
-    etcd::{backup_proof, current_store, set_backup_proof},
+    etcd::{backup_proof, is_outdated, set_backup_proof},
     lifecycle,
 };
 
@@ -71,7 +71,7 @@ impl Reconciler for ProofScheduler {
     type Object = Etcd;
 
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, RequestError> {
-        if backup_proof(&etcd).is_some_and(|proof| proof.store != current_store(&etcd)) {
+        if backup_proof(&etcd).is_some_and(|proof| is_outdated(proof, &etcd)) {
             set_backup_proof(&self.client, &etcd, None).await?;
             return Ok(Action::await_change());
         }
@@ -152,10 +152,12 @@ fn task(etcd: &Etcd) -> EtcdOpsTask {
 fn trim(etcd: &mut Etcd) {
     (etcd.metadata.annotations, etcd.metadata.labels) = (None, None);
     let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
-    let backup = std::mem::take(&mut etcd.spec).backup;
-    let proof = backup.proof.filter(|_| has_store);
+    let mut backup = std::mem::take(&mut etcd.spec).backup;
+    let proof = backup.proof.take().filter(|_| has_store);
     let has_proofs = proof.is_some() || backup_proof(etcd).is_some();
-    etcd.spec.backup.store = backup.store.filter(|_| has_proofs);
+    if has_proofs {
+        etcd.spec.backup = backup;
+    }
     etcd.status = etcd.status.take().filter(|_| has_proofs).map(|mut status| {
         status
             .conditions
@@ -164,6 +166,8 @@ fn trim(etcd: &mut Etcd) {
             conditions: status.conditions,
             recovery: status.recovery,
             backup_proof: status.backup_proof,
+            backup_secrets: status.backup_secrets,
+            newest_backups: status.newest_backups,
             ..EtcdStatus::default()
         }
     });

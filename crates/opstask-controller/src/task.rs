@@ -81,6 +81,8 @@ pub(crate) struct TaskProgress {
     pub(crate) steps: Vec<TaskStep>,
     /// `status.progress`: a short text for users.
     pub(crate) message: String,
+    /// `status.percent`. Each call of a handler that knows it sets it anew.
+    pub(crate) percent: Option<i64>,
     /// The task's result so far.
     pub(crate) result: Box<TaskResult>,
 }
@@ -92,6 +94,7 @@ impl TaskProgress {
             operation_id: status.operation_id.clone(),
             steps: status.steps.clone(),
             message: status.progress.clone().unwrap_or_default(),
+            percent: None,
             result: Box::new(status.result.clone()),
         })
     }

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use crate::{
     body::Body,
     bucket_client::{BucketClient, Location, UploadContext},
-    config::{Provider, StoreConfig},
-    credentials::unavailable,
+    config::StoreConfig,
+    credentials::require_secret,
     error::{Error, ErrorKind, Result},
     reload::Reloading,
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
@@ -31,23 +31,15 @@ impl<C: BucketClient> BucketStore<C> {
         credential_files: Vec<PathBuf>,
         connect: fn(&StoreConfig) -> Result<C>,
     ) -> Result<Self> {
-        // A new configuration reaches a pod before its volumes do. ECS has its credentials in variables.
-        if let Some(secret) = &config.secret
-            && credential_files.is_empty()
-            && config.provider != Provider::Ecs
-        {
-            return Err(unavailable(format!(
-                "this pod gets Secret {secret} when it is replaced"
-            )));
-        }
         let prefix = config.key_prefix()?;
         let location = Location {
             url: format!("{}://{}/{prefix}", C::SCHEME, config.container()?),
             prefix,
         };
-        let owned = config.clone();
+        let (owned, files) = (config.clone(), credential_files.clone());
+        let build = move || require_secret(&owned, &files).and_then(|()| connect(&owned));
         Ok(Self {
-            clients: Reloading::new(credential_files, move || connect(&owned))?,
+            clients: Reloading::new(credential_files, build)?,
             location,
             has_leading_slash: config.prefix.starts_with('/'),
         })

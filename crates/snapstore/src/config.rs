@@ -99,6 +99,7 @@ pub struct StoreConfig {
     pub endpoint: Option<String>,
     pub role: StoreRole,
     /// Name of the Secret that has to provide the credentials, so that the identity of the pod or its node doesn't stand in.
+    /// By default [`StoreConfig::mounted_secret`].
     pub secret: Option<String>,
     /// Allows plain http: others can read and change what is sent.
     pub allow_http: bool,
@@ -123,6 +124,11 @@ impl StoreConfig {
             encryption: Encryption::Off,
             size_limit: SizeLimit::default(),
         }
+    }
+
+    /// The name of the Secret that this pod has for the store.
+    pub fn mounted_secret(&self) -> Option<&str> {
+        self.env("STORE_SECRET")
     }
 
     /// The value of a variable, whose name gets the role's prefix.

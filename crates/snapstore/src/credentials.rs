@@ -14,7 +14,7 @@ use tracing::warn;
 
 pub(crate) use self::fields::CredentialFields;
 use crate::{
-    config::StoreConfig,
+    config::{Provider, StoreConfig},
     error::{Error, ErrorKind, Result},
 };
 
@@ -74,6 +74,25 @@ impl CredentialSource {
             Self::Folder(folder) => read_folder(folder).map_err(failed)?,
         };
         Ok(CredentialFields::new(path, fields))
+    }
+}
+
+/// Fails if the store names a Secret whose content isn't at `paths`. Providers would use the identity of the pod or its node then.
+pub(crate) fn require_secret(config: &StoreConfig, paths: &[PathBuf]) -> Result<()> {
+    let secret = config.secret.as_deref().or_else(|| config.mounted_secret());
+    // ECS has its credentials in variables, and no other identity.
+    let Some(secret) = secret.filter(|_| config.provider != Provider::Ecs) else {
+        return Ok(());
+    };
+    match paths.first() {
+        // A new configuration reaches a pod before its volumes do.
+        None => Err(unavailable(format!(
+            "this pod gets Secret {secret} when it is replaced"
+        ))),
+        Some(path) if files(path).is_ok_and(|files| files.is_empty()) => Err(unavailable(format!(
+            "Secret {secret} is missing or empty, or hasn't reached this pod yet"
+        ))),
+        Some(_) => Ok(()),
     }
 }
 

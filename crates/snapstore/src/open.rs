@@ -1,6 +1,6 @@
 //! Opens the store of a configuration.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use crate::{
     azure,
@@ -25,7 +25,7 @@ impl StoreConfig {
         Ok(SnapshotStore::new(self.open_objects()?, keyring).configured(self))
     }
 
-    /// The same for a store whose snapshots get no manifests.
+    /// Opens a store whose snapshots get no manifests.
     pub fn open_without_manifests(&self) -> Result<SnapshotStore> {
         Ok(SnapshotStore::without_manifests(self.open_objects()?).configured(self))
     }
@@ -39,25 +39,29 @@ impl StoreConfig {
         SnapshotStore::new(objects, Keyring::new(signing)).configured(self)
     }
 
+    /// The files or folders with the credentials, as the environment names them.
+    pub fn credential_files(&self) -> Vec<PathBuf> {
+        match self.provider {
+            Provider::Local => Vec::new(),
+            Provider::S3 | Provider::Oss | Provider::Ecs | Provider::Ocs => {
+                s3::Client::credential_files(self)
+            }
+            Provider::Gcs => gcs::Client::credential_files(self),
+            Provider::Azure => azure::Client::credential_files(self),
+            Provider::Swift => swift::Client::credential_files(self),
+        }
+    }
+
     fn open_objects(&self) -> Result<Arc<dyn ObjectStore>> {
+        let files = self.credential_files();
         Ok(match self.provider {
             Provider::Local => Arc::new(LocalStore::open(self)?),
             Provider::S3 | Provider::Oss | Provider::Ecs | Provider::Ocs => {
-                let files = s3::Client::credential_files(self);
                 Arc::new(BucketStore::open(self, files, s3::Client::new)?)
             }
-            Provider::Gcs => {
-                let files = gcs::Client::credential_files(self);
-                Arc::new(BucketStore::open(self, files, gcs::Client::new)?)
-            }
-            Provider::Azure => {
-                let files = azure::Client::credential_files(self);
-                Arc::new(BucketStore::open(self, files, azure::Client::new)?)
-            }
-            Provider::Swift => {
-                let files = swift::Client::credential_files(self);
-                Arc::new(BucketStore::open(self, files, swift::Client::new)?)
-            }
+            Provider::Gcs => Arc::new(BucketStore::open(self, files, gcs::Client::new)?),
+            Provider::Azure => Arc::new(BucketStore::open(self, files, azure::Client::new)?),
+            Provider::Swift => Arc::new(BucketStore::open(self, files, swift::Client::new)?),
         })
     }
 }
@@ -67,20 +71,37 @@ mod tests {
     use super::*;
     use crate::environment::Environment;
 
+    /// Makes no request: `check_secrets` only reads files.
     #[test]
     fn no_other_identity_stands_in_for_a_secret() {
-        for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
-            let config = StoreConfig {
-                secret: Some("backups".to_owned()),
-                endpoint: Some("https://127.0.0.1:1".to_owned()),
-                environment: Environment::from_iter([
-                    ("AWS_ACCESS_KEY_ID", "id"),
-                    ("AWS_SECRET_ACCESS_KEY", "key"),
-                ]),
-                ..StoreConfig::new(provider, "bucket", "")
-            };
-            let error = config.open(&Signing::default()).unwrap_err().to_string();
-            assert!(error.contains("Secret backups"), "{provider}: {error}");
+        let empty = tempfile::tempdir().unwrap();
+        for (provider, variable) in [
+            (Provider::S3, "AWS_APPLICATION_CREDENTIALS"),
+            (Provider::Gcs, "GOOGLE_APPLICATION_CREDENTIALS"),
+            (Provider::Azure, "AZURE_APPLICATION_CREDENTIALS"),
+            (Provider::Swift, "OPENSTACK_APPLICATION_CREDENTIALS"),
+        ] {
+            // The Etcd or the pod names the Secret, which is either not mounted or missing.
+            for (of_etcd, of_pod, mount) in [
+                (Some("backups"), "", ""),
+                (None, "backups", ""),
+                (None, "backups", empty.path().to_str().unwrap()),
+            ] {
+                let config = StoreConfig {
+                    secret: of_etcd.map(str::to_owned),
+                    endpoint: Some("https://127.0.0.1:1".to_owned()),
+                    environment: Environment::from_iter([
+                        ("AWS_ACCESS_KEY_ID", "id"),
+                        ("AWS_SECRET_ACCESS_KEY", "key"),
+                        ("STORE_SECRET", of_pod),
+                        (variable, mount),
+                    ]),
+                    ..StoreConfig::new(provider, "bucket", "")
+                };
+                let store = config.open(&Signing::default()).unwrap();
+                let error = store.check_secrets().unwrap_err().to_string();
+                assert!(error.contains("Secret backups"), "{provider}: {error}");
+            }
         }
     }
 }

@@ -27,3 +27,10 @@ pub struct SnapshotInfo {
     #[serde(default, deserialize_with = "null_as_default")]
     pub end_revision: i64,
 }
+
+impl SnapshotInfo {
+    /// Whether the snapshot was taken as the last one of its cluster, as the suffix of its name says.
+    pub fn is_final(&self) -> bool {
+        self.name.rsplit('.').next() == Some("final")
+    }
+}

@@ -158,6 +158,9 @@ pub struct EtcdOpsTaskStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub progress: Option<String>,
+    /// How much of the current step is done, from 0 to 100, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub percent: Option<i64>,
     /// The steward's operation that does the work. It continues when the controller restarts.
     #[serde(rename = "operationID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]

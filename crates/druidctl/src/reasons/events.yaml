@@ -25,6 +25,10 @@ sections:
   - reasons: [LostVolumeKept]
     with: Warning
     meaning: A lost volume isn't replaced, because it may have the only copy of its data.
+  - reasons: [OtherStore, EncryptionKeyMissing, NotSigned]
+    with: Warning
+    meaning: The claims of a deleted Etcd are kept in spite of `whenDeleted`, because its store and keys wouldn't restore the newest backups.
+    next: Delete the claims if you don't need the data.
   - reasons: [FinalSnapshotUnproven]
     with: Warning
     meaning: "The stewards are too old to stop etcd before it hibernates: the last writes may be only on the volumes."

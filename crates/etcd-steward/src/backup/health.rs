@@ -3,7 +3,7 @@
 
 use api::{
     conditions::{backup_ready, member as condition},
-    v1alpha1::ConditionStatus,
+    v1alpha1::{ConditionStatus, SnapshotType},
 };
 use service::{Reason as _, error_chain};
 use snapstore::SnapshotKind;
@@ -33,6 +33,7 @@ impl BackupContext {
             at: Instant::now(),
         };
         self.update_state(|state| state.failures.add(kind, failure));
+        self.report_failing_type();
         self.metrics.snapshot_failed(reason);
         self.status
             .set_condition(condition::BACKUP_READY, ConditionStatus::False, reason, &message);
@@ -81,8 +82,22 @@ impl BackupContext {
         self.report_remaining().await;
     }
 
+    /// Tells the custodian whether snapshots of the other type are still stored.
+    fn report_failing_type(&self) {
+        let state = self.state();
+        let failing =
+            match [SnapshotKind::Full, SnapshotKind::Delta].map(|kind| state.newest_failure_of(kind)) {
+                [Some(_), None] => Some(SnapshotType::Full),
+                [None, Some(_)] => Some(SnapshotType::Delta),
+                _ => None,
+            };
+        self.status
+            .update(|status| status.snapshots.failing_type = failing);
+    }
+
     /// Reports the newest failure that is left, or that there is none.
     async fn report_remaining(&self) {
+        self.report_failing_type();
         if let Some(failure) = self.state().failures.newest() {
             let (reason, message) = (failure.reason, &failure.message);
             self.status

@@ -3,21 +3,23 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use api::backup_access::BackupAccess;
 use tokio::time::sleep;
 
 use super::context::BackupContext;
 
 /// A check reads a few small files at most.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(context: &BackupContext) -> Infallible {
-    let recipients = || context.store.encryption().recipients().ok();
-    let mut known = recipients();
+    let mounts = &context.settings.mounts;
+    let mut known = mounts.primary();
     loop {
-        let present = recipients();
+        let present = mounts.primary();
         if present != known {
-            // The newest chain may need a key that is gone.
-            context.verified.request_recheck();
+            if let Some((before, now)) = known.as_ref().zip(present.as_ref()) {
+                verify_again(context, before, now);
+            }
             known = present;
         }
         let fault = context.store.check_secrets().err();
@@ -25,5 +27,21 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             .report_secrets(fault.map(|error| context.store_error(error)))
             .await;
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Retention must not delete a chain because a newer one was verified with keys that are gone.
+fn verify_again(context: &BackupContext, before: &BackupAccess, now: &BackupAccess) {
+    if now.opens(&before.any_chain()).is_err() {
+        for name in context.verified.names() {
+            context.verified.remove(&name);
+        }
+    }
+    // A chain that doesn't open is replaced by the snapshotter, and the new one is verified anyway.
+    if context
+        .chain_identity()
+        .is_none_or(|chain| now.opens(&chain).is_ok())
+    {
+        context.verified.request_recheck();
     }
 }

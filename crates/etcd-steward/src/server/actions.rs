@@ -2,9 +2,10 @@
 
 use api::{defragmentation::reason, quantity, v1alpha1::EtcdMemberStatus};
 use snapstore::{SnapshotKind, StoredSnapshot};
-use steward_proto::v1::{DefragmentRequest, Operation, Snapshot, SnapshotResult, SnapshotType, operation};
+use steward_proto::v1::{
+    CreateSnapshotRequest, DefragmentRequest, Operation, Snapshot, SnapshotResult, SnapshotType, operation,
+};
 use tokio::sync::watch;
-use tracing::warn;
 
 use super::{Api, error::ApiError};
 use crate::{
@@ -18,20 +19,20 @@ use crate::{
 const MAX_REQUEST_ID_LENGTH: usize = 128;
 
 impl Api {
-    /// `store`: see [`Api::check_store`].
+    /// `wanted` has the request ID, and what [`Api::check_store`] checks.
     pub(super) async fn start_snapshot(
         &self,
-        store: &str,
+        wanted: &CreateSnapshotRequest,
         kind: SnapshotKind,
         marks: SnapshotMarks,
-        request_id: &str,
     ) -> Result<watch::Receiver<Operation>, ApiError> {
+        let request_id = wanted.request_id.as_str();
         check_request_id(request_id)?;
         if kind == SnapshotKind::Delta {
             require_no_marks(marks)?;
         }
         let Some(backups) = self.backups.clone() else {
-            return self.check_store(store).and(Err(ApiError::NoStore));
+            return self.check_store(wanted).and(Err(ApiError::NoStore));
         };
         let is_offline = if marks.is_final {
             self.context.etcd.is_held()
@@ -40,9 +41,9 @@ impl Api {
         };
         let offline = self.offline_snapshots.clone().filter(|_| is_offline);
         if !is_offline && !backups.accepts_requests() {
-            return Err(self.not_owner_error(&backups, store).await);
+            return Err(self.not_owner_error(&backups, wanted).await);
         }
-        self.check_store(store)?;
+        self.check_store(wanted)?;
         let request = OperationRequest {
             type_: "CreateSnapshot",
             parameters: format!("{} {marks:?}", kind.as_str()),
@@ -69,13 +70,13 @@ impl Api {
 
     /// Why this steward takes no snapshots. If it should, callers aren't sent to the owner: they would come
     /// back.
-    async fn not_owner_error(&self, backups: &BackupHandle, store: &str) -> ApiError {
+    async fn not_owner_error(&self, backups: &BackupHandle, wanted: &CreateSnapshotRequest) -> ApiError {
         match self.backup_owner().await {
             Some(owner) if owner.name != self.context.member.name => {
                 ApiError::NotOwner(owner.steward_url.clone())
             }
             Some(_) => {
-                if let Err(other_store) = self.check_store(store) {
+                if let Err(other_store) = self.check_store(wanted) {
                     return other_store;
                 }
                 let failure = backups.state.borrow().failures.newest().cloned();
@@ -127,11 +128,8 @@ impl Api {
                 // Without a sender, there are no backups any more.
                 let _ = backups.state.wait_for(|state| !state.reads_database).await;
             }
-            let result = maintenance.defragment(&selection, &progress).await;
+            let result = maintenance.defragment_and_disarm(&selection, &progress).await;
             let result = result.map_err(|error| OperationFailure::from(&error))?;
-            if let Err(error) = maintenance.accept_writes_again().await {
-                warn!(%error, "if the alarm NOSPACE is raised, it is left to the leader's steward");
-            }
             Ok(operation::Result::Defragment(result))
         });
         Ok(operation?)

@@ -1,13 +1,15 @@
 //! What the API gives access to.
 
+use std::sync::Arc;
+
 use api::steward::ClusterMember;
 use service::metrics::Registry;
-use steward_proto::v1::Operation;
+use steward_proto::v1::{CreateSnapshotRequest, Operation};
 use tokio::sync::watch;
 
 use super::error::ApiError;
 use crate::{
-    backup::OfflineSnapshots,
+    backup::{Mounts, OfflineSnapshots},
     backup_handle::BackupHandle,
     bootstrap::source_check::SourceChecks,
     etcd::{Consistency, list_members},
@@ -24,8 +26,7 @@ pub struct Api {
     pub backups: Option<BackupHandle>,
     /// `None` if the Etcd has no backup store.
     pub offline_snapshots: Option<OfflineSnapshots>,
-    /// See [`api::steward::store_location`].
-    pub store_location: Option<String>,
+    pub mounts: Arc<Mounts>,
     pub maintenance: Maintenance,
     pub operations: Operations,
     pub source_checks: SourceChecks,
@@ -38,15 +39,24 @@ impl Api {
         self.backups.as_ref().ok_or(ApiError::NoStore)
     }
 
-    /// Fails if this steward has another store than `wanted`. That is empty if the caller takes any.
-    pub(super) fn check_store(&self, wanted: &str) -> Result<(), ApiError> {
-        if wanted.is_empty() || self.store_location.as_deref() == Some(wanted) {
-            return Ok(());
+    /// Fails unless the stores and the Secrets that a request names have reached this pod.
+    pub(super) fn check_store(&self, request: &CreateSnapshotRequest) -> Result<(), ApiError> {
+        for (wanted, access) in [
+            (&request.store, self.mounts.primary()),
+            (&request.secondary_store, self.mounts.secondary()),
+        ] {
+            let current = access.map(|access| access.store);
+            if !wanted.is_empty() && current.as_ref() != Some(wanted) {
+                return Err(ApiError::OtherStore {
+                    wanted: wanted.clone(),
+                    current,
+                });
+            }
         }
-        Err(ApiError::OtherStore {
-            wanted: wanted.to_owned(),
-            current: self.store_location.clone(),
-        })
+        if !request.secrets.is_empty() && request.secrets != self.mounts.secrets().fingerprint() {
+            return Err(ApiError::OtherSecrets);
+        }
+        Ok(())
     }
 
     pub(super) fn operation(&self, id: String) -> Result<watch::Receiver<Operation>, ApiError> {

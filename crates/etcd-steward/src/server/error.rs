@@ -20,7 +20,7 @@ pub(super) enum ApiError {
         parameter: &'static str,
         message: String,
     },
-    #[error("this Etcd has no backup store: set spec.backup.store")]
+    #[error("this member has no backup store: set spec.backup.store, or wait until that has reached the pod")]
     NoStore,
     /// Another steward owns the backups. Holds its URL.
     #[error("the steward beside the leader owns the backups: ask {0}")]
@@ -36,6 +36,11 @@ pub(super) enum ApiError {
         .current.as_deref().unwrap_or("no store")
     )]
     OtherStore { wanted: String, current: Option<String> },
+    #[error(
+        "the members don't have the keys or the store's address that the Secrets of spec.backup have. They get a new \
+         content within two minutes, and another Secret when their pods are replaced: see the condition AllMembersUpdated"
+    )]
+    OtherSecrets,
     /// This steward is beside the leader, and can't take over the backups.
     #[error("{message}")]
     BackupsFailing { reason: &'static str, message: String },
@@ -60,7 +65,7 @@ impl ApiError {
             Self::InvalidArgument { .. } => "InvalidArgument",
             Self::NoStore => "NoStore",
             Self::NotOwner(_) | Self::OwnerUnknown => error_info::NOT_OWNER,
-            Self::OtherStore { .. } => error_info::OTHER_STORE,
+            Self::OtherStore { .. } | Self::OtherSecrets => error_info::OTHER_STORE,
             Self::BackupsFailing { reason, .. } => reason,
             Self::UnknownOperation(_) => "NotFound",
             Self::Failed { reason, .. } => reason,

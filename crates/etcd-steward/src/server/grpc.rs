@@ -143,6 +143,7 @@ impl From<ApiError> for Status {
             ApiError::NoStore | ApiError::Failed { retryable: false, .. } => Code::FailedPrecondition,
             ApiError::OwnerUnknown
             | ApiError::OtherStore { .. }
+            | ApiError::OtherSecrets
             | ApiError::BackupsFailing { .. }
             | ApiError::Failed { retryable: true, .. } => Code::Unavailable,
             ApiError::UnknownOperation(_) => Code::NotFound,

@@ -75,6 +75,7 @@ fn spawn_backups(
     let settings = BackupSettings {
         etcd_uid: uid.filter(|uid| !uid.is_empty()),
         etcd: Some(context.cluster.qualified_name()),
+        mounts: Arc::clone(&setup.mounts),
         data_dir: Some(context.data_dir.clone()),
         ephemeral_storage_limit: scratch::pod_limit(
             setup.args.ephemeral_storage_limit,

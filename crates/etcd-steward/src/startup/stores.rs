@@ -2,6 +2,7 @@
 //! all the same.
 
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::{
         Arc,
@@ -11,20 +12,24 @@ use std::{
 
 use anyhow::Context as _;
 use api::{
+    backup_access::SecretRole,
     steward::{RestoreSourceConfig, etcd_file},
-    v1alpha1::{BackupSpec, StoreSpec},
+    v1alpha1::{BackupSpec, SecretReference, StoreSpec},
 };
 use service::error_chain;
-use snapstore::{Encryption, SizeLimit, SnapshotStore, StoreConfig, StoreRole, manifest::Signing};
+use snapstore::{
+    Encryption, Environment, SizeLimit, SnapshotStore, StoreConfig, StoreRole, manifest::Signing,
+};
 use tracing::warn;
 
 use super::Setup;
 use crate::{
-    backup::SecondaryStore,
+    backup::{Mounts, SecondaryStore},
     bootstrap::{
         backup_source::{BackupSource, catalog_point},
         restore_source::RestoreSource,
     },
+    config::Args,
     etcd_config,
 };
 
@@ -62,17 +67,67 @@ pub(super) fn restore_source(setup: &Setup, source: &RestoreSourceConfig) -> any
     })
 }
 
+/// Which Secrets the pod has, and where.
+pub(super) fn mounts(args: &Args, spec: &BackupSpec) -> anyhow::Result<Mounts> {
+    let (mut spec, mut paths) = (spec.clone(), BTreeMap::new());
+    let signing = Signing::from_env(&Environment::of_process())?;
+    paths.extend(signing.keys.map(|path| (SecretRole::Signing, path)));
+    paths.extend(
+        args.encryption_keys
+            .clone()
+            .map(|path| (SecretRole::Encryption, path)),
+    );
+    let secondary = spec.secondary.as_mut().map(|secondary| &mut secondary.store);
+    for (store, role, secret_role, flag) in [
+        (
+            spec.store.as_mut(),
+            StoreRole::Primary,
+            SecretRole::Store,
+            args.store_secret.as_deref(),
+        ),
+        (secondary, StoreRole::Secondary, SecretRole::SecondaryStore, None),
+    ] {
+        if let Some(store) = store
+            && let Some(config) = store_config(store, role)?
+        {
+            store.secret_ref = flag
+                .or_else(|| config.mounted_secret())
+                .map(|name| SecretReference {
+                    name: Some(name.to_owned()),
+                    namespace: None,
+                });
+            paths.extend(
+                config
+                    .credential_files()
+                    .into_iter()
+                    .next()
+                    .map(|path| (secret_role, path)),
+            );
+        }
+    }
+    Ok(Mounts { spec, paths })
+}
+
+/// `None` if the store has no provider.
+fn store_config(spec: &StoreSpec, role: StoreRole) -> anyhow::Result<Option<StoreConfig>> {
+    let Some(provider) = spec.provider()? else {
+        return Ok(None);
+    };
+    let container = spec.container().unwrap_or_default();
+    Ok(Some(StoreConfig {
+        role,
+        ..StoreConfig::new(provider.as_str().parse()?, container, spec.prefix.clone())
+    }))
+}
+
 fn open_store(
     setup: &Setup,
     spec: &StoreSpec,
     role: StoreRole,
 ) -> anyhow::Result<Option<Arc<SnapshotStore>>> {
-    let Some(provider) = spec.provider()? else {
+    let Some(mut config) = store_config(spec, role)? else {
         return Ok(None);
     };
-    let container = spec.container().unwrap_or_default();
-    let mut config = StoreConfig::new(provider.as_str().parse()?, container, spec.prefix.clone());
-    config.role = role;
     config.secret = spec
         .secret_name()
         .filter(|_| !setup.args.no_kubernetes)
@@ -99,9 +154,10 @@ fn open_store(
 }
 
 fn encryption(setup: &Setup, role: StoreRole) -> Encryption {
+    let awaits_keys = setup.config.backup.encryption.is_some() && setup.args.encryption_keys.is_none();
     let keys = match role {
         StoreRole::Source => &setup.args.source_encryption_keys,
-        _ if setup.awaits_keys() => return Encryption::KeysPending,
+        _ if awaits_keys => return Encryption::KeysPending,
         _ => &setup.args.encryption_keys,
     };
     keys.clone().map_or(Encryption::Off, Encryption::Keys)

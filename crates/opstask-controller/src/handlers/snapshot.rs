@@ -24,6 +24,7 @@ use crate::{
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress},
     work::{
         self,
+        backup_access::{await_secrets, snapshot_request},
         operation::{is_not_found, steward_error},
     },
 };
@@ -69,10 +70,14 @@ impl Handler for OnDemandSnapshot {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let etcd = preconditions::etcd_exists(context)?;
+        let is_final = config(&context.task).is_some_and(|config| config.is_final == Some(true));
+        if let Some(waiting) = await_secrets(&context.task, etcd, is_final, progress) {
+            return Ok(waiting);
+        }
         let stewards = locator::by_rank(etcd, &context.members);
         let (steward, operation) = match self.resume(&context.task, etcd, &stewards, progress).await? {
             Some(running) => running,
-            None => self.start(&context.task, &stewards, progress).await?,
+            None => self.start(&context.task, etcd, &stewards, progress).await?,
         };
         let checked = work::operation::check(ERROR_CODE, &steward, operation, progress);
         let checked =
@@ -131,12 +136,13 @@ impl OnDemandSnapshot {
     async fn start(
         &self,
         task: &EtcdOpsTask,
+        etcd: &Etcd,
         stewards: &[Location],
         progress: &mut TaskProgress,
     ) -> Result<(Location, Operation), TaskError> {
         let attempt = attempt::start(&mut progress.steps, Timestamp::now());
         progress.operation_id = None;
-        let request = request(task, attempt)?;
+        let request = request(task, etcd, attempt)?;
         let started = backup_owner::create_snapshot(&*self.stewards, stewards, &request).await;
         let started = started.map_err(|error| steward_error(ERROR_CODE, &error))?;
         Ok((started.steward, started.operation))
@@ -147,7 +153,7 @@ fn config(task: &EtcdOpsTask) -> Option<&OnDemandSnapshotConfig> {
     task.spec.config.on_demand_snapshot.as_ref()
 }
 
-fn request(task: &EtcdOpsTask, attempt: u32) -> Result<CreateSnapshotRequest, TaskError> {
+fn request(task: &EtcdOpsTask, etcd: &Etcd, attempt: u32) -> Result<CreateSnapshotRequest, TaskError> {
     let config = config(task);
     let type_ = match config.map(|config| &config.type_) {
         Some(SnapshotType::Full) => proto::SnapshotType::Full,
@@ -173,7 +179,7 @@ fn request(task: &EtcdOpsTask, attempt: u32) -> Result<CreateSnapshotRequest, Ta
             .unwrap_or(false),
         request_id,
         r#async: true,
-        ..CreateSnapshotRequest::default()
+        ..snapshot_request(task, etcd)
     })
 }
 

@@ -3,9 +3,10 @@
 
 use api::{
     Namespaced,
-    steward::store_location,
+    backup_access::BackupAccess,
     v1alpha1::{
-        AutomaticDefragmentation, BackupProof, Etcd, KnownRevision, MAX_TASK_INTENTS, Recovery, TaskIntent,
+        AutomaticDefragmentation, BackupProof, ChainIdentity, Etcd, KnownRevision, MAX_TASK_INTENTS,
+        Recovery, TaskIntent,
     },
 };
 use kube::{
@@ -81,8 +82,29 @@ pub(crate) async fn set_defragmentation(
 
 /// The store that a proof has to be about, to say anything about this Etcd.
 pub(crate) fn current_store(etcd: &Etcd) -> Option<String> {
-    let store = etcd.spec.backup.store.as_ref()?;
-    store_location(store, store.secret_name())
+    BackupAccess::of(etcd).map(|access| access.store)
+}
+
+/// The chain that a proof restores. If no steward has put it into this store, it may need any key.
+pub(crate) fn chain_in_store(etcd: &Etcd) -> Option<ChainIdentity> {
+    let access = BackupAccess::of(etcd)?;
+    let recorded = etcd.newest_chain().filter(|chain| chain.store == access.store);
+    Some(recorded.cloned().unwrap_or_else(|| access.any_chain()))
+}
+
+/// Whether a proof says nothing about today's store and keys. Other keys don't refute a failure.
+pub(crate) fn is_outdated(proof: &BackupProof, etcd: &Etcd) -> bool {
+    let Some(access) = BackupAccess::of(etcd).filter(|access| proof.store.as_ref() == Some(&access.store))
+    else {
+        return true;
+    };
+    // Earlier releases have recorded no chain.
+    let chain = proof
+        .chain
+        .clone()
+        .or_else(|| proof.restore_seconds.and_then(|_| chain_in_store(etcd)));
+    let mismatch = chain.and_then(|chain| access.opens(&chain).err());
+    !proof.verdict.is_failure() && mismatch.is_some_and(|mismatch| mismatch.prevents_restore())
 }
 
 pub(crate) fn backup_proof(etcd: &Etcd) -> Option<&BackupProof> {
@@ -98,6 +120,10 @@ pub(crate) async fn set_backup_proof(
     if let Some(record) = record {
         fields["lastProvenTime"] = json!(record.last_proven_time);
         fields["restoreSeconds"] = json!(record.restore_seconds);
+        fields["chain"] = record.chain.as_ref().map_or(Value::Null, |chain| {
+            let keys = json!({"encryption": chain.keys.encryption, "signing": chain.keys.signing});
+            json!({"store": chain.store, "address": chain.address, "keys": keys})
+        });
     }
     patch(client, etcd, json!({"backupProof": fields})).await
 }
@@ -129,4 +155,42 @@ async fn patch(client: &Client, etcd: &Etcd, status: Value) -> Result<(), Reques
     patched
         .map(drop)
         .map_err(request_error("write the status of the Etcd"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_does_not_outlive_its_store_or_its_keys() {
+        let keys = |name: &str| json!({"encryption": [{"name": name, "fingerprint": name}]});
+        for (verdict, prefix, key, expected) in [
+            ("Proven", "p", "a", false),
+            ("Proven", "p", "b", true),
+            ("Proven", "q", "a", true),
+            ("Mismatch", "p", "b", false),
+            ("Mismatch", "q", "a", true),
+        ] {
+            let store = "Local: default.bkp/p";
+            let etcd: Etcd = serde_json::from_value(json!({
+                "metadata": {},
+                "spec": {"replicas": 0, "backup": {
+                    "store": {"provider": "Local", "prefix": prefix}, "encryption": {"secretRef": {"name": "keys"}},
+                }},
+                "status": {
+                    "backupSecrets": {"names": ["keys"], "keys": keys(key)},
+                    "backupProof": {
+                        "verdict": verdict, "message": "", "lastAttemptTime": "2026-01-01T00:00:00Z",
+                        "store": store, "chain": {"store": store, "keys": keys("a")},
+                    },
+                },
+            }))
+            .unwrap();
+            assert_eq!(
+                is_outdated(backup_proof(&etcd).unwrap(), &etcd),
+                expected,
+                "{verdict} {prefix} {key}"
+            );
+        }
+    }
 }

@@ -224,9 +224,11 @@ impl NextStatus {
         self.status.result = *progress.result;
         truncate_result(&mut self.status.result);
         self.set_progress_text(&progress.message);
+        self.status.percent = progress.percent;
     }
 
     fn set_progress_text(&mut self, text: &str) {
+        self.status.percent = None;
         let text = truncate(text, MAX_PROGRESS_BYTES);
         self.status.progress = Some(text).filter(|text| !text.is_empty());
     }

@@ -112,6 +112,7 @@ pub(crate) fn check(
     let error = match operation.state() {
         OperationState::Running | OperationState::Pending | OperationState::Unspecified => {
             progress.message = progress_message(operation.progress.as_ref());
+            progress.percent = operation.progress.as_ref().and_then(percent);
             return Ok(ControlFlow::Break(Execution::Running(OperationRef {
                 steward: steward.target.clone(),
                 id: operation.id,
@@ -148,6 +149,11 @@ pub(crate) fn time(time: impl TryInto<std::time::SystemTime>) -> Option<Time> {
     Timestamp::try_from(time.try_into().ok()?).ok().map(Time)
 }
 
+fn percent(progress: &proto::Progress) -> Option<i64> {
+    let percent = (i128::from(progress.done) * 100).checked_div(progress.total.into())?;
+    percent.clamp(0, 100).try_into().ok()
+}
+
 fn progress_message(progress: Option<&proto::Progress>) -> String {
     match progress {
         None => "begun".to_owned(),
@@ -156,7 +162,7 @@ fn progress_message(progress: Option<&proto::Progress>) -> String {
             progress.done, progress.total, progress.message
         ),
         Some(progress) if progress.total > 0 => {
-            let percent = i128::from(progress.done) * 100 / i128::from(progress.total);
+            let percent = percent(progress).unwrap_or_default();
             format!("{percent}% {}", progress.message).trim_end().to_owned()
         }
         Some(progress) => progress.message.clone(),

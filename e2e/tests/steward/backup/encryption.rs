@@ -3,8 +3,13 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, ensure};
+use api::{
+    backup_access::{SecretData, SecretRole},
+    v1alpha1::BackupSecrets,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde_json::{Value, json};
+use steward_proto::v1::{CreateSnapshotRequest, SnapshotType};
 use testkit::{
     age,
     chain::read_manifest,
@@ -142,6 +147,43 @@ async fn encryption_is_switched_on_and_its_only_key_is_replaced() -> anyhow::Res
     fs::write(keys.path().join("k2"), age::new_key()?)?;
     fs::remove_file(keys.path().join("k1"))?;
     wait_for_full_with(&rig, "k2").await?;
+    rig.lose_all_volumes().await?;
+    ensure!(rig.members[0].count_keys("/private/").await? == 5);
+    Ok(())
+}
+
+/// The Secret has a new key in place of the old one, and the kubelet hasn't updated the pod's files yet.
+#[tokio::test]
+async fn a_snapshot_waits_until_the_callers_key_has_reached_the_pod() -> anyhow::Result<()> {
+    let (keys, new) = (tempfile::tempdir()?, age::new_key()?);
+    fs::write(keys.path().join("key"), age::new_key()?)?;
+    let mut rig = Rig::new(Setup {
+        backup: backup(),
+        ..Setup::single()
+    })?;
+    start_with_keys(&mut rig, keys.path())?;
+    rig.wait_until_reported(1).await?;
+    rig.wait_until_reported(rig.put("/private/", 5).await?).await?;
+    let secrets = BackupSecrets::new(&serde_json::from_value(backup())?, |role| match role {
+        SecretRole::Encryption => SecretData::from([("key".to_owned(), new.clone().into())]),
+        _ => SecretData::new(),
+    });
+    let request = CreateSnapshotRequest {
+        r#type: SnapshotType::Delta.into(),
+        secrets: secrets.fingerprint(),
+        ..CreateSnapshotRequest::default()
+    };
+    let mut snapshots = rig.members[0].snapshots_client().await?;
+    let refusal = snapshots
+        .create_snapshot(request.clone())
+        .await
+        .err()
+        .context("it was taken")?;
+    ensure!(refusal.message().contains("don't have the keys"), "{refusal:?}");
+
+    // Even a delta succeeds only when the new key alone restores all.
+    fs::write(keys.path().join("key"), new)?;
+    snapshots.create_snapshot(request).await?;
     rig.lose_all_volumes().await?;
     ensure!(rig.members[0].count_keys("/private/").await? == 5);
     Ok(())

@@ -343,3 +343,20 @@ async fn the_revision_is_kept_on_request() -> anyhow::Result<()> {
     ensure!(watched == Watched::Events(10), "{watched:?}");
     Ok(())
 }
+
+/// The first full snapshot after a restore has no event by which the next backup owner could recognize it.
+#[tokio::test]
+async fn the_next_owner_continues_the_chain_of_an_idle_restored_cluster() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    rig.wait_until_stored(rig.put("/a/", 3).await?).await?;
+    rig.lose_all_volumes().await?;
+    let (raised, _) = content(&mut rig.client().await?).await?;
+    rig.wait_until_stored(raised).await?;
+    rig.wait_until_backups_work().await?;
+    let before = rig.full_snapshots()?;
+    rig.restart_stewards()?;
+    rig.wait_until_backups_work().await?;
+    rig.wait_until_stored(rig.put("/b/", 1).await?).await?;
+    ensure!(rig.full_snapshots()? == before, "{:?}", rig.snapshots()?);
+    Ok(())
+}

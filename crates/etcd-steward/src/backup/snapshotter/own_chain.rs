@@ -2,15 +2,19 @@
 
 use std::sync::Arc;
 
-use api::v1alpha1::{EtcdMemberStatus, Restoration, RestorationStatus, RestorationType};
-use etcd_backup::full::StoreAhead;
+use api::v1alpha1::{BackupKeys, EtcdMemberStatus, Restoration, RestorationStatus, RestorationType};
+use etcd_backup::{
+    full::StoreAhead,
+    restore::{Backups, Purpose, Rules},
+};
 use etcd_storage::chain::{self, SnapshotKind, SnapshotRef};
-use snapstore::{SnapshotName, StoredSnapshot};
+use service::error_chain;
+use snapstore::{Listing, SnapshotName, StoredSnapshot};
 use tracing::warn;
 
 use crate::{
     backup::{
-        chain::lineage::{self, Lineage},
+        chain::continuity::{self, Continuity},
         context::BackupContext,
         prefix::PrefixClusters,
     },
@@ -64,7 +68,10 @@ impl OwnChain {
             });
         }
         let newest = NewestChain::new(&clusters.own_snapshots(context, listing));
-        let chain = check_history(context, newest, current).await?;
+        let mut chain = check_history(context, newest, current).await?;
+        if chain.full.is_some() && !Box::pin(fits_keys(context, &chain)).await {
+            chain = NewestChain::default();
+        }
         Ok(Self {
             last_revision: chain.last_revision(),
             chain,
@@ -90,13 +97,13 @@ async fn check_history(
     let (Some(full), Some(newest)) = (&chain.full, chain.newest()) else {
         return Ok(NewestChain::default());
     };
-    let (reason, why) = match Box::pin(lineage::check(context, full, newest)).await? {
-        Lineage::Own => return Ok(without_unrestorable(chain)),
-        Lineage::Other(why) => (
+    let (reason, why) = match Box::pin(continuity::check(context, full, newest)).await? {
+        Continuity::Own => return Ok(without_unrestorable(chain)),
+        Continuity::Other(why) => (
             HISTORY_DIFFERS,
             format!("the newest backups are of another history: {why}"),
         ),
-        Lineage::Unproven(why) => (
+        Continuity::Unproven(why) => (
             HISTORY_UNPROVEN,
             format!("nothing shows that the newest backups are of this cluster: {why}"),
         ),
@@ -104,6 +111,37 @@ async fn check_history(
     let note = format!("{why}; a full snapshot begins a new chain");
     context.report_warning(reason, &note).await;
     Ok(NewestChain::default())
+}
+
+/// Whether the pod's keys open the chain, and it is encrypted if it has to be. The owner is about to record that. If the store
+/// doesn't answer, the verification decides a moment later.
+async fn fits_keys(context: &BackupContext, chain: &NewestChain) -> bool {
+    let keys = context.settings.mounts.secrets().keys;
+    if keys == BackupKeys::default() {
+        return true;
+    }
+    let listing = Listing {
+        snapshots: chain.snapshots().cloned().collect(),
+        ..Listing::default()
+    };
+    let rules = Rules::newest(Purpose::Check, context.settings.etcd_uid.as_deref());
+    let planned = async {
+        Backups::of_listing(&context.store, listing, rules)
+            .await?
+            .plan()
+            .await
+    };
+    match planned.await {
+        Ok(plan) => {
+            keys.encryption.is_empty() || plan.full.metadata().is_none_or(|full| full.encryption.is_some())
+        }
+        Err(refusal) if refusal.is_lasting() => {
+            let note = format!("{}; a full snapshot begins a new chain", error_chain(&refusal));
+            context.report_warning(refusal.reason(), &note).await;
+            false
+        }
+        Err(_) => true,
+    }
 }
 
 /// Removes the deltas that a restore wouldn't use: those after a gap, and those that overlap the ones before

@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::{quantity, v1alpha1::SnapshotInfo};
+use api::{
+    quantity,
+    v1alpha1::{ChainIdentity, SnapshotInfo},
+};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use snapstore::{SnapshotKind, StoredSnapshot};
@@ -17,6 +20,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct SnapshotStatus {
     context: BackupContext,
+    /// Where the newest chain is, and which keys it needs.
+    identity: Option<ChainIdentity>,
     /// Uncompressed bytes of the deltas since the newest full snapshot, by last revision.
     delta_sizes: BTreeMap<i64, u64>,
     /// The newest snapshot has everything that was written before this time.
@@ -35,6 +40,7 @@ impl SnapshotStatus {
         }
         let mut this = Self {
             context: context.clone(),
+            identity: context.settings.mounts.primary().map(|access| access.any_chain()),
             // The uncompressed sizes aren't known; they are at least these.
             delta_sizes: chain
                 .deltas
@@ -52,6 +58,7 @@ impl SnapshotStatus {
     pub(super) async fn stored(&mut self, uploaded: &Uploaded, took: Duration) {
         let Uploaded {
             snapshot,
+            identity,
             size,
             as_of,
         } = uploaded;
@@ -61,12 +68,14 @@ impl SnapshotStatus {
         let is_newest = match kind {
             SnapshotKind::Full => {
                 self.begin_chain(snapshot);
+                self.identity.clone_from(identity);
                 true
             }
             SnapshotKind::Delta => self.add_delta(snapshot, *size),
         };
         self.newest_as_of = self.newest_as_of.max(Some(*as_of));
         if is_newest {
+            self.add_keys(identity.as_ref());
             let info = SnapshotInfo {
                 size: Some(quantity::from_bytes(*size)),
                 ..snapshot_info(snapshot)
@@ -85,7 +94,23 @@ impl SnapshotStatus {
         info!(name = %full.name, "a full snapshot of this cluster was stored by something else than this owner");
         self.context.metrics.snapshot_stored(&full.name);
         self.begin_chain(full);
+        let access = self.context.settings.mounts.primary();
+        self.add_keys(access.map(|access| access.any_chain()).as_ref());
         self.report();
+    }
+
+    /// Whether the pod's Secrets no longer open the newest chain, and would open a new one.
+    pub(super) fn needs_new_chain(&self) -> bool {
+        let access = self.context.settings.mounts.primary();
+        self.identity.as_ref().zip(access).is_some_and(|(chain, access)| {
+            access.opens(chain).is_err() && access.opens(&access.new_snapshot()).is_ok()
+        })
+    }
+
+    fn add_keys(&mut self, snapshot: Option<&ChainIdentity>) {
+        if let Some((chain, snapshot)) = self.identity.as_mut().zip(snapshot) {
+            chain.extend(snapshot);
+        }
     }
 
     fn begin_chain(&mut self, full: &StoredSnapshot) {
@@ -141,6 +166,7 @@ impl SnapshotStatus {
         let delta_size = quantity::from_bytes(self.delta_sizes.values().sum());
         self.context.status.update(|status| {
             let snapshots = &mut status.snapshots;
+            snapshots.chain.clone_from(&self.identity);
             snapshots.uncovered_revisions = Some(uncovered);
             snapshots.covered_until = covered_until;
             snapshots.accumulated_delta_size = Some(delta_size);

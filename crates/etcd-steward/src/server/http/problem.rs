@@ -37,6 +37,7 @@ impl From<ApiError> for Problem {
             ApiError::NotOwner(_)
             | ApiError::OwnerUnknown
             | ApiError::OtherStore { .. }
+            | ApiError::OtherSecrets
             | ApiError::BackupsFailing { .. }
             | ApiError::Failed { retryable: true, .. } => StatusCode::SERVICE_UNAVAILABLE,
         };

@@ -31,6 +31,7 @@ fn progress() -> TaskProgress {
         operation_id: Some("main-0/1".to_owned()),
         steps: Vec::new(),
         message: "40%".to_owned(),
+        percent: None,
         result: Box::default(),
     }
 }

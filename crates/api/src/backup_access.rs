@@ -1,0 +1,193 @@
+//! Whether the store of today's spec has a chain of snapshots under today's keys.
+//!
+//! Stewards record the [`ChainIdentity`] of what they store. The spec and its Secrets give the [`BackupAccess`] that a restore
+//! would have. Each condition on backups, and each step that stops or deletes, asks [`BackupAccess::opens`]. See
+//! docs/design/0046-ready-is-a-comparison.md.
+
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+pub use self::secrets::{SecretData, SecretRole};
+use crate::{
+    conditions::backup_ready,
+    steward::store_location,
+    v1alpha1::{
+        BackupKey, BackupKeys, BackupSecrets, BackupSpec, ChainIdentity, Etcd, SignaturePolicy, StoreSpec,
+    },
+};
+
+/// The store in which a restore would look, and the keys that it would have.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct BackupAccess {
+    /// See [`store_location`].
+    pub store: String,
+    /// See [`ChainIdentity::address`].
+    pub address: Option<String>,
+    /// `None` while the Secrets with the keys haven't been read.
+    pub keys: Option<BackupKeys>,
+    /// Whether snapshots have to be encrypted.
+    pub encrypts: bool,
+    pub signatures: SignaturePolicy,
+}
+
+/// Why a chain isn't what the spec and its Secrets ask for.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Mismatch {
+    #[error("the newest backups are in {stored}, but the spec names {wanted}")]
+    OtherStore { stored: String, wanted: String },
+    #[error("the store's Secret names another endpoint or account than the one that has the newest backups")]
+    OtherAddress,
+    #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
+    KeysUnknown,
+    #[error(
+        "the newest backups need the key that was named {0:?}, and spec.backup.encryption doesn't have it"
+    )]
+    EncryptionKeyMissing(String),
+    #[error("the newest backups need the key that was named {0:?}, and spec.backup.signing doesn't have it")]
+    SigningKeyMissing(String),
+    #[error("the newest backups aren't signed, and spec.backup.signing requires signatures")]
+    NotSigned,
+    #[error("the newest backups are plain text, although spec.backup.encryption is set")]
+    NotEncrypted,
+}
+
+impl Mismatch {
+    /// The reason in conditions and Events.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::OtherStore { .. } | Self::OtherAddress => backup_ready::OTHER_STORE,
+            Self::KeysUnknown => backup_ready::PENDING,
+            Self::EncryptionKeyMissing(_) => backup_ready::ENCRYPTION_KEY_MISSING,
+            Self::SigningKeyMissing(_) | Self::NotSigned => backup_ready::NOT_SIGNED,
+            Self::NotEncrypted => backup_ready::NOT_ENCRYPTED,
+        }
+    }
+
+    /// Whether a restore is known not to get the chain.
+    pub fn prevents_restore(&self) -> bool {
+        !matches!(self, Self::KeysUnknown | Self::NotEncrypted)
+    }
+}
+
+impl BackupAccess {
+    /// The access to the Etcd's store, with the Secrets as its status has them. `None` without a store.
+    pub fn of(etcd: &Etcd) -> Option<Self> {
+        Self::primary(&etcd.spec.backup, etcd.backup_secrets())
+    }
+
+    /// The access to `spec.backup.store`. `None` without a store.
+    pub fn primary(spec: &BackupSpec, secrets: Option<&BackupSecrets>) -> Option<Self> {
+        let address = secrets.and_then(|secrets| secrets.address.clone());
+        Self::new(spec, spec.store.as_ref()?, address, secrets)
+    }
+
+    /// The access to `spec.backup.secondary.store`. `None` without a second store.
+    pub fn secondary(spec: &BackupSpec, secrets: Option<&BackupSecrets>) -> Option<Self> {
+        let address = secrets.and_then(|secrets| secrets.secondary_address.clone());
+        Self::new(spec, &spec.secondary.as_ref()?.store, address, secrets)
+    }
+
+    fn new(
+        spec: &BackupSpec,
+        store: &StoreSpec,
+        address: Option<String>,
+        secrets: Option<&BackupSecrets>,
+    ) -> Option<Self> {
+        let policy = spec.signing.as_ref().and_then(|signing| signing.policy.clone());
+        let default_policy = match SecretRole::Signing.secret_name(spec) {
+            Some(_) => SignaturePolicy::Required,
+            None => SignaturePolicy::IfPresent,
+        };
+        let keys = secrets.map(|secrets| secrets.keys.clone());
+        Some(Self {
+            store: store_location(store, store.secret_name())?,
+            address,
+            keys: keys.or_else(|| (!spec.has_keys()).then(BackupKeys::default)),
+            encrypts: spec.encryption.is_some(),
+            signatures: policy.unwrap_or(default_policy),
+        })
+    }
+
+    /// Whether `chain` is in this store, opens with these keys, and is protected as the spec wants it.
+    pub fn opens(&self, chain: &ChainIdentity) -> Result<(), Mismatch> {
+        if chain.store != self.store {
+            return Err(Mismatch::OtherStore {
+                stored: chain.store.clone(),
+                wanted: self.store.clone(),
+            });
+        }
+        if matches!((&chain.address, &self.address), (Some(stored), Some(wanted)) if stored != wanted) {
+            return Err(Mismatch::OtherAddress);
+        }
+        let (needed, present) = (&chain.keys, self.keys.as_ref().ok_or(Mismatch::KeysUnknown)?);
+        if let Some(key) = missing(&needed.encryption, &present.encryption).next() {
+            return Err(Mismatch::EncryptionKeyMissing(key.name.clone()));
+        }
+        if self.signatures != SignaturePolicy::Ignore
+            && let Some(key) = missing(&needed.signing, &present.signing).next()
+        {
+            return Err(Mismatch::SigningKeyMissing(key.name.clone()));
+        }
+        if self.signatures == SignaturePolicy::Required && needed.signing.is_empty() {
+            return Err(Mismatch::NotSigned);
+        }
+        if self.encrypts && needed.encryption.is_empty() {
+            return Err(Mismatch::NotEncrypted);
+        }
+        Ok(())
+    }
+
+    /// The identity of a snapshot that is stored now: it gets the last key of each kind.
+    pub fn new_snapshot(&self) -> ChainIdentity {
+        let mut identity = self.any_chain();
+        for keys in [&mut identity.keys.encryption, &mut identity.keys.signing] {
+            keys.drain(..keys.len().saturating_sub(1));
+        }
+        identity
+    }
+
+    /// The identity of a chain of which it is only known that it opens now: it may need each of the keys.
+    pub fn any_chain(&self) -> ChainIdentity {
+        ChainIdentity {
+            store: self.store.clone(),
+            address: self.address.clone(),
+            keys: self.keys.clone().unwrap_or_default(),
+        }
+    }
+}
+
+impl ChainIdentity {
+    /// Adds the keys of a snapshot that continues the chain.
+    pub fn extend(&mut self, snapshot: &Self) {
+        for (keys, more) in [
+            (&mut self.keys.encryption, &snapshot.keys.encryption),
+            (&mut self.keys.signing, &snapshot.keys.signing),
+        ] {
+            let new: Vec<_> = missing(more, keys).cloned().collect();
+            keys.extend(new);
+        }
+    }
+}
+
+impl Etcd {
+    /// What the etcd-controller has read in the Secrets of the backups. `None` if the spec names other Secrets by now.
+    pub fn backup_secrets(&self) -> Option<&BackupSecrets> {
+        let secrets = self.status.as_ref()?.backup_secrets.as_ref()?;
+        let wanted = self.spec.backup.compared_secrets();
+        wanted
+            .eq(secrets.names.iter().map(String::as_str))
+            .then_some(secrets)
+    }
+
+    /// The newest chain, as the custodian has reported it.
+    pub fn newest_chain(&self) -> Option<&ChainIdentity> {
+        self.status.as_ref()?.newest_backups.as_ref()?.chain.as_ref()
+    }
+}
+
+fn missing<'a>(needed: &'a [BackupKey], present: &'a [BackupKey]) -> impl Iterator<Item = &'a BackupKey> {
+    needed
+        .iter()
+        .filter(move |key| present.iter().all(|other| other.fingerprint != key.fingerprint))
+}

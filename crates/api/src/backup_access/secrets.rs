@@ -1,0 +1,153 @@
+//! Fingerprints of the Secrets of backups. The etcd-controller takes them of the Secrets, and a steward of the files that its pod
+//! mounts. They have to stay the same in later versions: a steward may be older than the controller.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use crate::v1alpha1::{BackupKey, BackupKeys, BackupSecrets, BackupSpec, StoreProvider, StoreSpec};
+
+/// The entries of a store's Secret that say where the store is, in lower case and without `_` and `-`.
+const ADDRESS_FIELDS: [&str; 5] = [
+    "authurl",
+    "endpoint",
+    "storageaccount",
+    "storageendpoint",
+    "tenantname",
+];
+
+/// The entries of a Secret, by name.
+pub type SecretData = BTreeMap<String, Vec<u8>>;
+
+/// What `spec.backup` uses a Secret for.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum SecretRole {
+    Store,
+    SecondaryStore,
+    Encryption,
+    Signing,
+}
+
+impl SecretRole {
+    /// The name of the Secret, if its content decides where backups are or what opens them.
+    pub fn secret_name(self, spec: &BackupSpec) -> Option<&str> {
+        match self {
+            Self::Store => secret_with_address(spec.store.as_ref()?),
+            Self::SecondaryStore => secret_with_address(&spec.secondary.as_ref()?.store),
+            Self::Encryption => Some(spec.encryption.as_ref()?.secret_name()),
+            Self::Signing => spec.signing.as_ref()?.secret_name(),
+        }
+    }
+}
+
+/// Pods don't mount the Secrets of Local and ECS, and the names of Google's buckets are global.
+fn secret_with_address(store: &StoreSpec) -> Option<&str> {
+    match store.provider().ok()?? {
+        StoreProvider::Local | StoreProvider::Ecs | StoreProvider::Gcs => None,
+        _ => store.secret_name().filter(|_| store.endpoint_override.is_none()),
+    }
+}
+
+impl BackupSpec {
+    /// Whether snapshots are encrypted or signed.
+    pub fn has_keys(&self) -> bool {
+        self.encryption.is_some() || SecretRole::Signing.secret_name(self).is_some()
+    }
+
+    /// The names of the Secrets that [`BackupSecrets`] describes.
+    pub fn compared_secrets(&self) -> impl Iterator<Item = &str> {
+        use SecretRole::{Encryption, SecondaryStore, Signing, Store};
+        [Store, SecondaryStore, Encryption, Signing]
+            .into_iter()
+            .filter_map(move |role| role.secret_name(self))
+    }
+}
+
+impl BackupSecrets {
+    /// `read` returns the entries of a Secret, and none if there is no such Secret.
+    pub fn new(spec: &BackupSpec, read: impl Fn(SecretRole) -> SecretData) -> Self {
+        let address_in = |role: SecretRole| role.secret_name(spec).and_then(|_| address(&read(role)));
+        Self {
+            names: spec.compared_secrets().map(str::to_owned).collect(),
+            keys: BackupKeys {
+                encryption: encryption_keys(&read(SecretRole::Encryption)),
+                signing: signing_keys(&read(SecretRole::Signing)),
+            },
+            address: address_in(SecretRole::Store),
+            secondary_address: address_in(SecretRole::SecondaryStore),
+            read_for_tasks: Vec::new(),
+        }
+    }
+
+    /// One fingerprint of all keys and addresses. If a steward has the same, the Secrets have reached its pod.
+    pub fn fingerprint(&self) -> String {
+        let keys = self.keys.encryption.iter().chain(&self.keys.signing);
+        let addresses =
+            [&self.address, &self.secondary_address].map(|address| address.as_deref().unwrap_or_default());
+        fingerprint(keys.map(|key| key.fingerprint.as_str()).chain(addresses))
+    }
+}
+
+/// An entry may have several keys of age, and each of them opens its snapshots under any name.
+fn encryption_keys(secret: &SecretData) -> Vec<BackupKey> {
+    let mut keys = Vec::new();
+    for (name, content) in secret {
+        let text = ascii(content).to_ascii_uppercase();
+        let lines = text.lines().map(str::trim);
+        keys.extend(
+            lines
+                .filter(|line| line.starts_with("AGE-SECRET-KEY-"))
+                .map(|line| BackupKey {
+                    name: name.clone(),
+                    fingerprint: fingerprint([line]),
+                }),
+        );
+    }
+    keys
+}
+
+/// A signature names its key, so the name is part of the fingerprint. What editors put around a key isn't.
+fn signing_keys(secret: &SecretData) -> Vec<BackupKey> {
+    let key = |(name, content): (&String, &Vec<u8>)| {
+        let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+        BackupKey {
+            name: name.clone(),
+            fingerprint: fingerprint([name.as_bytes(), content.trim_ascii()]),
+        }
+    };
+    secret.iter().map(key).collect()
+}
+
+/// Credentials are left out: they change without moving the store. `None` if the Secret is missing.
+fn address(secret: &SecretData) -> Option<String> {
+    let mut fields = BTreeMap::new();
+    for (name, content) in secret {
+        let text = ascii(content);
+        let entries = serde_json::from_str::<BTreeMap<String, Value>>(&text);
+        for (name, value) in entries.unwrap_or_else(|_| BTreeMap::from([(name.clone(), Value::from(text))])) {
+            fields.insert(name.replace(['_', '-'], "").to_lowercase(), value);
+        }
+    }
+    let values = ADDRESS_FIELDS.map(|name| {
+        let value = fields.get(name).and_then(Value::as_str).unwrap_or_default();
+        value.trim().trim_end_matches('/')
+    });
+    (!secret.is_empty()).then(|| fingerprint(values))
+}
+
+/// ASCII text, whether it was saved as UTF-8 or as UTF-16, with or without a byte order mark.
+fn ascii(content: &[u8]) -> String {
+    let bytes = content.iter().filter(|byte| byte.is_ascii() && **byte != 0);
+    bytes.copied().map(char::from).collect()
+}
+
+/// The label keeps the result from being a part of the key's plain SHA-256, which HMAC uses in place of a long key.
+fn fingerprint(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    let mut hash = Sha256::new_with_prefix("druid.gardener.cloud/fingerprint");
+    for part in parts {
+        hash.update(b"\0");
+        hash.update(part);
+    }
+    hex::encode(&hash.finalize()[..8])
+}

@@ -1,0 +1,94 @@
+//! What a chain of snapshots needs to be restored, and what the Secrets of an Etcd have. [`crate::backup_access`] compares them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::ConditionStatus;
+use crate::tolerant::{is_default, null_as_default};
+
+/// Where a chain of snapshots is, and which keys it needs.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ChainIdentity {
+    /// Provider, endpoint, name of the Secret, container and prefix.
+    #[serde(default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 4096))]
+    pub store: String,
+    /// Fingerprint of the endpoint or account, if the store's Secret names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub address: Option<String>,
+    /// The keys that a restore may need.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub keys: BackupKeys,
+}
+
+/// Keys of backups, without their secret parts.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct BackupKeys {
+    /// Keys of `spec.backup.encryption`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4096))]
+    pub encryption: Vec<BackupKey>,
+    /// Keys of `spec.backup.signing`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4096))]
+    pub signing: Vec<BackupKey>,
+}
+
+/// A key of backups, without its secret part.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct BackupKey {
+    /// Name of the entry in the Secret.
+    #[serde(default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 253))]
+    pub name: String,
+    /// A truncated hash, which tells the key from others.
+    #[serde(default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 64))]
+    pub fingerprint: String,
+}
+
+/// What the Secrets of `spec.backup` have, without their secret parts.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupSecrets {
+    /// Names of the Secrets that were read. A missing Secret counts as empty.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4), inner(length(max = 253)))]
+    pub names: Vec<String>,
+    /// All keys. New snapshots get the last one of each kind.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub keys: BackupKeys,
+    /// Fingerprint of the endpoint or account in the store's Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub address: Option<String>,
+    /// Fingerprint of the endpoint or account in the second store's Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub secondary_address: Option<String>,
+    /// UIDs of the running tasks that had begun before the Secrets were read.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1024), inner(length(max = 64)))]
+    pub read_for_tasks: Vec<String>,
+}
+
+/// The newest chain of snapshots of an Etcd.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NewestBackups {
+    /// Where the chain is, and which keys it needs. For a steward that doesn't record that, it is taken from the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chain: Option<ChainIdentity>,
+    /// Name of the chain's full snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub full_snapshot: Option<String>,
+    /// Whether delta snapshots follow the full one.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub has_deltas: bool,
+    /// While the Etcd hibernates: whether the chain was up to date when the members stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_to_date: Option<ConditionStatus>,
+}

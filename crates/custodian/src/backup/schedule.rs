@@ -1,0 +1,247 @@
+//! Whether snapshots are stored in time. Pure.
+//!
+//! A full snapshot is overdue when the next one was due longer ago than a snapshot may take. Deltas are
+//! overdue when the members haven't reported for three delta periods and [`REPORT_INTERVAL`] that backups are
+//! up to date.
+
+use std::time::Duration;
+
+use api::{
+    conditions::{backup_ready, shared},
+    duration::InvalidDuration,
+    schedule::{InvalidSchedule, Schedule},
+    v1alpha1::{Condition, ConditionStatus, EtcdSpec, UnknownStoreProvider},
+};
+use jiff::Timestamp;
+
+use super::reported::ReportedBackups;
+use crate::member::saturating_add;
+
+/// While there are no writes, members report every ten minutes that backups are up to date. Two more are for
+/// delays.
+const REPORT_INTERVAL: Duration = Duration::from_mins(12);
+
+#[derive(Debug, thiserror::Error)]
+enum SpecError {
+    #[error("spec.backup.store.provider: {0}")]
+    Provider(#[from] UnknownStoreProvider),
+    #[error("spec.backup.fullSnapshotSchedule: {0}")]
+    Schedule(#[from] InvalidSchedule),
+    #[error("spec.backup: {0}")]
+    Duration(#[from] InvalidDuration),
+}
+
+/// When snapshots are due.
+struct BackupSchedule {
+    full: Schedule,
+    /// Time between deltas; `None` when they are off.
+    delta_period: Option<Duration>,
+    /// How long a full snapshot may take.
+    timeout: Duration,
+}
+
+impl BackupSchedule {
+    fn new(spec: &EtcdSpec) -> Result<Self, SpecError> {
+        spec.backup_store()?;
+        let spec = &spec.backup;
+        Ok(Self {
+            full: spec.full_snapshot_schedule()?,
+            delta_period: spec.delta_snapshot_period()?,
+            timeout: spec.snapshot_timeout()?,
+        })
+    }
+
+    /// When the full snapshot after one of `last` is overdue.
+    fn full_overdue_at(&self, last: Timestamp) -> Timestamp {
+        let due = self.full.next_after(last);
+        due.map_or(Timestamp::MAX, |due| saturating_add(due, self.timeout))
+    }
+
+    /// When changes are overdue that were made after `covered_until`.
+    fn delta_overdue_at(&self, covered_until: Timestamp) -> Timestamp {
+        self.delta_period.map_or(Timestamp::MAX, |period| {
+            let tolerance = period.saturating_mul(3).saturating_add(REPORT_INTERVAL);
+            saturating_add(covered_until, tolerance)
+        })
+    }
+}
+
+/// `BackupReady`; `FullBackupReady` and `DeltaBackupReady` unless the spec is invalid; and when one of them changes if nothing is
+/// reported. `previous` is the last `BackupReady`.
+pub(super) fn assess(
+    spec: &EtcdSpec,
+    reported: &ReportedBackups<'_>,
+    previous: Option<&Condition>,
+    now: Timestamp,
+) -> (Condition, Vec<Condition>, Option<Timestamp>) {
+    let schedule = match BackupSchedule::new(spec) {
+        Ok(schedule) => schedule,
+        Err(error) => {
+            let unknown = condition(ConditionStatus::Unknown, backup_ready::UNKNOWN, error.to_string());
+            return (unknown, Vec::new(), None);
+        }
+    };
+    let (condition, valid_until) = assess_schedule(&schedule, reported, previous, now);
+    let is_pending = condition.reason == backup_ready::PENDING;
+    let by_kind = assess_kinds(&schedule, reported, is_pending, now);
+    let full = reported.full.map(|(time, _)| schedule.full_overdue_at(time));
+    let delta = reported
+        .covered_until
+        .map(|until| schedule.delta_overdue_at(until));
+    let changes = [valid_until, full, delta].into_iter().flatten();
+    let valid_until = changes.filter(|at| *at > now && *at < Timestamp::MAX).min();
+    (condition, by_kind, valid_until)
+}
+
+/// The condition, and when it changes if nothing is reported.
+type TimedCondition = (Condition, Option<Timestamp>);
+
+fn assess_schedule(
+    schedule: &BackupSchedule,
+    reported: &ReportedBackups<'_>,
+    previous: Option<&Condition>,
+    now: Timestamp,
+) -> TimedCondition {
+    if let Some(owner) = &reported.owner_without_steward {
+        let message = format!(
+            "etcd serves, but a sidecar of the backup owner {owner} is down: see the log of its container etcd-steward; {}",
+            describe_stored(reported, schedule)
+        );
+        return (
+            condition(ConditionStatus::False, backup_ready::STEWARD_DOWN, message),
+            None,
+        );
+    }
+    if let Some(owner) = reported.owner_condition.filter(|owner| owner.is_false()) {
+        let reason = if owner.reason.is_empty() {
+            backup_ready::FAILED
+        } else {
+            &owner.reason
+        };
+        let message = format!("{}; {}", owner.message, describe_stored(reported, schedule));
+        return (condition(ConditionStatus::False, reason, message), None);
+    }
+    let (Some((full, _)), Some(covered_until)) = (reported.full, reported.covered_until) else {
+        return without_full_snapshot(schedule, previous, now);
+    };
+    let full_overdue_at = schedule.full_overdue_at(full);
+    let delta_overdue_at = schedule.delta_overdue_at(covered_until);
+    let stored = describe_stored(reported, schedule);
+    let overdue_at = full_overdue_at.min(delta_overdue_at);
+    if now < overdue_at {
+        return (
+            condition(ConditionStatus::True, backup_ready::SUCCEEDED, stored),
+            Some(overdue_at),
+        );
+    }
+    if let Some(deadline) = pending_deadline(schedule, previous, now).filter(|deadline| now < *deadline) {
+        let message = format!("nothing newer is stored yet, it is due by {deadline:.0}; {stored}");
+        return pending(message, deadline);
+    }
+    let cause = if now >= full_overdue_at {
+        "the full snapshot that is due isn't stored"
+    } else {
+        "newer changes aren't known to be stored"
+    };
+    overdue(&format!("{cause}; {stored}"))
+}
+
+/// Whether the snapshots of each kind are up to date. Their messages don't change with each snapshot.
+fn assess_kinds(
+    schedule: &BackupSchedule,
+    reported: &ReportedBackups<'_>,
+    is_pending: bool,
+    now: Timestamp,
+) -> Vec<Condition> {
+    let judge = |type_, overdue_at: Option<Timestamp>, what: &str| match overdue_at {
+        Some(overdue_at) if now < overdue_at => {
+            let message = format!("{what} are stored in time");
+            Condition::new(type_, ConditionStatus::True, backup_ready::SUCCEEDED, message)
+        }
+        _ if is_pending => {
+            let message = format!("it is too early to say whether {what} are stored in time");
+            Condition::new(type_, ConditionStatus::Unknown, backup_ready::PENDING, message)
+        }
+        _ => {
+            let message = format!("{what} are overdue");
+            Condition::new(type_, ConditionStatus::False, backup_ready::OVERDUE, message)
+        }
+    };
+    let full = reported.full.map(|(time, _)| schedule.full_overdue_at(time));
+    let mut conditions = vec![judge(backup_ready::FULL_TYPE, full, "full snapshots")];
+    if schedule.delta_period.is_some() {
+        let covered_until = reported.covered_until.filter(|_| reported.full.is_some());
+        let delta = covered_until.map(|until| schedule.delta_overdue_at(until));
+        conditions.push(judge(backup_ready::DELTA_TYPE, delta, "delta snapshots"));
+    }
+    conditions
+}
+
+/// Without any full snapshot the condition is pending for as long as a snapshot may take, then overdue.
+fn without_full_snapshot(
+    schedule: &BackupSchedule,
+    previous: Option<&Condition>,
+    now: Timestamp,
+) -> TimedCondition {
+    let deadline = pending_deadline(schedule, previous, now).unwrap_or_else(|| match previous {
+        Some(previous) if previous.is_false() => Timestamp::MIN,
+        _ => saturating_add(now, schedule.timeout),
+    });
+    if now < deadline {
+        let message = format!("the first full snapshot isn't stored yet; it is due by {deadline:.0}");
+        return pending(message, deadline);
+    }
+    overdue("no full snapshot is stored")
+}
+
+/// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, or has a new store, gets the time that a full
+/// snapshot may take.
+fn pending_deadline(
+    schedule: &BackupSchedule,
+    previous: Option<&Condition>,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let previous = previous?;
+    let since = match previous.reason.as_str() {
+        shared::NOT_CHECKED | backup_ready::OTHER_STORE => now,
+        backup_ready::PENDING => previous.last_transition_time.as_ref().map_or(now, |time| time.0),
+        _ => return None,
+    };
+    Some(saturating_add(since, schedule.timeout))
+}
+
+fn pending(message: String, deadline: Timestamp) -> TimedCondition {
+    (
+        condition(ConditionStatus::Unknown, backup_ready::PENDING, message),
+        Some(deadline),
+    )
+}
+
+fn overdue(cause: &str) -> TimedCondition {
+    let message = format!("{cause}. See the events and the log of the leading member");
+    (
+        condition(ConditionStatus::False, backup_ready::OVERDUE, message),
+        None,
+    )
+}
+
+/// The newest snapshots, and when the next full one is due.
+fn describe_stored(reported: &ReportedBackups<'_>, schedule: &BackupSchedule) -> String {
+    let Some((full_time, full)) = reported.full else {
+        return "no full snapshot is stored".to_owned();
+    };
+    let delta = match reported.delta {
+        Some((time, delta)) => format!(", newest delta {} of {time:.0}", delta.name),
+        None if schedule.delta_period.is_some() => ", no delta since".to_owned(),
+        None => String::new(),
+    };
+    let next = schedule
+        .full
+        .next_after(full_time)
+        .map_or_else(String::new, |due| format!("; next full due at {due:.0}"));
+    format!("newest full {} of {full_time:.0}{delta}{next}", full.name)
+}
+
+fn condition(status: ConditionStatus, reason: &str, message: impl Into<String>) -> Condition {
+    Condition::new(backup_ready::TYPE, status, reason, message)
+}

@@ -1,0 +1,61 @@
+//! The stores and keys as this pod has them. They lag behind the Etcd: the content of a Secret arrives with the kubelet's next
+//! sync, and another Secret only with the next pod.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use api::{
+    backup_access::{BackupAccess, SecretData, SecretRole},
+    v1alpha1::{BackupSecrets, BackupSpec, ChainIdentity},
+};
+
+/// Each call reads the files again, which are few and small.
+#[derive(Debug, Clone, Default)]
+pub struct Mounts {
+    /// `spec.backup`, in which the stores have the names of the pod's Secrets.
+    pub spec: BackupSpec,
+    /// Where the Secrets are mounted.
+    pub paths: BTreeMap<SecretRole, PathBuf>,
+}
+
+impl Mounts {
+    pub(crate) fn secrets(&self) -> BackupSecrets {
+        BackupSecrets::new(&self.spec, |role| {
+            self.paths.get(&role).map(|path| read(path)).unwrap_or_default()
+        })
+    }
+
+    pub(crate) fn primary(&self) -> Option<BackupAccess> {
+        BackupAccess::primary(&self.spec, Some(&self.secrets()))
+    }
+
+    pub(crate) fn secondary(&self) -> Option<BackupAccess> {
+        BackupAccess::secondary(&self.spec, Some(&self.secrets()))
+    }
+
+    /// Runs an upload, and returns the identity of its snapshot too. If the keys change meanwhile, it may need either.
+    pub(super) async fn identify<T, E>(
+        &self,
+        upload: impl Future<Output = Result<T, E>>,
+    ) -> Result<(T, Option<ChainIdentity>), E> {
+        let mut identity = self.primary().map(|before| before.new_snapshot());
+        let stored = upload.await?;
+        if let Some((identity, after)) = identity.as_mut().zip(self.primary()) {
+            identity.extend(&after.new_snapshot());
+        }
+        Ok((stored, identity))
+    }
+}
+
+/// The files of a folder, or a single file. Those that can't be read are left out: the store reports them.
+fn read(path: &Path) -> SecretData {
+    let files = match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => vec![path.to_owned()],
+    };
+    let entry = |file: PathBuf| Some((file.file_name()?.to_str()?.to_owned(), fs::read(&file).ok()?));
+    files.into_iter().filter_map(entry).collect()
+}
