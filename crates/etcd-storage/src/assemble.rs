@@ -1,10 +1,12 @@
-//! Assembles a chain: a full snapshot (the base) and the deltas that continue it become one database, in one
-//! pass.
+//! Assembles a chain: a full snapshot (the base) and the deltas that continue it become one database. Restores
+//! and compactions both do that, and no etcd has to apply the events.
 //!
 //! The history of an etcd is append-only: in bucket `key` every later record sorts behind every earlier one.
-//! So the base is written as it comes, and the records of the deltas are added at the right edge of its tree,
-//! in new pages at the end of the file. Nothing is written twice, no etcd has to apply the events, and memory
-//! doesn't grow with the data. Until the database is finalized, its meta pages are those of the base.
+//! So records are added at the right edge of a tree, in new pages at the end of the file:
+//!
+//! - If the [`History`] is kept, that tree is the base's own, and the chain is read once.
+//! - Otherwise the tree begins empty. A first pass selects the records that stay, and a second one appends
+//!   them. Only the base waits in a scratch file, so the length of the history costs no disk space.
 
 mod appender;
 mod assembly;
@@ -15,14 +17,19 @@ mod leases;
 mod options;
 mod prefetch;
 mod progress;
+mod reclaim;
+mod replay;
+mod selection;
 
 pub(crate) use self::{
     assembly::{Assembly, assemble},
     finalize::{BucketContent, BucketRewrite},
+    leases::UnknownTtl,
     options::{AssembleOptions, Durability},
 };
 pub use self::{
     error::Error,
-    leases::LeaseReport,
+    leases::{ASSUMED_LEASE_TTL, LeaseReport},
+    options::History,
     progress::{OnProgress, Progress},
 };

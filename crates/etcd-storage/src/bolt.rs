@@ -35,7 +35,7 @@ pub use self::{
     format::MetaError,
 };
 pub(crate) use self::{
-    bulk_writer::{bucket_value, write_root_bucket},
+    bulk_writer::{HEAD_PAGES, bucket_value, write_root_bucket},
     key_order::KeyOrder,
     page_set::PageSet,
     page_writer::PageWriter,

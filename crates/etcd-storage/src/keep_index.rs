@@ -1,14 +1,16 @@
 //! Finds the records that a compaction keeps: of every key the newest one, unless it is a tombstone. (etcd's
 //! `treeIndex.Compact` returns the same set, `keep`.)
 //!
-//! Memory is bounded however many records there are: keys are stored as hashes, sorted in runs of a fixed
-//! size, and several runs are merged from unlinked temporary files.
+//! Keys are stored as hashes, and sorted in runs of a fixed size. Runs go to unlinked temporary files, which are
+//! merged whenever they have doubled, so that they grow with the live keys and not with the history. The result
+//! takes one bit of memory for each record.
 
 use std::{
     cmp::Reverse,
     collections::BinaryHeap,
     fs::File,
     io::{self, BufReader, BufWriter, Read, Seek, Write},
+    mem,
     path::PathBuf,
 };
 
@@ -67,6 +69,9 @@ pub(crate) struct KeepIndexBuilder {
     run: Vec<Entry>,
     /// Sorted runs in temporary files.
     spilled: Vec<File>,
+    /// Entries in those files, and how many the last merge has left.
+    spilled_len: usize,
+    merged_len: usize,
     count: u64,
 }
 
@@ -82,6 +87,8 @@ impl KeepIndexBuilder {
             run_len,
             run: Vec::new(),
             spilled: Vec::new(),
+            spilled_len: 0,
+            merged_len: 0,
             count: 0,
         }
     }
@@ -101,10 +108,12 @@ impl KeepIndexBuilder {
         // Many versions of few keys leave room in the run: it is spilled only when more than half of it is
         // left.
         if self.run.len() > self.run_len / 2 {
-            self.spill()
-        } else {
-            Ok(())
+            self.spill()?;
         }
+        if self.spilled_len > 2 * self.merged_len.max(self.run_len) {
+            self.merge_spilled()?;
+        }
+        Ok(())
     }
 
     /// Sorts the run and drops all but the newest record of each key.
@@ -112,16 +121,33 @@ impl KeepIndexBuilder {
         self.run
             .sort_unstable_by_key(|entry| (entry.key, Reverse(entry.ordinal)));
         self.run.dedup_by_key(|entry| entry.key);
+        if self.spilled.is_empty() {
+            // No older record is left for a tombstone to hide.
+            self.run.retain(|entry| !entry.deleted);
+        }
     }
 
     fn spill(&mut self) -> io::Result<()> {
         let mut out = BufWriter::new(tempfile::tempfile_in(&self.temp_dir)?);
+        self.spilled_len += self.run.len();
         for entry in self.run.drain(..) {
-            let mut bytes = [0; ENTRY];
-            bytes[..16].copy_from_slice(&entry.key.to_le_bytes());
-            bytes[16..].copy_from_slice(&(entry.ordinal << 1 | u64::from(entry.deleted)).to_le_bytes());
-            out.write_all(&bytes)?;
+            write_entry(&mut out, entry)?;
         }
+        self.add_spilled(out)
+    }
+
+    fn merge_spilled(&mut self) -> io::Result<()> {
+        let mut out = BufWriter::new(tempfile::tempfile_in(&self.temp_dir)?);
+        let mut len = 0;
+        merge(mem::take(&mut self.spilled), &mut |entry| {
+            len += 1;
+            write_entry(&mut out, entry)
+        })?;
+        (self.spilled_len, self.merged_len) = (len, len);
+        self.add_spilled(out)
+    }
+
+    fn add_spilled(&mut self, out: BufWriter<File>) -> io::Result<()> {
         let mut file = out.into_inner()?;
         file.rewind()?;
         self.spilled.push(file);
@@ -136,19 +162,23 @@ impl KeepIndexBuilder {
         };
         self.sort();
         if self.spilled.is_empty() {
-            for entry in self.run.iter().filter(|entry| !entry.deleted) {
+            for entry in &self.run {
                 keep.insert(entry.ordinal);
             }
             return Ok(keep);
         }
         self.spill()?;
         self.run = Vec::new();
-        merge(self.spilled, &mut keep)?;
+        merge(self.spilled, &mut |entry| {
+            keep.insert(entry.ordinal);
+            Ok(())
+        })?;
         Ok(keep)
     }
 }
 
-fn merge(runs: Vec<File>, keep: &mut KeepIndex) -> io::Result<()> {
+/// Calls `keep` with the newest entry of each live key, in the order of keys.
+fn merge(runs: Vec<File>, keep: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
     let mut runs: Vec<_> = runs
         .into_iter()
         .map(|run| BufReader::with_capacity(READ_AHEAD, run))
@@ -161,15 +191,20 @@ fn merge(runs: Vec<File>, keep: &mut KeepIndex) -> io::Result<()> {
     let mut newest: Option<Entry> = None;
     while let Some(Reverse((entry, index))) = heads.pop() {
         if let Some(previous) = newest.filter(|previous| previous.key != entry.key && !previous.deleted) {
-            keep.insert(previous.ordinal);
+            keep(previous)?;
         }
         newest = Some(entry);
         heads.extend(read_entry(&mut runs[index])?.map(|entry| Reverse((entry, index))));
     }
     if let Some(last) = newest.filter(|last| !last.deleted) {
-        keep.insert(last.ordinal);
+        keep(last)?;
     }
     Ok(())
+}
+
+fn write_entry(run: &mut impl Write, entry: Entry) -> io::Result<()> {
+    run.write_all(&entry.key.to_le_bytes())?;
+    run.write_all(&(entry.ordinal << 1 | u64::from(entry.deleted)).to_le_bytes())
 }
 
 fn read_entry(run: &mut impl Read) -> io::Result<Option<Entry>> {
@@ -196,6 +231,23 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn temporary_files_grow_with_the_live_keys_and_not_with_the_history() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut builder = KeepIndexBuilder::with_run_len(dir.path().to_owned(), 16);
+        for key in 0_u32..2000 {
+            builder.add(&(key + 100).to_be_bytes(), false).unwrap();
+            builder.add(&key.to_be_bytes(), true).unwrap();
+            let bytes: u64 = builder
+                .spilled
+                .iter()
+                .map(|run| run.metadata().unwrap().len())
+                .sum();
+            assert!(bytes <= 2 * 101 * ENTRY as u64, "{bytes} bytes at key {key}");
+        }
+        assert_eq!(builder.finish().unwrap().count, 100);
+    }
 
     proptest! {
         /// With one run in memory as with many in files.

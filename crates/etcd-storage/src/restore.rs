@@ -13,14 +13,13 @@ use std::{
 
 use crate::{
     assemble::{
-        AssembleOptions, Assembly, BucketContent, BucketRewrite, Durability, Error, LeaseReport, OnProgress,
-        assemble,
+        AssembleOptions, Assembly, BucketContent, BucketRewrite, Durability, Error, History, LeaseReport,
+        OnProgress, UnknownTtl, assemble,
     },
     auth::AuthState,
     bolt::{self, Db},
     cluster::{Id, Member, NewCluster},
     full::{IntegrityOverrides, Warnings},
-    mvcc::{RecordKey, Revision},
     object::{Chain, RestoreTarget},
     safe_path::SafePath,
     schema::{MinorVersion, bucket, key},
@@ -40,6 +39,8 @@ pub struct Options {
     /// Name of the member that is to start from the directory.
     pub member: String,
     pub target: RestoreTarget,
+    /// Has no effect with `bump_revision`, which leaves no history.
+    pub history: History,
     /// Minor version of the etcd that is to start. `None` keeps the versions of the full snapshot, with which
     /// an older etcd may refuse to start.
     pub minor: Option<MinorVersion>,
@@ -51,7 +52,7 @@ pub struct Options {
     /// [`MAX_START_REVISION`](crate::mvcc::MAX_START_REVISION).
     pub bump_revision: Option<i64>,
     /// TTL in seconds for leases that keys are attached to, but whose TTL isn't known. With `None` they
-    /// aren't created, and their keys don't expire.
+    /// get [`ASSUMED_LEASE_TTL`](crate::assemble::ASSUMED_LEASE_TTL).
     pub unknown_lease_ttl: Option<i64>,
     pub overrides: IntegrityOverrides,
 }
@@ -65,6 +66,10 @@ pub struct Restored {
     pub data_revision: i64,
     /// Revision of the full snapshot.
     pub base_revision: i64,
+    /// Revision up to which the history is compacted; 0 for none.
+    pub compact_revision: i64,
+    /// Number of live keys. `None` only if the history is kept, and the full snapshot was taken during a compaction.
+    pub keys: Option<i64>,
     pub cluster_id: Id,
     pub member_id: Id,
     /// Length of the database in bytes.
@@ -129,6 +134,8 @@ fn restore_into(
     let assemble_options = AssembleOptions {
         file: &part.join("member/snap/db"),
         target: options.target,
+        history: options.history,
+        bump_revision: options.bump_revision.filter(|amount| *amount > 0),
         durability: Durability::Synced,
         overrides: options.overrides,
     };
@@ -180,14 +187,9 @@ fn create_part_dir(data_dir: &Path) -> Result<SafePath, Error> {
 }
 
 /// Replaces what describes the old cluster, and makes the file a database.
-fn finalize(
-    mut assembly: Assembly,
-    options: &Options,
-    member: &Member,
-    auth: Auth,
-) -> Result<Restored, Error> {
+fn finalize(assembly: Assembly, options: &Options, member: &Member, auth: Auth) -> Result<Restored, Error> {
     let info = &assembly.base.info;
-    let (base_revision, data_revision) = (info.revision, assembly.revision);
+    let (base_revision, data_revision) = (info.revision, assembly.data_revision);
     let stored = info.cluster_version.iter().chain(&info.storage_version);
     let stored = stored.filter_map(|version| version.parse().ok()).max();
     let minor = options
@@ -197,18 +199,11 @@ fn finalize(
         Some(minor) => minor.storage_version().map(str::to_owned),
         None => info.storage_version.clone(),
     };
-    let mut compaction = Compaction {
-        finished: info.finished_compact,
-        scheduled: info.scheduled_compact,
-    };
-    let warnings = assembly.base.warnings;
-    if let Some(amount) = options.bump_revision.filter(|amount| *amount > 0) {
-        assembly.bump_revision(amount)?;
-        compaction.scheduled = assembly.revision;
-    }
+    let (warnings, compaction) = (assembly.base.warnings, assembly.compaction);
     let alarms_dropped = count_alarms(&assembly.base.db).map_err(Error::Write)?;
     let stored_auth = AuthState::read(&assembly.base.db).map_err(Error::Write)?;
-    let meta = meta_bucket(&options.cluster, compaction, storage_version)?;
+    let mut meta = meta_bucket(&options.cluster, storage_version)?;
+    meta.extend(assembly.compaction_entries());
     let members = members_bucket(&options.cluster)?;
     let expected = [bucket::META, bucket::MEMBERS, bucket::CLUSTER];
     let rewrite = |name: &[u8], exists: bool| match (name, minor) {
@@ -220,14 +215,19 @@ fn finalize(
         (bucket::CLUSTER, None) if !exists => BucketRewrite::Replace(BTreeMap::new()),
         _ => BucketRewrite::Keep,
     };
-    let finalized = assembly.finalize(&expected, options.unknown_lease_ttl, &rewrite)?;
+    let unknown_ttl = options
+        .unknown_lease_ttl
+        .map_or(UnknownTtl::Assumed, UnknownTtl::Given);
+    let finalized = assembly.finalize(&expected, unknown_ttl, &rewrite)?;
     Ok(Restored {
         revision: finalized.revision,
         data_revision,
         base_revision,
+        compact_revision: compaction.finished.max(compaction.scheduled),
+        keys: finalized.keys,
         cluster_id: options.cluster.id(),
         member_id: member.id(),
-        db_size: finalized.db.page_count() * finalized.db.page_size() as u64,
+        db_size: finalized.db.size(),
         warnings,
         leases: finalized.leases,
         alarms_dropped,
@@ -246,23 +246,8 @@ fn count_alarms(db: &Db) -> Result<u64, bolt::Error> {
     Ok(count)
 }
 
-/// Revisions of the last finished and the last scheduled compaction; 0 for none.
-#[derive(Clone, Copy)]
-struct Compaction {
-    finished: i64,
-    scheduled: i64,
-}
-
 /// The `meta` bucket for the new log. Nothing of the old raft state may stay.
-fn meta_bucket(
-    cluster: &NewCluster,
-    compaction: Compaction,
-    storage_version: Option<String>,
-) -> Result<BucketContent, Error> {
-    let revision = |main| {
-        let key = RecordKey::put(Revision { main, sub: 0 });
-        key.bytes().as_ref().to_vec()
-    };
+fn meta_bucket(cluster: &NewCluster, storage_version: Option<String>) -> Result<BucketContent, Error> {
     let index = cluster.members().len() as u64;
     let conf_state = serde_json::to_vec(&ConfStateJson::new(cluster)).map_err(json_error)?;
     let mut meta = BTreeMap::from([
@@ -270,14 +255,6 @@ fn meta_bucket(
         (key::TERM.to_vec(), FIRST_TERM.to_be_bytes().to_vec()),
         (key::CONF_STATE.to_vec(), conf_state),
     ]);
-    for (name, main) in [
-        (key::FINISHED_COMPACT, compaction.finished),
-        (key::SCHEDULED_COMPACT, compaction.scheduled),
-    ] {
-        if main > 0 {
-            meta.insert(name.to_vec(), revision(main));
-        }
-    }
     if let Some(version) = storage_version {
         meta.insert(key::STORAGE_VERSION.to_vec(), version.into_bytes());
     }

@@ -83,7 +83,6 @@ fn large_values_transactions_and_deltas_fit_into_memory() {
     let options = compact::Options {
         work_dir: dir.path().to_owned(),
         revision: None,
-        drop_last_tombstone: false,
     };
     compact::compact(&chain, &options, std::io::sink(), &mut |_| {
         ControlFlow::Continue(())

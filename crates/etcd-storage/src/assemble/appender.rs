@@ -1,134 +1,94 @@
-//! Appends the events of deltas to the history: each revision once, without a gap.
+//! Appends records to bucket `key` of a database, and follows which keys and leases are live.
 
 use std::{
+    collections::HashSet,
     fs::File,
-    io::{BufWriter, Read},
+    io::{BufWriter, Seek, SeekFrom},
 };
 
-use super::{error::Error, leases::LeaseTracker, progress::ProgressReporter};
+use super::{
+    base::{Base, Record},
+    error::Error,
+    leases::LeaseTracker,
+};
 use crate::{
-    bolt::{self, PageWriter, RightEdge, TreeBuilder},
-    delta::{Decoder, Event, EventKind, PositionedEvent},
-    mvcc::{KeyValue, MAX_START_REVISION, RecordKey, Revision},
-    object::{Object, RestoreTarget},
+    bolt::{self, Db, PageWriter, RightEdge, TreeBuilder},
+    delta::{EventKind, PositionedEvent},
+    mvcc::{KeyValue, RecordKey, Revision},
     schema::bucket,
 };
 
-/// Appends records to the bucket `key`.
+/// Bytes that are buffered before they are written to the file.
+const BUFFER: usize = 1 << 20;
+
 pub(super) struct Appender {
     pub(super) pages: PageWriter<BufWriter<File>>,
     pub(super) tree: TreeBuilder,
     pub(super) leases: LeaseTracker,
-    /// Last revision all of whose events are written.
-    complete: i64,
-    /// The revision whose events are being written.
-    current: Option<i64>,
-    /// The target is reached: no more events are written.
-    target_reached: bool,
+    /// Number of live keys.
+    pub(super) keys: i64,
+    pub(super) records: u64,
+    /// Up to this revision, the database has at most one record of each key.
+    compact_revision: i64,
     /// Buffers for the encoded record before and after its value.
     before_value: Vec<u8>,
     after_value: Vec<u8>,
 }
 
 impl Appender {
-    pub(super) fn new(
-        mut pages: PageWriter<BufWriter<File>>,
-        edge: RightEdge,
-        revision: i64,
-        leases: LeaseTracker,
-    ) -> Result<Self, bolt::Error> {
-        let mut tree = TreeBuilder::new(bucket::KEY, pages.page_size(), 100);
-        tree.resume(edge, &mut pages)?;
+    /// Opens the base after its last wanted revision.
+    pub(super) fn open(base: &Base, compact_revision: i64) -> Result<Self, Error> {
+        let db = &base.db;
+        let edge = right_edge(db, base.revision).map_err(|source| base.error(source))?;
+        let leases = LeaseTracker::new(lease_ids(db).map_err(|source| base.error(source))?);
+        let sink = base.file.try_clone().and_then(|mut file| {
+            // bbolt may have grown the file ahead of its pages.
+            file.set_len(db.size())?;
+            file.seek(SeekFrom::End(0))?;
+            Ok(BufWriter::with_capacity(BUFFER, file))
+        });
+        let sink = sink.map_err(Error::write("write of the database"))?;
+        let mut pages = PageWriter::new(sink, db.page_size(), db.page_count());
+        let mut tree = TreeBuilder::new(bucket::KEY, db.page_size(), 100);
+        tree.resume(edge, &mut pages).map_err(Error::Write)?;
         Ok(Self {
             pages,
             tree,
             leases,
-            complete: revision,
-            current: None,
-            target_reached: false,
+            keys: 0,
+            records: 0,
+            compact_revision,
             before_value: Vec::new(),
             after_value: Vec::new(),
         })
     }
 
-    /// Last revision that is written.
-    pub(super) fn revision(&self) -> i64 {
-        self.complete
+    /// Bytes of the pages that are complete.
+    pub(super) fn size(&self) -> u64 {
+        self.pages.next_page() * self.pages.page_size() as u64
     }
 
-    /// Appends the revisions of a delta that aren't written yet. Reads all of the delta, and has verified its
-    /// checksum when it returns.
-    pub(super) fn apply(
-        &mut self,
-        object: &Object,
-        source: impl Read,
-        target: RestoreTarget,
-        progress: &mut ProgressReporter<'_, '_>,
-    ) -> Result<(), Error> {
-        let mut decoder = Decoder::new(source);
-        let damaged = |source| Error::Delta {
-            object: object.name.clone(),
-            source,
-        };
-        let mut position = 0;
-        let mut last = 0;
-        while let Some(positioned) = decoder.next_event().map_err(damaged)? {
-            last = positioned.event.mod_revision;
-            self.append_event(object, &positioned, target)?;
-            progress.set_revision(self.complete);
-            progress.add_bytes(decoder.position() - position)?;
-            position = decoder.position();
-        }
-        self.finish_revision();
-        if last != object.last {
-            return Err(Error::LastRevisionMismatch {
-                object: object.name.clone(),
-                stated: object.last,
-                found: last,
-            });
-        }
-        progress.object_done(self.complete)
-    }
-
-    fn append_event(
-        &mut self,
-        object: &Object,
-        positioned: &PositionedEvent,
-        target: RestoreTarget,
-    ) -> Result<(), Error> {
-        let revision = positioned.event.mod_revision;
-        if self.current != Some(revision) {
-            self.finish_revision();
-            if revision <= self.complete || self.target_reached {
-                return Ok(());
-            }
-            if is_after_target(object, &positioned.event, target)? {
-                self.target_reached = true;
-                return Ok(());
-            }
-            let next = self.complete.saturating_add(1);
-            if revision > next {
-                let (from, to) = (next, revision - 1);
-                return Err(Error::Gap {
-                    object: object.name.clone(),
-                    from,
-                    to,
-                });
-            }
-            self.current = Some(revision);
-        }
-        self.leases.add(&positioned.event);
-        self.append_record(positioned).map_err(Error::Write)
-    }
-
-    /// The current revision has no more events.
-    fn finish_revision(&mut self) {
-        if let Some(revision) = self.current.take() {
-            self.complete = revision;
+    /// Accounts for a record of the database without writing it.
+    pub(super) fn track(&mut self, key: RecordKey, record: &KeyValue<'_>, lease_ttl: Option<i64>) {
+        self.records += 1;
+        self.leases.add(record.key, record.lease, lease_ttl);
+        let is_compacted = key.revision.main <= self.compact_revision;
+        if key.tombstone {
+            self.keys -= i64::from(!is_compacted);
+        } else if !record.key.is_empty() {
+            self.keys += i64::from(is_compacted || record.version == 1);
         }
     }
 
-    fn append_record(&mut self, positioned: &PositionedEvent) -> Result<(), bolt::Error> {
+    pub(super) fn append_record(&mut self, record: &Record<'_>) -> Result<(), Error> {
+        self.track(record.key, &record.value, None);
+        let pushed = self
+            .tree
+            .push(&mut self.pages, record.key.bytes().as_ref(), &[record.encoded], 0);
+        pushed.map_err(Error::Write)
+    }
+
+    pub(super) fn append_event(&mut self, positioned: &PositionedEvent) -> Result<(), Error> {
         let event = &positioned.event;
         let tombstone = event.kind == EventKind::Delete;
         let key = RecordKey {
@@ -154,87 +114,39 @@ impl Appender {
                 lease: event.lease,
             }
         };
+        self.track(key, &record, event.lease_ttl);
         record.encode_around_value(&mut self.before_value, &mut self.after_value);
         let value = [&self.before_value[..], record.value, &self.after_value];
-        self.tree.push(&mut self.pages, key.bytes().as_ref(), &value, 0)
+        let pushed = self.tree.push(&mut self.pages, key.bytes().as_ref(), &value, 0);
+        pushed.map_err(Error::Write)
     }
 
     /// Raises the revision with an empty record, as `etcdutl snapshot restore --bump-revision` does.
-    pub(super) fn bump_revision(&mut self, amount: i64) -> Result<(), Error> {
-        let raised = self.complete.checked_add(amount);
-        let raised = raised.filter(|raised| *raised <= MAX_START_REVISION);
-        self.complete = raised.ok_or(Error::RevisionTooHigh {
-            revision: self.complete,
-            amount,
-        })?;
-        let key = RecordKey::put(Revision {
-            main: self.complete,
-            sub: 0,
-        });
-        let pushed = self.tree.push(&mut self.pages, key.bytes().as_ref(), &[], 0);
-        pushed.map_err(Error::Write)
+    pub(super) fn raise_revision(&mut self, main: i64) -> Result<(), Error> {
+        self.append_record(&Record {
+            key: RecordKey::put(Revision { main, sub: 0 }),
+            value: KeyValue::default(),
+            encoded: &[],
+        })
     }
 }
 
-fn is_after_target(object: &Object, event: &Event, target: RestoreTarget) -> Result<bool, Error> {
-    Ok(match target {
-        RestoreTarget::Latest => false,
-        RestoreTarget::Revision(target) => event.mod_revision > target,
-        RestoreTarget::Time(target) => {
-            let no_time = || Error::NoTime {
-                object: object.name.clone(),
-                revision: event.mod_revision,
-            };
-            let received = event.time.ok_or_else(no_time)?;
-            match event.not_before {
-                Some(not_before) if (not_before..received).contains(&target) => {
-                    return Err(Error::TimeUnknown {
-                        revision: event.mod_revision,
-                        not_before,
-                        received,
-                    });
-                }
-                _ => received > target,
-            }
-        }
-    })
+fn right_edge(db: &Db, revision: i64) -> Result<RightEdge, bolt::Error> {
+    let Some(records) = db.bucket(bucket::KEY)? else {
+        return Ok(RightEdge::default());
+    };
+    let next = revision.checked_add(1);
+    let bound = next.map(|main| RecordKey::put(Revision { main, sub: 0 }).bytes());
+    records.cursor(db).right_edge(bound.as_ref().map(AsRef::as_ref))
 }
 
-#[cfg(test)]
-mod tests {
-    use std::io;
-
-    use jiff::Timestamp;
-
-    use super::*;
-    use crate::compression::Compression;
-
-    /// Otherwise the state of 10 o'clock would pass for that of 11.
-    #[test]
-    fn a_time_within_the_delay_of_an_event_is_unknown() {
-        let object = Object {
-            name: "delta".to_owned(),
-            compression: Compression::None,
-            start: 1,
-            last: 1,
-            open: Box::new(|| Ok(Box::new(io::empty()))),
-        };
-        let hour = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
-        for (not_before, target, expected) in [
-            (Some(10), 9, Some(true)),
-            (Some(10), 10, None),
-            (Some(10), 11, None),
-            (Some(10), 12, Some(false)),
-            (None, 11, Some(true)),
-        ] {
-            let event = Event {
-                mod_revision: 1,
-                time: Some(hour(12)),
-                not_before: not_before.map(hour),
-                ..Event::default()
-            };
-            let is_after = is_after_target(&object, &event, RestoreTarget::Time(hour(target)));
-            assert_eq!(is_after.ok(), expected, "{not_before:?}, {target}");
+fn lease_ids(db: &Db) -> Result<HashSet<i64>, bolt::Error> {
+    let mut ids = HashSet::new();
+    if let Some(leases) = db.bucket(bucket::LEASE)? {
+        let mut cursor = leases.cursor(db);
+        while let Some(entry) = cursor.next_entry()? {
+            ids.extend(entry.key.first_chunk().copied().map(i64::from_be_bytes));
         }
     }
+    Ok(ids)
 }

@@ -1,21 +1,40 @@
-use std::{io, iter, path::PathBuf, thread};
+use std::{fs::File, io, iter, path::PathBuf, thread};
 
 use super::{
+    appender::Appender,
     base::{Base, write_base},
     error::Error,
-    options::{AssembleOptions, Durability},
-    prefetch::with_prefetch,
+    options::{AssembleOptions, Durability, History},
+    prefetch::{Readers, with_prefetch},
     progress::{OnProgress, ProgressReporter},
+    replay::Replay,
+    selection::Selection,
 };
-use crate::object::{Chain, Object, RestoreTarget};
+use crate::{
+    mvcc::MAX_START_REVISION,
+    object::{Chain, Object, RestoreTarget},
+};
 
 /// An assembled chain whose meta pages aren't written yet.
 pub(crate) struct Assembly {
     pub(super) path: PathBuf,
     pub(super) durability: Durability,
+    pub(super) appender: Appender,
+    /// The database to which the records were appended.
     pub(crate) base: Base,
     /// Last revision that is written.
     pub(crate) revision: i64,
+    /// Last revision of the data: lower than `revision` if that was raised.
+    pub(crate) data_revision: i64,
+    pub(crate) compaction: Compaction,
+    pub(crate) records_dropped: u64,
+}
+
+/// Revisions of the last finished and the last scheduled compaction; 0 for none.
+#[derive(Clone, Copy)]
+pub(crate) struct Compaction {
+    pub(crate) finished: i64,
+    pub(crate) scheduled: i64,
 }
 
 /// Writes the chain up to the target into a new file. Every snapshot is verified to its end, even if the
@@ -25,43 +44,140 @@ pub(crate) fn assemble(
     options: AssembleOptions<'_>,
     mut on_progress: OnProgress<'_>,
 ) -> Result<Assembly, Error> {
-    let AssembleOptions {
-        target, durability, ..
-    } = options;
     let path = &options.file.path();
+    let file = options.file.create().map_err(Error::io("write of", path))?;
+    let (max_size, history_after) = match (options.bump_revision, options.history) {
+        (Some(_), _) | (None, History::Dropped) => (None, i64::MAX),
+        (None, History::After(revision)) => (None, revision),
+        (None, History::Kept) => (Some(u64::MAX), i64::MAX),
+        (None, History::KeptWithin(bytes)) => (Some(bytes), i64::MAX),
+    };
     let objects: Vec<&Object> = iter::once(&chain.base).chain(&chain.deltas).collect();
-    let mut progress = ProgressReporter::new(objects.len(), &mut on_progress);
-    with_prefetch(&objects, |readers| {
-        let Some((object, reader)) = readers.next() else {
-            return Err(Error::Stopped);
-        };
-        let mut base = write_base(object, reader, options, &mut progress)?;
-        let Base { file, appender, .. } = &mut base;
-        thread::scope(|scope| {
-            // The pages of the base don't change any more, so they can be synced while others are added
-            // behind them.
-            let sync = (durability == Durability::Synced).then(|| scope.spawn(|| file.sync_data()));
-            for (object, reader) in readers {
-                appender.apply(object, reader, target, &mut progress)?;
-            }
-            let Some(sync) = sync else { return Ok(()) };
-            let synced = sync
-                .join()
-                .unwrap_or_else(|_| Err(io::Error::other("the syncing thread died")));
-            synced.map_err(Error::io("sync of", path))
+    if let Some(max_size) = max_size {
+        let progress = &mut ProgressReporter::new(objects.len(), &mut on_progress);
+        let handle = file.try_clone().map_err(Error::io("write of", path))?;
+        let whole = with_prefetch(&objects, |readers| {
+            with_history(readers, handle, max_size, options, progress)
         })?;
-        let revision = base.appender.revision();
-        match target {
-            RestoreTarget::Revision(target) if revision < target => Err(Error::TargetNotReached {
-                target,
-                reached: revision,
-            }),
-            _ => Ok(Assembly {
-                path: path.to_owned(),
-                durability,
-                base,
-                revision,
-            }),
+        match whole {
+            Some(assembly) => return Ok(assembly),
+            None => file.set_len(0).map_err(Error::io("write of", path))?,
         }
+    }
+    let progress = &mut ProgressReporter::new(objects.len(), &mut on_progress);
+    compacted(&objects, file, history_after, options, progress)
+}
+
+/// Appends all events to the base. Gives up, with `None`, as soon as the file has more than `max_size` bytes.
+fn with_history(
+    readers: Readers<'_, '_>,
+    file: File,
+    max_size: u64,
+    options: AssembleOptions<'_>,
+    progress: &mut ProgressReporter<'_, '_>,
+) -> Result<Option<Assembly>, Error> {
+    let path = options.file.path();
+    let (object, reader) = readers.next().ok_or(Error::Stopped)?;
+    let base = write_base(object, reader, file, options, progress)?;
+    let mut appender = Appender::open(&base, base.info.compact_revision())?;
+    let mut replay = Replay::after(base.revision, options.target);
+    thread::scope(|scope| {
+        // The pages of the base don't change any more, so they can be synced while others are added behind them.
+        let sync = (options.durability == Durability::Synced).then(|| scope.spawn(|| base.file.sync_data()));
+        base.for_each_record(progress, &mut |_| {}, &mut |record| {
+            appender.track(record.key, &record.value, None);
+            Ok(())
+        })?;
+        while appender.size() <= max_size
+            && let Some((object, reader)) = readers.next()
+        {
+            replay.apply(object, reader, progress, &mut |event| {
+                if appender.size() <= max_size {
+                    appender.append_event(event)?;
+                }
+                Ok(())
+            })?;
+            progress.object_done(replay.revision)?;
+        }
+        let Some(sync) = sync else { return Ok(()) };
+        let synced = sync
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the syncing thread died")));
+        synced.map_err(Error::io("sync of", &path))
+    })?;
+    if appender.size() > max_size {
+        return Ok(None);
+    }
+    let revision = replay.finish()?;
+    Ok(Some(Assembly {
+        path,
+        durability: options.durability,
+        appender,
+        compaction: Compaction {
+            finished: base.info.finished_compact,
+            scheduled: base.info.scheduled_compact,
+        },
+        base,
+        revision,
+        data_revision: revision,
+        records_dropped: 0,
+    }))
+}
+
+/// Writes the state at `history_after`, or at the nearest revision that the chain has, and all later records.
+fn compacted(
+    objects: &[&Object],
+    file: File,
+    history_after: i64,
+    options: AssembleOptions<'_>,
+    progress: &mut ProgressReporter<'_, '_>,
+) -> Result<Assembly, Error> {
+    let folder = options.scratch_dir();
+    let scratch = tempfile::tempfile_in(&folder).map_err(Error::io("creation of a file in", &folder))?;
+    let (scratch, compact_revision, selection) = with_prefetch(objects, |readers| {
+        let (object, reader) = readers.next().ok_or(Error::Stopped)?;
+        let scratch = write_base(object, reader, scratch, options, progress)?;
+        let end = match (options.bump_revision, options.target) {
+            (Some(_), _) | (None, RestoreTarget::Time(_)) => i64::MAX,
+            (None, RestoreTarget::Revision(target)) => target,
+            (None, RestoreTarget::Latest) => objects
+                .iter()
+                .map(|one| one.last)
+                .fold(scratch.revision, i64::max),
+        };
+        let compact_revision = history_after.max(scratch.info.compact_revision()).min(end);
+        let selection = Selection::read(&scratch, readers, compact_revision, options, progress)?;
+        Ok::<_, Error>((scratch, compact_revision, selection))
+    })?;
+    let data_revision = selection.revision;
+    let revision = options
+        .bump_revision
+        .map_or(Ok(data_revision), |amount| raised(data_revision, amount))?;
+    let compact_revision = compact_revision.min(revision);
+    let base = scratch.without_records(file)?;
+    let mut appender = Appender::open(&base, compact_revision)?;
+    selection.append(scratch, &mut appender, progress)?;
+    if revision > data_revision {
+        appender.raise_revision(revision)?;
+    }
+    Ok(Assembly {
+        path: options.file.path(),
+        durability: options.durability,
+        appender,
+        base,
+        revision,
+        data_revision,
+        compaction: Compaction {
+            finished: compact_revision,
+            scheduled: compact_revision,
+        },
+        records_dropped: selection.dropped(),
     })
+}
+
+fn raised(revision: i64, amount: i64) -> Result<i64, Error> {
+    let raised = revision
+        .checked_add(amount)
+        .filter(|raised| *raised <= MAX_START_REVISION);
+    raised.ok_or(Error::RevisionTooHigh { revision, amount })
 }

@@ -1,53 +1,134 @@
-//! Writes the full snapshot that a chain begins with, and opens its database for more records.
+//! Writes the full snapshot that a chain begins with to a file, and reads its records from there.
 
 use std::{
-    collections::HashSet,
     fs::File,
     io::{self, BufWriter, Read, Seek, SeekFrom, Write},
     os::unix::fs::FileExt,
 };
 
-use super::{
-    appender::Appender, error::Error, leases::LeaseTracker, options::AssembleOptions,
-    prefetch::PrefetchReader, progress::ProgressReporter,
-};
+use super::{error::Error, options::AssembleOptions, prefetch::PrefetchReader, progress::ProgressReporter};
 use crate::{
     bolt::{
-        self, Db, PageWriter, RightEdge,
-        format::{HEADER, META},
+        self, BulkWriter, Db, HEAD_PAGES,
+        format::{HEADER, META, PageHeader},
     },
     checksum,
     full::{self, FullSummary, Scanner, Warnings},
-    mvcc::{RecordKey, Revision},
+    mvcc::{KeyValue, RecordKey},
     object::{Object, RestoreTarget},
     schema::{DbInfo, bucket},
 };
 
-/// Bytes that are buffered before they are written to the file.
-const BUFFER: usize = 1 << 20;
-
 /// Bytes that are read at a time.
 const CHUNK: usize = 256 << 10;
 
-/// The database of the full snapshot, open for more records.
+/// Fill percent of buckets that are written to anywhere.
+pub(super) const FILL_PERCENT: usize = 90;
+
+/// The database of the full snapshot.
 pub(crate) struct Base {
+    /// Name of the snapshot.
+    object: String,
     pub(super) file: File,
-    pub(super) appender: Appender,
-    /// The database as the snapshot has it.
+    /// Last revision that is wanted of it: the target, if that lies within it.
+    pub(super) revision: i64,
     pub(crate) db: Db,
     pub(crate) info: DbInfo,
     pub(crate) warnings: Warnings,
 }
 
-/// Writes the base as it comes, verifies it, and opens it at its right edge.
+/// An entry of bucket `key`.
+pub(super) struct Record<'a> {
+    pub(super) key: RecordKey,
+    pub(super) value: KeyValue<'a>,
+    /// The value as it is stored.
+    pub(super) encoded: &'a [u8],
+}
+
+impl Base {
+    /// Calls `each` with the wanted records in their order, and `on_read` with each page run that was read
+    /// for them. None is read twice.
+    pub(super) fn for_each_record(
+        &self,
+        progress: &mut ProgressReporter<'_, '_>,
+        on_read: &mut dyn FnMut(PageHeader),
+        each: &mut dyn FnMut(&Record<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let in_base = |source| self.error(source);
+        let Some(records) = self.db.bucket(bucket::KEY).map_err(in_base)? else {
+            return Ok(());
+        };
+        let mut cursor = records.cursor(&self.db);
+        let mut visit = |run| {
+            on_read(run);
+            Ok(())
+        };
+        while let Some(entry) = cursor.next_entry_with(&mut visit).map_err(in_base)? {
+            let Some((key, value)) = RecordKey::parse(entry.key).zip(KeyValue::parse(entry.value)) else {
+                return Err(in_base(bolt::Error::Page {
+                    page: records.root_page(),
+                    what: "is the root of bucket key, which has an entry that is no record",
+                }));
+            };
+            if key.revision.main > self.revision {
+                break;
+            }
+            let encoded = entry.value;
+            each(&Record { key, value, encoded })?;
+            progress.add_bytes(encoded.len() as u64)?;
+        }
+        Ok(())
+    }
+
+    /// Copies all buckets but `key` into an empty file.
+    pub(super) fn without_records(&self, file: File) -> Result<Self, Error> {
+        Ok(Self {
+            db: copy_small_buckets(&self.db, &file).map_err(|source| self.error(source))?,
+            file,
+            object: self.object.clone(),
+            info: self.info.clone(),
+            ..*self
+        })
+    }
+
+    pub(super) fn error(&self, source: bolt::Error) -> Error {
+        database_error(&self.object, source)
+    }
+}
+
+fn copy_small_buckets(db: &Db, mut file: &File) -> Result<Db, bolt::Error> {
+    let failed = &bolt::Error::io("write of the database");
+    file.seek(SeekFrom::Start((HEAD_PAGES * db.page_size()) as u64))
+        .map_err(failed)?;
+    let mut writer = BulkWriter::new(BufWriter::new(file), db.page_size());
+    for small in db.buckets()?.iter().filter(|found| found.name() != bucket::KEY) {
+        writer.bucket(small.name(), small.sequence(), FILL_PERCENT)?;
+        let mut cursor = small.cursor(db);
+        while let Some(entry) = cursor.next_entry()? {
+            if entry.is_bucket {
+                return Err(bolt::Error::Page {
+                    page: small.root_page(),
+                    what: "is the root of a bucket that holds buckets",
+                });
+            }
+            writer.put(entry.key, &[entry.value])?;
+        }
+    }
+    let (mut pages, layout) = writer.finish()?;
+    pages.flush().map_err(failed)?;
+    file.write_all_at(&layout.head(), 0).map_err(failed)?;
+    Db::from_file(file.try_clone().map_err(failed)?)
+}
+
+/// Writes the base into an empty file as it comes, and verifies it.
 pub(super) fn write_base(
     object: &Object,
     reader: PrefetchReader,
+    file: File,
     options: AssembleOptions<'_>,
     progress: &mut ProgressReporter<'_, '_>,
 ) -> Result<Base, Error> {
     let path = &options.file.path();
-    let file = options.file.create().map_err(Error::io("write of", path))?;
     let summary = copy_verified(object, reader, &file, options, progress)?;
     if let Some(previous) = summary.warnings.previous {
         // The tree of this meta page is damaged: nothing may use it again.
@@ -56,8 +137,8 @@ pub(super) fn write_base(
             .map_err(Error::io("write of", path))?;
     }
     let handle = file.try_clone().map_err(Error::io("read of", path))?;
-    let db = Db::from_file(handle).map_err(|source| database_error(object, source))?;
-    let info = DbInfo::read(&db).map_err(|source| database_error(object, source))?;
+    let db = Db::from_file(handle).map_err(|source| database_error(&object.name, source))?;
+    let info = DbInfo::read(&db).map_err(|source| database_error(&object.name, source))?;
     if info.revision < object.last && summary.warnings.previous.is_none() {
         return Err(Error::LastRevisionMismatch {
             object: object.name.clone(),
@@ -65,12 +146,12 @@ pub(super) fn write_base(
             found: info.revision,
         });
     }
-    let cut_after = cut_in_base(object, &info, options.target)?;
-    let appender = open_appender(object, &db, &file, cut_after, info.revision)?;
-    progress.object_done(appender.revision())?;
+    let revision = last_wanted(object, &info, options.target)?;
+    progress.object_done(revision)?;
     Ok(Base {
+        object: object.name.clone(),
         file,
-        appender,
+        revision,
         db,
         info,
         warnings: summary.warnings,
@@ -109,20 +190,19 @@ fn copy_verified(
     scanner.finish().map_err(damaged)
 }
 
-fn database_error(object: &Object, source: bolt::Error) -> Error {
+fn database_error(object: &str, source: bolt::Error) -> Error {
     match source {
         bolt::Error::Io { .. } => Error::Write(source),
         source => Error::BaseDatabase {
-            object: object.name.clone(),
+            object: object.to_owned(),
             source,
         },
     }
 }
 
-/// The revision after which the base is cut, when the target lies within it.
-fn cut_in_base(object: &Object, info: &DbInfo, target: RestoreTarget) -> Result<Option<i64>, Error> {
+fn last_wanted(object: &Object, info: &DbInfo, target: RestoreTarget) -> Result<i64, Error> {
     let RestoreTarget::Revision(target) = target else {
-        return Ok(None);
+        return Ok(info.revision);
     };
     let compacted = info.compact_revision();
     if target < compacted.max(1) {
@@ -132,47 +212,5 @@ fn cut_in_base(object: &Object, info: &DbInfo, target: RestoreTarget) -> Result<
             compacted,
         });
     }
-    Ok((target < info.revision).then_some(target))
-}
-
-fn open_appender(
-    object: &Object,
-    db: &Db,
-    file: &File,
-    cut_after: Option<i64>,
-    revision: i64,
-) -> Result<Appender, Error> {
-    let in_base = |source| database_error(object, source);
-    let bound = cut_after
-        .and_then(|revision| revision.checked_add(1))
-        .map(|main| RecordKey::put(Revision { main, sub: 0 }).bytes());
-    let edge = match &db.bucket(bucket::KEY).map_err(in_base)? {
-        Some(records) => {
-            let bound = bound.as_ref().map(AsRef::as_ref);
-            records.cursor(db).right_edge(bound).map_err(in_base)?
-        }
-        None => RightEdge::default(),
-    };
-    let leases = LeaseTracker::new(lease_ids(db).map_err(in_base)?);
-    let end = db.page_count() * db.page_size() as u64;
-    let sink = file.try_clone().and_then(|mut file| {
-        // bbolt may have grown the file ahead of its pages.
-        file.set_len(end)?;
-        file.seek(SeekFrom::Start(end))?;
-        Ok(BufWriter::with_capacity(BUFFER, file))
-    });
-    let sink = sink.map_err(|source| Error::Write(bolt::Error::io("write of the database")(source)))?;
-    let pages = PageWriter::new(sink, db.page_size(), db.page_count());
-    Appender::new(pages, edge, cut_after.unwrap_or(revision), leases).map_err(Error::Write)
-}
-
-fn lease_ids(db: &Db) -> Result<HashSet<i64>, bolt::Error> {
-    let mut ids = HashSet::new();
-    if let Some(leases) = db.bucket(bucket::LEASE)? {
-        let mut cursor = leases.cursor(db);
-        while let Some(entry) = cursor.next_entry()? {
-            ids.extend(entry.key.first_chunk().copied().map(i64::from_be_bytes));
-        }
-    }
-    Ok(ids)
+    Ok(target.min(info.revision))
 }

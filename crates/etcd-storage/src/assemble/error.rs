@@ -79,6 +79,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn write(action: &'static str) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Write(bolt::Error::Io { action, source })
+    }
+
     /// The name of the snapshot that is at fault, if one is.
     pub fn object(&self) -> Option<&str> {
         match self {

@@ -14,9 +14,9 @@ use prost::Message;
 use super::{
     appender::Appender,
     assembly::Assembly,
-    base::Base,
+    base::{Base, FILL_PERCENT},
     error::Error,
-    leases::{LeaseReport, LeaseTtls},
+    leases::{LeaseReport, LeaseTtls, UnknownTtl},
     options::Durability,
 };
 use crate::{
@@ -25,12 +25,10 @@ use crate::{
         format::{HEADER, META, Meta, NO_FREELIST},
         write_root_bucket,
     },
+    mvcc::{RecordKey, Revision},
     raftpb::Lease,
-    schema::{DbInfo, bucket},
+    schema::{DbInfo, bucket, key},
 };
-
-/// Fill percent of buckets that are written to anywhere.
-const FILL_PERCENT: usize = 90;
 
 /// Keys and values of a small bucket.
 pub(crate) type BucketContent = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -47,14 +45,23 @@ pub(crate) struct FinalizedDb {
     pub(crate) db: Db,
     pub(crate) leases: LeaseReport,
     pub(crate) revision: i64,
+    pub(crate) records: u64,
+    /// Number of live keys. An unfinished compaction leaves records from which it can't be told.
+    pub(crate) keys: Option<i64>,
 }
 
 impl Assembly {
-    /// Raises the revision by an empty record.
-    pub(crate) fn bump_revision(&mut self, amount: i64) -> Result<(), Error> {
-        self.base.appender.bump_revision(amount)?;
-        self.revision = self.base.appender.revision();
-        Ok(())
+    /// The entries of bucket `meta` that say how far the history is compacted.
+    pub(crate) fn compaction_entries(&self) -> BucketContent {
+        let entry = |(name, main): (&[u8], i64)| {
+            let revision = RecordKey::put(Revision { main, sub: 0 }).bytes();
+            (main > 0).then(|| (name.to_vec(), revision.as_ref().to_vec()))
+        };
+        let revisions = [
+            (key::FINISHED_COMPACT, self.compaction.finished),
+            (key::SCHEDULED_COMPACT, self.compaction.scheduled),
+        ];
+        revisions.into_iter().filter_map(entry).collect()
     }
 
     /// Writes the rest and makes the file a database. `rewrite` gets the name of each bucket and whether the
@@ -62,21 +69,21 @@ impl Assembly {
     pub(crate) fn finalize(
         self,
         expected: &[&[u8]],
-        unknown_lease_ttl: Option<i64>,
+        unknown_lease_ttl: UnknownTtl,
         rewrite: &dyn Fn(&[u8], bool) -> BucketRewrite,
     ) -> Result<FinalizedDb, Error> {
-        let Base {
-            file, appender, db, ..
-        } = self.base;
+        let Base { file, db, .. } = self.base;
         let Appender {
             mut pages,
             tree,
             leases,
+            keys,
+            records,
             ..
-        } = appender;
+        } = self.appender;
         let (new_leases, leases) = leases.finish(unknown_lease_ttl);
-        let records = bucket_value(tree, 0, &mut pages).map_err(Error::Write)?;
-        let mut buckets = BTreeMap::from([(bucket::KEY.to_vec(), records)]);
+        let tree = bucket_value(tree, 0, &mut pages).map_err(Error::Write)?;
+        let mut buckets = BTreeMap::from([(bucket::KEY.to_vec(), tree)]);
         if !new_leases.is_empty() {
             let value = lease_bucket(&db, &new_leases, &mut pages).map_err(Error::Write)?;
             buckets.insert(bucket::LEASE.to_vec(), value);
@@ -90,6 +97,8 @@ impl Assembly {
             db: reopen(file, &self.path, self.revision)?,
             leases,
             revision: self.revision,
+            records,
+            keys: (self.compaction.finished >= self.compaction.scheduled).then_some(keys),
         })
     }
 }

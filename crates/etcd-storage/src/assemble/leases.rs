@@ -1,14 +1,17 @@
 //! Finds the leases that a restored database needs beside those of the base.
 //!
 //! A delta doesn't say when a lease was granted or revoked. A lease is needed if a key is attached to it at
-//! the end of the chain. Its TTL is in the events that attach keys to it.
+//! the end of the chain. Its TTL is in the events that attach keys to it, unless etcd-backup-restore wrote them.
+//! A full snapshot has the leases of its last revision, so a key of an earlier one may lack its lease too.
+//! etcd would keep such a key forever.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::{
-    delta::{Event, EventKind},
-    key_hash::{KeyHash, KeyHasher},
-};
+use crate::key_hash::{KeyHash, KeyHasher};
+
+/// TTL in seconds of a lease whose own is in no snapshot. It frees an abandoned lock soon, and outlasts the 20
+/// seconds after which a session of etcd's client renews its lease by default.
+pub const ASSUMED_LEASE_TTL: i64 = 30;
 
 /// Keys with new leases that are tracked. If there are more, every new lease counts as needed; the worst of
 /// that is a lease without keys, which expires.
@@ -27,11 +30,35 @@ pub struct LeaseReport {
     pub kept: u64,
     /// Leases that were created from the events of the deltas.
     pub created: u64,
-    /// Leases that keys are attached to, but that weren't created as their TTL is unknown. Those keys don't
-    /// expire, though their records keep the id. At most 1000 ids are listed.
+    /// Leases that keys are attached to, but whose TTL is unknown. A restore gives them [`ASSUMED_LEASE_TTL`].
+    /// At most 1000 ids are listed.
     pub unknown: Vec<i64>,
     /// Number of such leases.
     pub unknown_count: u64,
+}
+
+impl LeaseReport {
+    /// What the user of a restored cluster should know about its leases.
+    pub fn warning(&self) -> Option<String> {
+        let count = self.unknown_count;
+        (count > 0).then(|| {
+            format!(
+                "no snapshot has the TTL of {count} leases, so their keys expire {ASSUMED_LEASE_TTL} s after etcd \
+                 starts, unless clients renew those leases"
+            )
+        })
+    }
+}
+
+/// What becomes of a needed lease whose TTL is in no snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnknownTtl {
+    /// The user has chosen this TTL.
+    Given(i64),
+    /// The lease gets [`ASSUMED_LEASE_TTL`], and is reported.
+    Assumed,
+    /// The lease is only reported. A guess in a snapshot would pass for a fact when that is restored.
+    LeftOpen,
 }
 
 /// Follows which keys are attached to which leases.
@@ -64,19 +91,21 @@ impl LeaseTracker {
         }
     }
 
-    pub(super) fn add(&mut self, event: &Event) {
-        let lease = match event.kind {
-            EventKind::Put if event.lease != 0 && !self.in_base.contains(&event.lease) => event.lease,
-            _ => 0,
+    /// Takes the next record. `lease` is 0 for a tombstone, and for a key without a lease.
+    pub(super) fn add(&mut self, key: &[u8], lease: i64, ttl: Option<i64>) {
+        let lease = if lease == 0 || self.in_base.contains(&lease) {
+            0
+        } else {
+            lease
         };
         if lease != 0 {
             let new = self.new.entry(lease).or_default();
-            new.ttl = event.lease_ttl.or(new.ttl);
+            new.ttl = ttl.filter(|ttl| *ttl > 0).or(new.ttl);
         }
         if !self.exact || (lease == 0 && self.keys.is_empty()) {
             return;
         }
-        let key = self.hasher.hash(&event.key);
+        let key = self.hasher.hash(key);
         let before = if lease == 0 {
             self.keys.remove(&key)
         } else {
@@ -94,24 +123,26 @@ impl LeaseTracker {
         }
     }
 
-    /// The leases to create, with their TTLs in seconds, and the report. Leases without a known TTL get
-    /// `unknown_ttl`.
-    pub(super) fn finish(self, unknown_ttl: Option<i64>) -> (LeaseTtls, LeaseReport) {
+    /// The leases to create, with their TTLs in seconds, and the report.
+    pub(super) fn finish(self, unknown_ttl: UnknownTtl) -> (LeaseTtls, LeaseReport) {
         let mut created = BTreeMap::new();
         let mut unknown = Vec::new();
         for (id, lease) in self.new {
             if self.exact && lease.keys == 0 {
                 continue;
             }
-            match lease.ttl.or(unknown_ttl).filter(|ttl| *ttl > 0) {
-                Some(ttl) => drop(created.insert(id, ttl)),
-                None => unknown.push(id),
+            match (lease.ttl, unknown_ttl) {
+                (Some(ttl), _) | (None, UnknownTtl::Given(ttl)) => drop(created.insert(id, ttl)),
+                (None, _) => unknown.push(id),
             }
+        }
+        let (kept, created_count) = (self.in_base.len() as u64, created.len() as u64);
+        if unknown_ttl == UnknownTtl::Assumed {
+            created.extend(unknown.iter().map(|id| (*id, ASSUMED_LEASE_TTL)));
         }
         unknown.sort_unstable();
         let unknown_count = unknown.len() as u64;
         unknown.truncate(MAX_REPORTED);
-        let (kept, created_count) = (self.in_base.len() as u64, created.len() as u64);
         (
             created,
             LeaseReport {
@@ -128,43 +159,30 @@ impl LeaseTracker {
 mod tests {
     use super::*;
 
-    fn put(key: &str, lease: i64, lease_ttl: Option<i64>) -> Event {
-        Event {
-            key: key.as_bytes().to_vec(),
-            lease,
-            lease_ttl,
-            ..Event::default()
-        }
-    }
-
-    fn delete(key: &str) -> Event {
-        Event {
-            kind: EventKind::Delete,
-            ..put(key, 0, None)
-        }
-    }
-
     #[test]
     fn creates_only_leases_with_keys() {
         let mut leases = LeaseTracker::new(HashSet::from([1]));
         let events = [
-            put("a", 1, None),
-            put("b", 2, Some(20)),
-            put("c", 3, Some(30)),
-            put("d", 4, None),
-            put("e", 5, Some(50)),
-            put("f", 6, Some(60)),
-            put("f", 6, None),
-            delete("c"),
-            put("e", 0, None),
-            put("b", 7, Some(70)),
-            put("b", 2, None),
+            ("a", 1, None),
+            ("b", 2, Some(20)),
+            ("c", 3, Some(30)),
+            ("d", 4, None),
+            ("e", 5, Some(50)),
+            ("f", 6, Some(60)),
+            ("f", 6, None),
+            ("c", 0, None),
+            ("e", 0, None),
+            ("b", 7, Some(70)),
+            ("b", 2, None),
         ];
-        for event in &events {
-            leases.add(event);
+        for (key, lease, ttl) in events {
+            leases.add(key.as_bytes(), lease, ttl);
         }
-        let (created, report) = leases.finish(None);
-        assert_eq!(created, BTreeMap::from([(2, 20), (6, 60)]));
+        let (created, report) = leases.finish(UnknownTtl::Assumed);
+        assert_eq!(
+            created,
+            BTreeMap::from([(2, 20), (4, ASSUMED_LEASE_TTL), (6, 60)])
+        );
         let unknown = vec![4];
         assert_eq!(
             report,
@@ -178,10 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn creates_a_lease_of_unknown_ttl_only_if_asked_to() {
+    fn a_given_ttl_replaces_the_assumed_one() {
         let mut leases = LeaseTracker::new(HashSet::new());
-        leases.add(&put("a", 9, None));
-        let (created, report) = leases.finish(Some(300));
+        leases.add(b"a", 9, None);
+        let (created, report) = leases.finish(UnknownTtl::Given(300));
         assert_eq!(created, BTreeMap::from([(9, 300)]));
         assert_eq!(
             report,
@@ -197,10 +215,13 @@ mod tests {
     fn creates_every_lease_if_there_are_too_many_keys() {
         let mut leases = LeaseTracker::new(HashSet::new());
         for key in 0..=MAX_KEYS {
-            leases.add(&put(&key.to_string(), 1, Some(10)));
+            leases.add(&key.to_be_bytes(), 1, Some(10));
         }
-        leases.add(&put("x", 2, Some(20)));
-        leases.add(&delete("x"));
-        assert_eq!(leases.finish(None).0, BTreeMap::from([(1, 10), (2, 20)]));
+        leases.add(b"x", 2, Some(20));
+        leases.add(b"x", 0, None);
+        assert_eq!(
+            leases.finish(UnknownTtl::Assumed).0,
+            BTreeMap::from([(1, 10), (2, 20)])
+        );
     }
 }

@@ -23,12 +23,11 @@ const MAX_CHUNKS_AHEAD: usize = 4;
 
 type Chunk = io::Result<Vec<u8>>;
 
+pub(super) type Readers<'a, 'o> = &'a mut dyn Iterator<Item = (&'o Object, PrefetchReader)>;
+
 /// Calls `body` with a reader of each object's decompressed bytes. It must take them in the order of
 /// `objects`.
-pub(super) fn with_prefetch<'o, T>(
-    objects: &[&'o Object],
-    body: impl FnOnce(&mut dyn Iterator<Item = (&'o Object, PrefetchReader)>) -> T,
-) -> T {
+pub(super) fn with_prefetch<'o, T>(objects: &[&'o Object], body: impl FnOnce(Readers<'_, 'o>) -> T) -> T {
     let (senders, receivers): (Vec<_>, Vec<_>) =
         objects.iter().map(|_| sync_channel(MAX_CHUNKS_AHEAD)).unzip();
     let queue = Mutex::new(objects.iter().copied().zip(senders));

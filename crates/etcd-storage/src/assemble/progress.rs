@@ -9,9 +9,9 @@ pub struct Progress {
     pub objects_done: usize,
     /// Snapshots in the chain: the base and the deltas.
     pub objects: usize,
-    /// Uncompressed bytes that were read so far.
+    /// Uncompressed bytes that were read so far, in all passes.
     pub bytes: u64,
-    /// Last revision that was written; 0 while the base is read.
+    /// Last revision that was read; 0 while the base is read.
     pub revision: i64,
 }
 
@@ -46,8 +46,8 @@ impl<'a, 'b> ProgressReporter<'a, 'b> {
         self.progress.bytes
     }
 
-    pub(super) fn set_revision(&mut self, revision: i64) {
-        self.progress.revision = revision;
+    pub(super) fn reach(&mut self, revision: i64) {
+        self.progress.revision = self.progress.revision.max(revision);
     }
 
     pub(super) fn add_bytes(&mut self, bytes: u64) -> Result<(), Error> {

@@ -9,10 +9,9 @@ use super::{
 };
 
 /// The pages before the trees: two meta pages and an empty freelist.
-const HEAD_PAGES: usize = 3;
+pub(crate) const HEAD_PAGES: usize = 3;
 
-/// What the meta pages of a finished database say. The same records always give the same layout, so that a
-/// first pass can find the layout, and a second one stream the database behind its head.
+/// What the meta pages of a finished database say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout(Meta);
 

@@ -88,7 +88,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// As [`Cursor::next_entry`], but calls `visit` with the header of every page run on the way.
-    pub(super) fn next_entry_with(
+    pub(crate) fn next_entry_with(
         &mut self,
         visit: &mut dyn FnMut(PageHeader) -> Result<(), Error>,
     ) -> Result<Option<Entry<'_>>, Error> {

@@ -65,6 +65,11 @@ impl Db {
         self.meta.high_water
     }
 
+    /// Bytes of all pages, which is what etcd compares with its quota.
+    pub(crate) fn size(&self) -> u64 {
+        self.meta.high_water * self.meta.page_size as u64
+    }
+
     pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }

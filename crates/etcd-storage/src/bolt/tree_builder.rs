@@ -12,6 +12,13 @@ use super::{
 /// Children that a branch has at least: bbolt's rebalancing fails on a branch with a single one.
 const MIN_CHILDREN: usize = 2;
 
+/// A leaf with fewer records takes further pages rather than leave much of its last one empty. bbolt puts two
+/// to four large records into one page run, so with a run for each, a database would outgrow its original.
+const MIN_RECORDS: usize = 4;
+
+/// One part in so many of a page run may stay empty. A record of so many pages never leaves more.
+const SLACK_DIVISOR: usize = 32;
+
 /// Builds the tree of one bucket.
 pub(crate) struct TreeBuilder {
     bucket: String,
@@ -93,17 +100,16 @@ impl TreeBuilder {
     ) -> Result<(), Error> {
         let value_len = value.iter().map(|part| part.len()).sum();
         self.check(key, value_len)?;
-        if !self.leaf.sizes.is_empty() {
-            let grown = self.leaf.len() + ELEMENT + key.len() + value_len;
-            if grown > self.fill || self.leaf.sizes.len() == usize::from(u16::MAX) - 1 {
-                self.flush_leaf(pages)?;
-            }
+        let len = ELEMENT + key.len() + value_len;
+        let is_large = len > SLACK_DIVISOR * self.page_size;
+        if !self.leaf.sizes.is_empty() && (is_large || !self.leaf_takes(len)) {
+            self.flush_leaf(pages)?;
         }
         if self.leaf.sizes.is_empty() {
             self.leaf.first_key.clear();
             self.leaf.first_key.extend_from_slice(key);
             self.leaf.flags = flags;
-            if HEADER + ELEMENT + key.len() + value_len > self.page_size {
+            if is_large {
                 return self.write_large(pages, key, value, value_len, flags);
             }
         }
@@ -114,6 +120,15 @@ impl TreeBuilder {
             self.leaf.data.extend_from_slice(part);
         }
         Ok(())
+    }
+
+    /// Whether a record of `len` bytes joins those in the unfinished leaf.
+    fn leaf_takes(&self, len: usize) -> bool {
+        let (used, count) = (self.leaf.len(), self.leaf.sizes.len());
+        let run = used.next_multiple_of(self.page_size);
+        let room = (run - self.page_size + self.fill).saturating_sub(used);
+        let is_sparse = count < MIN_RECORDS && room > run / SLACK_DIVISOR;
+        (len <= room || is_sparse) && count < usize::from(u16::MAX) - 1
     }
 
     /// Checks a record against bbolt's limits and its key against the one before.
@@ -138,7 +153,7 @@ impl TreeBuilder {
         Ok(())
     }
 
-    /// Writes a record that is larger than a page as a page run of its own.
+    /// Writes a record of many pages as a page run of its own, without copying it.
     fn write_large<W: Write>(
         &mut self,
         pages: &mut PageWriter<W>,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use etcd_storage::{
-    assemble::Error,
+    assemble::{Error, History},
     chain::{self, SnapshotKind, SnapshotRef},
     cluster::NewCluster,
     compression::Compression,
@@ -176,6 +176,7 @@ pub(crate) fn options(data_dir: &Path) -> Options {
         cluster,
         member: "default".to_owned(),
         target: RestoreTarget::Latest,
+        history: History::Kept,
         minor: None,
         newest: None,
         bump_revision: None,

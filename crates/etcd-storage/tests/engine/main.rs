@@ -8,3 +8,4 @@ mod damage;
 mod data_dir;
 mod etcd;
 mod fixtures;
+mod state;

@@ -1,0 +1,46 @@
+//! A volume whose size is enforced.
+
+use std::{
+    fs::File,
+    io::{ErrorKind, Write as _},
+    path::Path,
+    process::Command,
+};
+
+/// A small tmpfs, which is unmounted when this is dropped.
+pub struct SmallVolume(tempfile::TempDir);
+
+impl SmallVolume {
+    /// `None` if this process may not mount.
+    pub fn mount(bytes: u64) -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let mount = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "test"])
+            .arg(folder.path())
+            .output();
+        mount
+            .is_ok_and(|mount| mount.status.success())
+            .then_some(Self(folder))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Writes a file that takes all space that is left.
+    pub fn fill(file: &Path) {
+        let mut file = File::create(file).unwrap();
+        let error = loop {
+            if let Err(error) = file.write_all(&[1; 4096]) {
+                break error;
+            }
+        };
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+    }
+}
+
+impl Drop for SmallVolume {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg(self.path()).status();
+    }
+}
