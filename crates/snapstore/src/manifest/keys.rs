@@ -1,12 +1,13 @@
 //! The keys that sign manifests: files in a folder, where a Secret is mounted.
 
 use std::{
-    fmt, fs, io,
+    fmt, fs, io, iter,
     path::{Path, PathBuf},
     str::FromStr,
 };
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use service::text;
 use sha2::Sha256;
 
 use super::{Attestation, Manifest};
@@ -110,22 +111,60 @@ pub struct Keyring {
 /// A signing key. Its ID is its file's name.
 pub(crate) struct Key {
     pub(super) id: String,
-    secret: Hmac<Sha256>,
+    /// The bytes of the file, as releases up to 0.2.0 take them.
+    verbatim: Vec<u8>,
+    /// The text of the file, which is the same however an editor has saved it. `None` for a binary key.
+    text: Option<String>,
 }
 
 impl Key {
-    pub(super) fn sign(&self, message: &[u8]) -> Vec<u8> {
-        let mut mac = self.secret.clone();
-        mac.update(message);
-        mac.finalize().into_bytes().to_vec()
+    /// One signature for each reading of the file. Releases up to 0.2.0 look only at the first.
+    pub(super) fn sign(&self, message: &[u8]) -> Vec<Vec<u8>> {
+        let text = self
+            .text
+            .as_deref()
+            .map(str::as_bytes)
+            .filter(|text| **text != *self.verbatim);
+        let macs = iter::once(&self.verbatim[..])
+            .chain(text)
+            .filter_map(|secret| mac(secret, message));
+        macs.map(|mac| mac.finalize().into_bytes().to_vec()).collect()
     }
 
-    /// Takes constant time.
+    /// Compares in constant time.
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
-        let mut mac = self.secret.clone();
-        mac.update(message);
-        mac.verify_slice(signature).is_ok()
+        let matches =
+            |secret: &[u8]| mac(secret, message).is_some_and(|mac| mac.verify_slice(signature).is_ok());
+        let mut other_files = self.text.as_deref().into_iter().flat_map(saved_forms);
+        matches(&self.verbatim) || other_files.any(|file| matches(verbatim(&file)))
     }
+}
+
+/// Never `None`: HMAC takes keys of any length.
+fn mac(secret: &[u8], message: &[u8]) -> Option<Hmac<Sha256>> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret).ok()?;
+    mac.update(message);
+    Some(mac)
+}
+
+fn verbatim(file: &[u8]) -> &[u8] {
+    file.strip_suffix(b"\n").unwrap_or(file)
+}
+
+/// The text itself, and the files that editors and shells commonly make of it. A release up to 0.2.0 may have
+/// signed with any of them, while the copy for a restore was saved in another way.
+fn saved_forms(text: &str) -> Vec<Vec<u8>> {
+    let mut files = Vec::new();
+    for start in ["", "\u{feff}"] {
+        for end in ["", "\n", "\n\n", " \n"] {
+            for line_break in ["\n", "\r\n"] {
+                let saved = format!("{start}{text}{end}").replace('\n', line_break);
+                let utf16 = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                files.extend([saved.into_bytes(), utf16]);
+            }
+        }
+    }
+    files
 }
 
 impl fmt::Debug for Key {
@@ -197,13 +236,69 @@ impl Keyring {
 
 fn read(path: &Path, id: String) -> io::Result<Key> {
     let content = fs::read(path)?;
-    // Editors add a newline.
-    let secret = content.strip_suffix(b"\n").unwrap_or(&content);
+    let secret = verbatim(&content);
     if secret.len() < MIN_KEY_SIZE {
         return Err(io::Error::other(format!(
             "key {id:?} has less than {MIN_KEY_SIZE} bytes: make one with `openssl rand -base64 32`"
         )));
     }
-    let secret = Hmac::new_from_slice(secret).map_err(io::Error::other)?;
-    Ok(Key { id, secret })
+    let text = text::decode(&content).ok().map(|saved| {
+        let lines = saved
+            .split(['\r', '\n'])
+            .map(text::trim)
+            .filter(|line| !line.is_empty());
+        lines.collect::<Vec<_>>().join("\n")
+    });
+    Ok(Key {
+        id,
+        verbatim: secret.to_vec(),
+        text: text.filter(|text| text.len() >= MIN_KEY_SIZE),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two lines, as `openssl rand -base64 64` prints them.
+    const KEY: &str = "a key of at least\nthirty-two bytes";
+
+    fn key(file: &[u8]) -> Key {
+        let saved = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&saved, file).unwrap();
+        read(saved.path(), "a".to_owned()).unwrap()
+    }
+
+    fn signature(secret: &[u8]) -> Vec<u8> {
+        mac(secret, b"message").unwrap().finalize().into_bytes().to_vec()
+    }
+
+    #[test]
+    fn each_copy_of_a_key_verifies_what_any_other_has_signed() {
+        let windows = format!("\u{feff}{KEY}\n").replace('\n', "\r\n");
+        let files: [Vec<u8>; 5] = [
+            KEY.into(),
+            format!("\n\t{KEY} \n\n\n").into(),
+            windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            windows.into(),
+        ];
+        for signer in &files {
+            let signatures = key(signer).sign(b"message");
+            let accepts = |file: &[u8]| signatures.iter().any(|one| key(file).verifies(b"message", one));
+            assert!(files.iter().all(|file| accepts(file)), "{signer:?}");
+            assert!(!accepts(KEY.to_uppercase().as_bytes()));
+        }
+    }
+
+    #[test]
+    fn signatures_with_the_bytes_of_the_file_are_accepted_and_still_made() {
+        let windows = b"a key of at least\r\nthirty-two bytes\r";
+        for secret in [&windows[..], &[0x80; 32], b"  short but for all of its spaces  "] {
+            let key = key(&[secret, b"\n"].concat());
+            assert!(key.verifies(b"message", &signature(secret)));
+            assert_eq!(key.sign(b"message")[0], signature(secret));
+        }
+        assert!(key(KEY.as_bytes()).verifies(b"message", &signature(windows)));
+    }
 }
