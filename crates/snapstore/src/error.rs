@@ -164,6 +164,18 @@ pub(crate) fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+/// For an operation that only adds a feature: `None` if the store doesn't offer it, or the credentials lack the
+/// right to it. `without` tells the log what follows from a missing right.
+pub(crate) fn if_permitted<T>(result: Result<T>, without: &str) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::AccessDenied => {
+            tracing::warn!(%error, "{without}");
+            Ok(None)
+        }
+        result => if_supported(result),
+    }
+}
+
 /// A failed store operation.
 #[derive(Debug)]
 pub struct Error(Box<Inner>);

@@ -1,7 +1,8 @@
 //! S3 and compatible stores.
 //!
 //! In a versioned bucket the oldest version of a key is the snapshot: where objects are locked, later
-//! versions can only be mistakes or attacks.
+//! versions can only be mistakes or attacks. Each use of versions needs a right of its own, without which the
+//! current objects are used.
 
 mod client;
 mod features;
@@ -22,10 +23,12 @@ use tracing::{debug, warn};
 pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location},
-    error::{ErrorKind, Result, if_found, if_supported},
+    error::{Error, ErrorKind, Result, if_found, if_permitted},
     store::{ByteStream, Immutability, ListedObject, Object},
     transport::{download, headers::text, request::Request},
 };
+
+const WITHOUT_VERSIONS: &str = "using only the current versions of objects";
 
 #[async_trait]
 impl BucketClient for Client {
@@ -46,17 +49,17 @@ impl BucketClient for Client {
     }
 
     async fn get(self: Arc<Self>, object: &Object, range: Option<Range<u64>>) -> Result<ByteStream> {
-        match (
-            download::read(&self.store, object, range.clone(), self.rate).await,
-            &self.without_key,
-        ) {
-            // S3 refuses a key for an object that was stored without one.
-            (Err(error), Some(store)) if error.is_refusal() => {
-                download::read(store, object, range, self.rate)
-                    .await
-                    .map_err(|second| if second.is_retryable() { second } else { error })
+        match self.download(object, range.clone()).await {
+            Err(error)
+                if is_version_denied(object, &error) && self.is_current(object).await? == Some(true) =>
+            {
+                let current = Object {
+                    version: None,
+                    ..object.clone()
+                };
+                self.download(&current, range).await
             }
-            (read, _) => read,
+            read => read,
         }
     }
 
@@ -66,7 +69,23 @@ impl BucketClient for Client {
             query: version_query(object.version.as_deref()),
             ..Request::new(Method::DELETE, &object.key)
         };
-        if_found(self.send(request, &action).await).map(drop)
+        let denied = match if_found(self.send(request, &action).await).map(drop) {
+            Err(error) if is_version_denied(object, &error) && !self.is_locked(object).await => error,
+            deleted => return deleted,
+        };
+        // A delete marker leaves the version to the lifecycle rules of the bucket.
+        match self.is_current(object).await? {
+            Some(true) => if_found(
+                self.send(Request::new(Method::DELETE, &object.key), &action)
+                    .await,
+            )
+            .map(drop),
+            Some(false) => Err(denied),
+            None => {
+                let detail = "it has a delete marker, and its version may not be deleted";
+                Err(Error::new(ErrorKind::Locked, action, detail).with_source(denied))
+            }
+        }
     }
 
     /// The object's headers show its lock only to those who may read that, so the bucket's default counts too.
@@ -100,34 +119,52 @@ impl BucketClient for Client {
         let action = location.action("abort unfinished uploads to");
         let [_, folder] = location.folders();
         let is_stale = |upload: &xml::Upload| upload.initiated.is_some_and(|time| time < started_before);
-        let mut stale = if_supported(self.list_uploads(&folder, &action).await)?.unwrap_or_default();
-        stale.retain(is_stale);
-        for upload in &stale {
-            debug!(key = upload.key, "aborting an unfinished upload");
-            self.abort_upload(&upload.key, &upload.id).await?;
-        }
-        Ok(stale.len() as u64)
+        let aborting = async {
+            let mut stale = self.list_uploads(&folder, &action).await?;
+            stale.retain(is_stale);
+            for upload in &stale {
+                debug!(key = upload.key, "aborting an unfinished upload");
+                self.abort_upload(&upload.key, &upload.id).await?;
+            }
+            Ok(stale.len() as u64)
+        };
+        let without = "unfinished uploads are left to the lifecycle rules of the bucket";
+        Ok(if_permitted(aborting.await, without)?.unwrap_or(0))
     }
 }
 
 impl Client {
+    async fn download(&self, object: &Object, range: Option<Range<u64>>) -> Result<ByteStream> {
+        match (
+            download::read(&self.store, object, range.clone(), self.rate).await,
+            &self.without_key,
+        ) {
+            // S3 refuses a key for an object that was stored without one.
+            (Err(error), Some(store)) if error.is_refusal() => {
+                download::read(store, object, range, self.rate)
+                    .await
+                    .map_err(|second| if second.is_retryable() { second } else { error })
+            }
+            (read, _) => read,
+        }
+    }
+
+    /// Whether a request without a version gets this version of the object. `None` if it gets none.
+    async fn is_current(&self, object: &Object) -> Result<Option<bool>> {
+        let action = format!("read {}", object.key);
+        let headers = self.head_version(&object.key, None, &action).await?;
+        let wanted = object.version.as_deref();
+        Ok(headers.map(|headers| text(&headers, "x-amz-version-id").or(Some("null")) == wanted))
+    }
+
     async fn is_versioned(&self, location: &Location) -> Result<bool> {
         let action = location.action("read the versioning of");
-        match self
+        let read = self
             .fetch(Request::query(vec![("versioning", "")]), &action)
-            .await
-        {
-            Ok(body) => Ok(xml::parse::<xml::Versioning>(&body, &action)?.status.is_some()),
-            Err(e)
-                if matches!(
-                    e.kind(),
-                    ErrorKind::AccessDenied | ErrorKind::Unsupported | ErrorKind::NotFound
-                ) =>
-            {
-                warn!(error = %e, "can't read whether the bucket has versions, using only the current ones");
-                Ok(false)
-            }
-            Err(e) => Err(e),
+            .await;
+        match if_permitted(if_found(read), WITHOUT_VERSIONS)?.flatten() {
+            Some(body) => Ok(xml::parse::<xml::Versioning>(&body, &action)?.status.is_some()),
+            None => Ok(false),
         }
     }
 
@@ -195,6 +232,10 @@ impl Client {
         })?;
         Ok(response.map(|response| response.into_parts().0.headers))
     }
+}
+
+fn is_version_denied(object: &Object, error: &Error) -> bool {
+    object.version.is_some() && error.kind() == ErrorKind::AccessDenied
 }
 
 fn version_query(version: Option<&str>) -> Vec<(&'static str, &str)> {

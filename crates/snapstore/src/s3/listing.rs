@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::Method;
 
-use super::{client::Client, version_query, xml};
+use super::{WITHOUT_VERSIONS, client::Client, is_version_denied, version_query, xml};
 use crate::{
-    error::{ErrorKind, Result, if_supported},
+    error::{Result, if_found, if_permitted, if_supported},
     pages::Pages,
     store::Object,
     transport::request::Request,
@@ -26,7 +26,7 @@ impl Client {
         action: &str,
     ) -> Result<Vec<(Object, bool)>> {
         let versions = if versioned {
-            if_supported(self.list_versions(prefix, action).await)?
+            if_permitted(self.readable_versions(prefix, action).await, WITHOUT_VERSIONS)?
         } else {
             None
         };
@@ -45,6 +45,25 @@ impl Client {
             .buffered(MAX_PARALLEL_REQUESTS)
             .try_collect()
             .await
+    }
+
+    /// Lists the versions. Fails if that brings back deleted objects which the credentials may not read.
+    async fn readable_versions(&self, prefix: &str, action: &str) -> Result<(Vec<Object>, BTreeSet<String>)> {
+        let (objects, deleted) = self.list_versions(prefix, action).await?;
+        // Only an object that is readable without its version shows that the right to versions is what lacks. If
+        // all are deleted, they stay listed: the store isn't empty.
+        let sample = objects.iter().rfind(|object| !deleted.contains(&object.key));
+        if !deleted.is_empty()
+            && let Some(sample) = sample
+            && let Err(error) = self
+                .head_version(&sample.key, sample.version.as_deref(), action)
+                .await
+            && is_version_denied(sample, &error)
+            && matches!(self.is_current(sample).await, Ok(Some(true)))
+        {
+            return Err(error);
+        }
+        Ok((objects, deleted))
     }
 
     async fn list_objects(&self, prefix: &str, action: &str) -> Result<Vec<Object>> {
@@ -130,6 +149,7 @@ impl Client {
         }
     }
 
+    /// A tag that may not be read excludes nothing: otherwise a delete marker alone would take a backup away.
     async fn has_exclude_tag(&self, object: &Object) -> Result<bool> {
         let action = format!("read the tags of {}", object.key);
         let mut query = vec![("tagging", "")];
@@ -138,10 +158,10 @@ impl Client {
             query,
             ..Request::new(Method::GET, &object.key)
         };
-        match self.fetch(request, &action).await {
-            Ok(body) => Ok(xml::parse::<Tags>(&body, &action)?.is_excluded()),
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(false),
-            Err(e) => Err(e),
+        let without = "this deleted object is used, even if it is marked as excluded";
+        match if_permitted(if_found(self.fetch(request, &action).await), without)?.flatten() {
+            Some(body) => Ok(xml::parse::<Tags>(&body, &action)?.is_excluded()),
+            None => Ok(false),
         }
     }
 }

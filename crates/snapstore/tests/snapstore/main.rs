@@ -12,6 +12,7 @@ mod listings;
 mod local;
 mod redirects;
 mod responses;
+mod rights;
 mod secrets;
 mod sign_in;
 mod slow;
