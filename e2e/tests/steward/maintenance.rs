@@ -2,6 +2,7 @@
 
 mod defragmentation;
 mod elections;
+mod full_databases;
 mod history_compaction;
 mod records;
 mod schedule;

@@ -3,6 +3,7 @@
 
 use api::defragmentation::reason;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
+use steward_proto::v1::DefragmentResult;
 use tracing::{info, warn};
 
 use super::{
@@ -29,15 +30,6 @@ pub(super) struct Alarms {
     pub(super) corrupt: Vec<u64>,
 }
 
-/// The result of freeing space for a full database.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum SpaceRecovery {
-    /// There is space, and the alarm is disarmed.
-    Recovered,
-    /// The live data is too large: size of the largest database, and the quota.
-    StillFull { size_bytes: u64, quota_bytes: u64 },
-}
-
 impl Maintenance {
     pub(super) async fn alarms(&self) -> Result<Alarms, MaintenanceError> {
         let mut client = self.connector.local().await?;
@@ -54,50 +46,51 @@ impl Maintenance {
         })
     }
 
-    /// Compacts the history, defragments all members, and disarms NOSPACE for `members` if there is enough
-    /// space then. `compact_to` is the revision up to which history isn't needed (0: none is), `None` if that
-    /// isn't known.
+    /// Compacts the history, defragments all members, and disarms NOSPACE if there is enough space then.
+    /// `compact_to` is the revision up to which history isn't needed, `None` if that isn't known.
     pub(super) async fn free_space(
         &self,
-        members: &[u64],
         compact_to: Option<i64>,
         progress: &ProgressReporter,
-    ) -> Result<SpaceRecovery, MaintenanceError> {
+    ) -> Result<DefragmentResult, MaintenanceError> {
         if let Some(revision) = compact_to
             && let Err(error) = self.compact(revision).await
         {
             // Defragmentation may still help.
             info!(%error, revision, "the history can't be compacted any further");
         }
-        self.defragment(&Selection::new(MIN_GAIN, reason::NO_SPACE), progress)
-            .await?;
-        self.disarm_if_there_is_space(members).await
+        self.defragment_and_disarm(&Selection::new(MIN_GAIN, reason::NO_SPACE), progress)
+            .await
     }
 
-    /// Disarms NOSPACE, if it is raised and there is enough space now.
-    pub async fn accept_writes_again(&self) -> Result<(), MaintenanceError> {
+    /// Defragments the selected members. If NOSPACE is raised, it is disarmed, or the result says why it stays.
+    pub async fn defragment_and_disarm(
+        &self,
+        selection: &Selection,
+        progress: &ProgressReporter,
+    ) -> Result<DefragmentResult, MaintenanceError> {
+        let mut result = self.defragment(selection, progress).await?;
         let raised = self.alarms().await?.no_space;
-        if !raised.is_empty() {
-            self.disarm_if_there_is_space(&raised).await?;
+        if raised.is_empty() {
+            return Ok(result);
         }
-        Ok(())
-    }
-
-    async fn disarm_if_there_is_space(&self, members: &[u64]) -> Result<SpaceRecovery, MaintenanceError> {
         let quota_bytes = self.quota_bytes();
         let databases = self.caught_up_members().await?;
         let size_bytes = databases.iter().map(ConnectedMember::db_size).max().unwrap_or(0);
         if !has_space(size_bytes, quota_bytes) {
-            return Ok(SpaceRecovery::StillFull {
-                size_bytes,
-                quota_bytes,
-            });
+            result.still_full = Some(format!(
+                "etcd still refuses writes: the database has {} MiB, its quota is {} MiB: raise spec.etcd.quota, or \
+                 delete keys, whose space is free once the history is compacted; the alarm is cleared when there is room",
+                size_bytes >> 20,
+                quota_bytes >> 20
+            ));
+            return Ok(result);
         }
         let mut client = self.connector.local().await?;
-        for member in members {
-            disarm(&mut client, *member, AlarmType::Nospace).await?;
+        for member in raised {
+            disarm(&mut client, member, AlarmType::Nospace).await?;
         }
-        Ok(SpaceRecovery::Recovered)
+        Ok(result)
     }
 
     /// Size of a database at which the running etcd refuses writes.

@@ -2,17 +2,20 @@
 //!
 //! If a transaction deletes a key and puts it again, and the history is compacted at exactly that revision,
 //! etcd drops the live value of the key (etcd-io/etcd#22376). The member panics, or runs on and lacks the key
-//! after its next start. So the newest revision is never compacted, nor one that has such a transaction.
+//! after its next start. So the events of a revision are read before the history is compacted there.
+//!
+//! The newest revision is compacted only if it deletes keys. Their values would otherwise stay until the next
+//! write, which a full database never takes.
 
 use std::{collections::HashSet, time::Duration};
 
-use etcd_client::{Client, CompactionOptions};
+use etcd_client::{Client, CompactionOptions, GetOptions};
 use steward_proto::v1::CompactResult;
 use tracing::{info, warn};
 
 use super::{Maintenance, MaintenanceError};
 use crate::etcd::{
-    self, CALL_TIMEOUT, call,
+    self, CALL_TIMEOUT, EtcdError, call,
     watch::{is_delete, watch_all},
 };
 
@@ -25,10 +28,11 @@ const MAX_TRIED_REVISIONS: i64 = 100;
 /// Whether the history can be compacted at a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Safety {
-    Safe,
+    Safe {
+        deletes_keys: bool,
+    },
     /// etcd would lose a key.
     LosesKeys,
-    AlreadyCompacted,
 }
 
 impl Maintenance {
@@ -40,61 +44,59 @@ impl Maintenance {
         if revision > current {
             return Err(MaintenanceError::FutureRevision(revision));
         }
-        let newest = newest_candidate(revision, current);
-        if newest < 1 {
-            info!(current, "there is no history to compact");
+        if current == 1 {
+            info!("there is no history to compact");
             return Ok(CompactResult { revision: 0 });
         }
-        let Some(revision) = safe_revision(&client, newest).await? else {
-            info!(revision = newest, "the history was compacted before");
-            return Ok(CompactResult { revision: newest });
-        };
-        let options = Some(CompactionOptions::new().with_physical());
-        let compacting = client.compact(revision, options);
-        match call("compact the history", COMPACTION_TIMEOUT, compacting).await {
-            Ok(_) => info!(revision, current, "compacted the history"),
-            // By somebody else meanwhile, or by etcd itself.
-            Err(error) if error.is_compacted() => {
-                info!(revision, "the history was compacted before");
+        let newest = if revision == 0 { current } else { revision };
+        let oldest = (newest - MAX_TRIED_REVISIONS + 1).max(1);
+        for revision in (oldest..=newest).rev() {
+            match check_revision(&mut client, revision).await? {
+                None => info!(revision, "the history was compacted before"),
+                Some(Safety::Safe { deletes_keys: false }) if revision == current => continue,
+                Some(Safety::Safe { .. }) => {
+                    compact_physically(&mut client, revision).await?;
+                    info!(revision, current, "compacted the history");
+                }
+                Some(Safety::LosesKeys) => {
+                    warn!(
+                        revision,
+                        "a key was deleted and put again in this revision: not compacted there"
+                    );
+                    continue;
+                }
             }
-            Err(error) => return Err(error.into()),
+            return Ok(CompactResult { revision });
         }
-        Ok(CompactResult { revision })
+        Err(MaintenanceError::NoSafeRevision(newest))
     }
 }
 
-/// The newest revision that may be compacted when `requested` is wanted (0: any) and `current` is the
-/// cluster's.
-fn newest_candidate(requested: i64, current: i64) -> i64 {
-    let newest = current - 1;
-    if requested == 0 {
-        newest
-    } else {
-        requested.min(newest)
+/// Returns when the client's member has deleted the old records, even if somebody else began that compaction.
+pub(super) async fn compact_physically(client: &mut Client, revision: i64) -> Result<(), EtcdError> {
+    let compacting = client.compact(revision, Some(CompactionOptions::new().with_physical()));
+    match call("compact the history", COMPACTION_TIMEOUT, compacting).await {
+        Err(error) if !error.is_compacted() => Err(error),
+        _ => Ok(()),
     }
 }
 
-/// The newest safe revision up to `newest`. `None` if the history is compacted up to there already.
-async fn safe_revision(client: &Client, newest: i64) -> Result<Option<i64>, MaintenanceError> {
-    let oldest = (newest - MAX_TRIED_REVISIONS + 1).max(1);
-    for revision in (oldest..=newest).rev() {
-        match check_revision(client, revision).await? {
-            Safety::AlreadyCompacted => return Ok(None),
-            Safety::Safe => return Ok(Some(revision)),
-            Safety::LosesKeys => {
-                warn!(
-                    revision,
-                    "a key was deleted and put again in this revision: not compacted there"
-                );
-            }
-        }
+/// Whether the client's member still has the state at `revision`.
+pub(super) async fn is_readable(client: &mut Client, revision: i64) -> Result<bool, EtcdError> {
+    let options = GetOptions::new().with_serializable().with_count_only();
+    let reading = client.get("\0", Some(options.with_revision(revision)));
+    match call("read the history", CALL_TIMEOUT, reading).await {
+        Err(error) if error.is_compacted() => Ok(false),
+        read => read.map(|_| true),
     }
-    Err(MaintenanceError::NoSafeRevision(newest))
 }
 
-/// Reads the events of a revision. There must be a later one: only its events show that the revision is
-/// complete.
-async fn check_revision(client: &Client, revision: i64) -> Result<Safety, MaintenanceError> {
+/// Reads the events of a revision. `None` if the history is compacted up to there already.
+async fn check_revision(client: &mut Client, revision: i64) -> Result<Option<Safety>, MaintenanceError> {
+    // The compact revision may have no events, as after a restore, and a watch would wait for later ones.
+    if revision > 1 && !is_readable(client, revision - 1).await? {
+        return Ok(None);
+    }
     let mut stream = watch_all(client, revision).await?;
     let mut deleted = DeletedKeys::default();
     loop {
@@ -104,20 +106,26 @@ async fn check_revision(client: &Client, revision: i64) -> Result<Safety, Mainte
             ));
         };
         if response.compact_revision() > 0 {
-            return Ok(Safety::AlreadyCompacted);
+            return Ok(None);
         }
         if response.canceled() {
             return Err(MaintenanceError::WatchEnded(response.cancel_reason().to_owned()));
         }
+        // etcd splits a revision only among the fragments of one response.
+        let mut is_complete = !response.0.fragment && !response.0.events.is_empty();
         for event in response.0.events {
             let is_delete = is_delete(&event);
             let Some(kv) = event.kv else { continue };
             if kv.mod_revision > revision {
-                return Ok(Safety::Safe);
+                is_complete = true;
+            } else if deleted.is_put_again(is_delete, kv.key) {
+                return Ok(Some(Safety::LosesKeys));
             }
-            if deleted.is_put_again(is_delete, kv.key) {
-                return Ok(Safety::LosesKeys);
-            }
+        }
+        if is_complete {
+            return Ok(Some(Safety::Safe {
+                deletes_keys: !deleted.0.is_empty(),
+            }));
         }
     }
 }
@@ -140,24 +148,6 @@ impl DeletedKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_newest_revision_is_never_compacted() {
-        for (requested, current, expected) in [
-            (0, 10, 9),
-            (10, 10, 9),
-            (9, 10, 9),
-            (3, 10, 3),
-            (0, 1, 0),
-            (1, 1, 0),
-        ] {
-            assert_eq!(
-                newest_candidate(requested, current),
-                expected,
-                "{requested} of {current}"
-            );
-        }
-    }
 
     #[test]
     fn a_key_that_is_deleted_and_put_again_is_recognized() {

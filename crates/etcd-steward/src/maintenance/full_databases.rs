@@ -4,10 +4,13 @@
 //! for good, and only a defragmentation shows what there is to gain. Once it has shown that the data itself is too large,
 //! only a compaction can change that.
 
-use etcd_client::{GetOptions, ResponseHeader};
+use etcd_client::ResponseHeader;
 
-use super::{Maintenance, MaintenanceError, members::ConnectedMember};
-use crate::etcd::{CALL_TIMEOUT, call};
+use super::{
+    Maintenance, MaintenanceError,
+    compaction::{compact_physically, is_readable},
+    members::ConnectedMember,
+};
 
 /// NOSPACE is disarmed once this part of the quota is free: one in 20.
 const MIN_FREE_DIVISOR: u64 = 20;
@@ -39,6 +42,11 @@ impl Maintenance {
         let revision = compact_revision(member).await?;
         let last = self.attempts.lock().await.get(&member.id).copied();
         let is_futile = last.is_some_and(|last| last.rules_out(revision, quota_bytes));
+        if !is_futile && revision > 1 {
+            // A compaction waits only for the member that was asked. A slower one would copy what it is about to delete.
+            let finished = compact_physically(&mut member.client.clone(), revision).await;
+            finished.map_err(|error| member.error(error))?;
+        }
         Ok((!is_futile).then_some(revision))
     }
 
@@ -62,12 +70,13 @@ async fn compact_revision(member: &ConnectedMember) -> Result<i64, MaintenanceEr
     let (mut low, mut high) = (1, member.status.header().map_or(0, ResponseHeader::revision));
     while low < high {
         let middle = low.midpoint(high);
-        let options = GetOptions::new().with_serializable().with_count_only();
-        let reading = client.get("\0", Some(options.with_revision(middle)));
-        match call("read the history", CALL_TIMEOUT, reading).await {
-            Ok(_) => high = middle,
-            Err(error) if error.is_compacted() => low = middle + 1,
-            Err(error) => return Err(member.error(error)),
+        if is_readable(&mut client, middle)
+            .await
+            .map_err(|error| member.error(error))?
+        {
+            high = middle;
+        } else {
+            low = middle + 1;
         }
     }
     Ok(low)

@@ -1,4 +1,4 @@
-//! Removes a member on request, for a cluster that is scaled in.
+//! Removes a member on request, for an Etcd that is scaled in, or leaves a cluster with foreign voters.
 
 use etcd_client::Member;
 use tracing::info;
@@ -18,8 +18,8 @@ impl Maintenance {
         is_named: impl Fn(&Member) -> bool,
     ) -> Result<bool, MaintenanceError> {
         let _lock = self.lock.try_lock().map_err(|_| MaintenanceError::InProgress)?;
-        let mut local = self.connector.local().await?;
-        let listed = list_members(&mut local, Consistency::Quorum).await?;
+        let mut client = self.connector.local().await?;
+        let listed = list_members(&mut client, Consistency::Quorum).await?;
         let Some(member) = listed.members().iter().find(|member| is_named(member)) else {
             return Ok(false);
         };
@@ -36,9 +36,15 @@ impl Maintenance {
             {
                 leader.move_leader(successor.id).await?;
             }
+            // An etcd that removes itself may stop before it answers.
+            if listed.header().is_some_and(|header| header.member_id() == id)
+                && let Some(other) = serving.pop()
+            {
+                client = other.client;
+            }
         }
         info!(member = name, id = hex_id(id), "removing a member as requested");
-        call("remove the member", CALL_TIMEOUT, local.member_remove(id)).await?;
+        call("remove the member", CALL_TIMEOUT, client.member_remove(id)).await?;
         Ok(true)
     }
 }

@@ -12,7 +12,9 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use steward_client::{Location, StewardClient, StewardError, locator};
-use steward_proto::v1::{CompactRequest, DefragmentRequest, MemberDefragmentation, Operation, operation};
+use steward_proto::v1::{
+    CompactRequest, DefragmentRequest, DefragmentResult, MemberDefragmentation, Operation, operation,
+};
 
 use crate::{
     defragmentation::is_outdated,
@@ -148,10 +150,12 @@ impl OnDemandMaintenance {
         })? {
             ControlFlow::Break(running) => Ok(running),
             ControlFlow::Continue(done) => {
+                let writable = accepts_writes(done.as_ref());
                 progress.message = add_result(
                     progress.result.on_demand_maintenance.get_or_insert_default(),
                     done,
                 );
+                writable?;
                 Ok(progress.complete(progress.message.clone()))
             }
         }
@@ -173,6 +177,17 @@ impl OnDemandMaintenance {
             Request::Compact(request) => self.0.compact(&steward.target, request).await?,
             Request::Defragment(request) => self.0.defragment(&steward.target, request).await?,
         }))
+    }
+}
+
+/// Maintenance that leaves a database full hasn't done what it was for, and repeating it wouldn't either.
+fn accepts_writes(done: Option<&operation::Result>) -> Result<(), TaskError> {
+    match done {
+        Some(operation::Result::Defragment(DefragmentResult {
+            still_full: Some(why),
+            ..
+        })) => Err(TaskError::permanent(ERROR_CODE, no_alarms::NO_SPACE, why.clone())),
+        _ => Ok(()),
     }
 }
 
@@ -311,9 +326,20 @@ fn member_result(member: MemberDefragmentation) -> MemberMaintenanceResult {
 
 #[cfg(test)]
 mod tests {
-    use steward_proto::v1::DefragmentResult;
-
     use super::*;
+
+    #[test]
+    fn a_database_that_stays_full_ends_the_task() {
+        let done = |still_full| {
+            operation::Result::Defragment(DefragmentResult {
+                members: Vec::new(),
+                still_full,
+            })
+        };
+        accepts_writes(Some(&done(None))).unwrap();
+        let error = accepts_writes(Some(&done(Some("too large".to_owned())))).unwrap_err();
+        assert_eq!((error.reason.as_str(), error.retryable), ("NoSpace", false));
+    }
 
     #[test]
     fn the_result_has_each_member_of_all_attempts_once() {
@@ -330,7 +356,10 @@ mod tests {
         let members = vec![member("b"), member("c")];
         let message = add_result(
             &mut result,
-            Some(operation::Result::Defragment(DefragmentResult { members })),
+            Some(operation::Result::Defragment(DefragmentResult {
+                members,
+                still_full: None,
+            })),
         );
         assert_eq!(message, "3/3 members defragmented, 6Mi reclaimed");
     }

@@ -1,15 +1,26 @@
 //! Frees space when etcd has raised an alarm because a database has reached its quota.
 
+use std::time::{Duration, Instant};
+
 use jiff::Timestamp;
+use snapstore::SnapshotKind;
 use steward_proto::v1::{CompactResult, operation};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
 use tracing::{debug, info, warn};
 
-use super::{MaintenanceScheduler, term::TermState};
+use super::{
+    MaintenanceScheduler,
+    term::{Revisions, TermState},
+};
 use crate::{
-    maintenance::alarms::{Alarms, SpaceRecovery},
+    backup_handle::{BackupError, SnapshotMarks},
+    etcd,
+    maintenance::MaintenanceError,
     operations::{OperationFailure, wait},
 };
+
+/// How long the compaction waits for a snapshot. One that takes longer is a reason for another attempt.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl MaintenanceScheduler {
     pub(super) async fn handle_alarms(&self, term: &mut TermState) {
@@ -22,34 +33,61 @@ impl MaintenanceScheduler {
             term.has_unreported_corruption = true;
             term.next_comparison = Some(Timestamp::now());
         }
-        let compact_to = self.compactable_revision();
         if alarms.no_space.is_empty() {
             term.space_recovered();
-        } else if term.may_recover_space(compact_to.is_some()) {
-            if self.recover_space(&alarms, compact_to).await {
-                term.space_recovered();
-            } else {
-                term.space_not_recovered(compact_to.is_some());
-            }
+        } else if let Err(error) = self.recover_space_if_due(term).await {
+            debug!(%error, "the revision can't be read");
         }
         term.alarms = alarms;
     }
 
-    /// Backups still need the history after their last revision, and all of it while that revision isn't known.
-    fn compactable_revision(&self) -> Option<i64> {
-        match &self.backups {
-            None => Some(0),
-            Some(backups) => Some(backups.state.borrow().last_stored_revision).filter(|last| *last > 0),
+    async fn recover_space_if_due(&self, term: &mut TermState) -> Result<(), MaintenanceError> {
+        let current = etcd::revision(&mut self.maintenance.connector.local().await?).await?;
+        if !term.may_recover_space(self.revisions(current)) {
+            return Ok(());
         }
+        let start = Instant::now();
+        if let Ok(Err(error)) = timeout(SNAPSHOT_TIMEOUT, self.store_up_to(current)).await {
+            warn!(%error, "the history that the backups lack isn't compacted");
+        }
+        let revisions = self.revisions(current);
+        if self.recover_space(revisions.compactable).await {
+            term.space_recovered();
+        } else {
+            term.space_not_recovered(revisions, start.elapsed());
+        }
+        Ok(())
+    }
+
+    /// Backups still need the history after their last revision, and all of it while that revision isn't known.
+    fn revisions(&self, current: i64) -> Revisions {
+        let compactable = match &self.backups {
+            None => Some(current),
+            Some(backups) => Some(backups.state.borrow().last_stored_revision).filter(|last| *last > 0),
+        };
+        Revisions { current, compactable }
+    }
+
+    /// A deletion frees space only once it is in the backups, and the next scheduled snapshot may be hours away.
+    async fn store_up_to(&self, current: i64) -> Result<(), BackupError> {
+        let stored = self.revisions(current).compactable;
+        if let Some(backups) = &self.backups
+            && stored.is_some_and(|stored| stored < current)
+        {
+            backups
+                .take(SnapshotKind::Delta, SnapshotMarks::default())
+                .await?;
+        }
+        Ok(())
     }
 
     /// Returns whether writes are accepted again.
-    async fn recover_space(&self, alarms: &Alarms, compact_to: Option<i64>) -> bool {
-        warn!(members = alarms.no_space.len(), "alarm NOSPACE: making room");
-        let (maintenance, members) = (self.maintenance.clone(), alarms.no_space.clone());
+    async fn recover_space(&self, compact_to: Option<i64>) -> bool {
+        warn!("alarm NOSPACE: making room");
+        let maintenance = self.maintenance.clone();
         let (sender, recovery) = oneshot::channel();
         let operation = self.operations.start_internal("MakeRoom", |progress| async move {
-            let recovery = maintenance.free_space(&members, compact_to, &progress).await;
+            let recovery = maintenance.free_space(compact_to, &progress).await;
             let recovery = recovery.map_err(|error| OperationFailure::from(&error))?;
             let _ = sender.send(recovery);
             Ok(operation::Result::Compact(CompactResult {
@@ -63,35 +101,25 @@ impl MaintenanceScheduler {
         let Ok(recovery) = recovery.await else {
             return false;
         };
-        self.report_recovery(&recovery, compact_to.is_some()).await;
-        recovery == SpaceRecovery::Recovered
+        self.report_recovery(recovery.still_full.as_deref(), compact_to.is_some())
+            .await;
+        recovery.still_full.is_none()
     }
 
-    async fn report_recovery(&self, recovery: &SpaceRecovery, compacted: bool) {
+    async fn report_recovery(&self, still_full: Option<&str>, compacted: bool) {
         let work = if compacted {
             "compaction and defragmentation"
         } else {
             "defragmentation (history isn't dropped while it isn't known what the backups hold)"
         };
-        match recovery {
-            SpaceRecovery::Recovered => {
-                let note = format!("{work} made room: writes are accepted again");
-                info!(note, "alarm NOSPACE is cleared");
-                self.publish("NoSpaceCleared", &note).await;
-            }
-            SpaceRecovery::StillFull {
-                size_bytes,
-                quota_bytes,
-            } => {
-                let note = format!(
-                    "the database has {} MiB after {work}, its quota is {} MiB: raise spec.etcd.quota, or \
-                     delete data; the alarm is cleared when there is room",
-                    size_bytes >> 20,
-                    quota_bytes >> 20
-                );
-                warn!(note, "no room could be made");
-                self.publish_warning("NoSpace", &note).await;
-            }
+        if let Some(why) = still_full {
+            let note = format!("after {work}, {why}");
+            warn!(note, "no room could be made");
+            self.publish_warning("NoSpace", &note).await;
+        } else {
+            let note = format!("{work} made room: writes are accepted again");
+            info!(note, "alarm NOSPACE is cleared");
+            self.publish("NoSpaceCleared", &note).await;
         }
     }
 }

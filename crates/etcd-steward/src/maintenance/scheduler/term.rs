@@ -12,9 +12,11 @@ use crate::maintenance::alarms::Alarms;
 const FIRST_RETRY: Duration = Duration::from_mins(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_hours(1);
 const UNSCHEDULED_DEFRAGMENTATION_INTERVAL: Duration = Duration::from_hours(1);
-/// Between attempts that free no space in a full database. The next delta snapshot, or keys that somebody deletes, may
-/// soon let more history go.
+/// Between attempts that free no space in a full database.
 const SPACE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
+/// After a deletion the next attempt waits only so many times as long as the last one took. Leases go on expiring in a
+/// full cluster, which must not keep its members defragmenting.
+const SPACE_PAUSE_FACTOR: u32 = 5;
 /// A scheduled defragmentation that may be unfinished is repeated so long after a change of leaders. The
 /// leader before may still be at it: it defragments itself last, when it doesn't lead any more.
 const UNFINISHED_RETRY_AFTER: Duration = Duration::from_mins(15);
@@ -24,14 +26,29 @@ const FIRST_COMPARISON_AFTER: Duration = Duration::from_mins(2);
 /// Between two replacements: more than a damaged disk is wrong if members differ again at once.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_hours(1);
 
+/// The revisions on which it depends how much space can be freed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Revisions {
+    pub(super) current: i64,
+    /// The history up to here isn't needed. `None` while it isn't known what the backups hold.
+    pub(super) compactable: Option<i64>,
+}
+
+/// When an attempt that freed no space is repeated.
+#[derive(Debug, Clone, Copy)]
+struct SpaceRetry {
+    tried: Revisions,
+    due: Instant,
+    due_if_changed: Instant,
+}
+
 /// The scheduler's state in one term of this member's leadership.
 #[derive(Debug)]
 pub(super) struct TermState {
     pub(super) next_defragmentation: Option<Timestamp>,
     defragmentation_backoff: Backoff,
     pub(super) last_unscheduled_defragmentation: Option<Instant>,
-    /// After an attempt that freed no space: when the next is due, and whether the history could be compacted.
-    space_retry: Option<(Instant, bool)>,
+    space_retry: Option<SpaceRetry>,
     space_backoff: Backoff,
     pub(super) alarms: Alarms,
     pub(super) next_comparison: Option<Timestamp>,
@@ -108,10 +125,10 @@ impl TermState {
         has_passed(self.last_replacement, REPLACEMENT_INTERVAL)
     }
 
-    /// At once if the history can be compacted for the first time, because it is known only now what the backups hold.
-    pub(super) fn may_recover_space(&self, can_compact: bool) -> bool {
+    pub(super) fn may_recover_space(&self, revisions: Revisions) -> bool {
+        let now = Instant::now();
         self.space_retry
-            .is_none_or(|(due, could_compact)| (can_compact && !could_compact) || due <= Instant::now())
+            .is_none_or(|retry| retry.due <= now || (retry.tried != revisions && retry.due_if_changed <= now))
     }
 
     pub(super) fn space_recovered(&mut self) {
@@ -119,8 +136,13 @@ impl TermState {
         self.space_backoff.reset();
     }
 
-    pub(super) fn space_not_recovered(&mut self, could_compact: bool) {
-        self.space_retry = Some((Instant::now() + self.space_backoff.next_wait(), could_compact));
+    pub(super) fn space_not_recovered(&mut self, tried: Revisions, took: Duration) {
+        let now = Instant::now();
+        self.space_retry = Some(SpaceRetry {
+            tried,
+            due: now + self.space_backoff.next_wait(),
+            due_if_changed: now + took * SPACE_PAUSE_FACTOR,
+        });
     }
 }
 
@@ -157,13 +179,23 @@ mod tests {
     #[test]
     fn space_is_freed_again_when_the_history_can_be_compacted() {
         let mut term = TermState::new(None, None, None);
-        assert!(term.may_recover_space(false));
-        term.space_not_recovered(false);
-        assert!(!term.may_recover_space(false) && term.may_recover_space(true));
-        term.space_not_recovered(true);
-        assert!(!term.may_recover_space(true));
+        let at = |current, compactable| Revisions { current, compactable };
+        assert!(term.may_recover_space(at(5, None)));
+        term.space_not_recovered(at(5, None), Duration::ZERO);
+        assert!(!term.may_recover_space(at(5, None)) && term.may_recover_space(at(5, Some(5))));
+        term.space_not_recovered(at(5, Some(5)), Duration::ZERO);
+        assert!(!term.may_recover_space(at(5, Some(5))));
+        assert!(term.may_recover_space(at(6, Some(5))), "keys were deleted");
+        term.space_not_recovered(at(6, Some(6)), Duration::from_mins(1));
+        assert!(
+            !term.may_recover_space(at(7, Some(7))),
+            "a long attempt is followed by a pause"
+        );
         term.space_recovered();
-        assert!(term.may_recover_space(true), "no pause follows a success");
+        assert!(
+            term.may_recover_space(at(6, Some(6))),
+            "no pause follows a success"
+        );
     }
 
     #[test]
