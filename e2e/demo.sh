@@ -144,6 +144,8 @@ cat <<TOUR
   druidctl restart $name                         replaces the pods one at a time
   druidctl rewind $name --time "1m ago"          goes back in time, after showing what would be lost
 
+  To learn Druid step by step, go on with docs/tutorial.md.
+
 TOUR
 if external_cluster; then
   echo "  Add -n $namespace to each command. To remove the demo:"
