@@ -110,6 +110,8 @@ impl RecoveryOrder {
 pub enum OrderChange {
     /// The learner has become a voter.
     Promoted,
+    /// The member is about to be removed, and must not join again.
+    Leaves,
     Recovery(RecoveryOrder),
     PodReplacedAt(Timestamp),
     VolumeLostSince(Option<Timestamp>),
@@ -119,6 +121,7 @@ impl OrderChange {
     /// The JSON merge patch for the record.
     pub fn patch(&self) -> Value {
         let (key, value) = match self {
+            Self::Leaves => (key::LEAVES_CLUSTER, Some(String::new())),
             Self::Promoted => (key::CREATE_AS_LEARNER, None),
             Self::Recovery(order) => (key::RECOVERY, order.encode()),
             Self::PodReplacedAt(time) => (key::POD_REPLACED_AT, Some(time.to_string())),

@@ -2,11 +2,12 @@
 //! here.
 
 pub mod backup_source;
+pub mod classify;
 mod crash_backoff;
 pub mod decision;
 mod decision_record;
 mod error;
-mod expected_backups;
+pub mod facts;
 mod join;
 pub mod launcher_service;
 mod observation;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use api::{
     conditions::member as condition,
+    startup::StartupReason,
     v1alpha1::{
         BootstrapDecision, ConditionStatus, EtcdMemberStatus, MemberState, MemberSubState,
         transition_reason as reason,
@@ -25,13 +27,14 @@ use api::{
 };
 use etcd_storage::validate::DataDir;
 use service::error_chain;
+use snapstore::lineage::Lineage;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use self::{
     backup_source::BackupSource,
     decision::{
-        Decision, WaitReason, decide,
+        Decision, WaitReason,
         input::{ClusterFormation, DataState, Intent},
         restores_source,
     },
@@ -83,9 +86,9 @@ enum Attempt {
 }
 
 impl Attempt {
-    fn blocked(reason: &'static str, message: &impl ToString, observation: &Observation) -> Self {
+    fn blocked(reason: StartupReason, message: &impl ToString, observation: &Observation) -> Self {
         Self::Blocked {
-            reason,
+            reason: reason.as_str(),
             message: with_notes(message, observation),
         }
     }
@@ -208,26 +211,16 @@ impl Bootstrap {
         Ok(own.is_some_and(|own| own.orders().leaves))
     }
 
-    /// Before a rejoin, which removes this member from the cluster, the other voters have to have a quorum.
     async fn observe_and_decide(&self, attempts: &mut Attempts) -> (Decision, Observation) {
-        let mut observation = observation::observe(
+        let Attempts { cache, setbacks, .. } = attempts;
+        let (decision, observation) = observation::observe(
             &self.context,
             self.backups.as_ref(),
             self.intent(),
-            &mut attempts.cache,
-            attempts.setbacks,
+            cache,
+            setbacks,
         )
         .await;
-        if observation.yields_election {
-            attempts.setbacks.yields_since.get_or_insert_with(Instant::now);
-        }
-        let mut decision = decide(&observation.input);
-        if let (Decision::Rejoin, Some(cluster)) = (decision, &mut observation.cluster)
-            && let Err(note) = cluster.confirm_quorum_without(&self.context).await
-        {
-            observation.notes.push(note);
-            decision = Decision::Wait(WaitReason::PeersUnreachable);
-        }
         info!(?decision, input = ?observation.input, notes = ?observation.notes, "decided");
         (decision, observation)
     }
@@ -297,14 +290,16 @@ impl Bootstrap {
         }
         match (decision, &observation.cluster) {
             (Decision::StartOnData, _) => {
-                if let Some(data_dir) = &observation.data_dir {
-                    report_identity(context, data_dir);
+                if let Some(data_dir) = observation.facts.volume.data.intact() {
+                    report_identity(context, data_dir, &observation.facts.lineages());
                 }
                 Ok(InitialCluster::New)
             }
             (Decision::FormCluster, cluster) => {
                 // A failed first start may have left data.
                 volume::move_aside(&context.data_dir)?;
+                // An empty cluster has the ID of the Etcd's first one, which the lineage on the volume may call replaced.
+                context.identity().write(&context.volume)?;
                 let formed = cluster.as_ref();
                 if formed.is_none() && observation.input.formation == ClusterFormation::Formed {
                     record_empty_start(context).await?;
@@ -329,7 +324,7 @@ impl Bootstrap {
                 Ok(InitialCluster::New)
             }
             (Decision::StartAsLearner | Decision::Join | Decision::Rejoin, Some(cluster)) => {
-                let members = join::join(context, cluster, decision).await?;
+                let members = join::join(context, cluster, decision, &observation.facts.lineages()).await?;
                 Ok(InitialCluster::Existing(members))
             }
             // Never decided without a cluster to join. etcd refuses to start with an empty list.
@@ -337,15 +332,22 @@ impl Bootstrap {
         }
     }
 
-    /// Whether the restored data is still needed. A restore can take hours: meanwhile, the other members may have got
+    /// The clusters that the restored data replaces, or `None` if it is no longer needed.
+    /// A restore can take hours: meanwhile, the other members may have got
     /// their volumes back, or a recovery may have ended. It isn't given up because somebody doesn't answer for a moment.
-    async fn still_decides(&self, decided: Decision, before: &Observation, attempts: &mut Attempts) -> bool {
+    async fn still_decides(
+        &self,
+        decided: Decision,
+        before: &Observation,
+        attempts: &mut Attempts,
+    ) -> Option<Vec<Lineage>> {
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         loop {
             let (decision, observation) = self.observe_and_decide(attempts).await;
             let confirmed = decision.confirms(decided);
             if confirmed.is_some() || Instant::now() >= deadline {
-                return confirmed == Some(true) && observation.recovery == before.recovery;
+                let holds = confirmed == Some(true) && observation.recovery == before.recovery;
+                return holds.then(|| [observation.facts.lineages(), before.facts.lineages()].concat());
             }
             sleep(MAX_PAUSE).await;
         }
@@ -391,7 +393,7 @@ impl Bootstrap {
 
 /// Reports the member's IDs and its index from the data that etcd is started on. etcd itself can be asked only when it
 /// serves, which takes long for a learner.
-fn report_identity(context: &MemberContext, data_dir: &DataDir) {
+fn report_identity(context: &MemberContext, data_dir: &DataDir, known: &[Lineage]) {
     context.stored_voters.set(data_dir);
     if data_dir.has_only_founders {
         // The recorded ID of a cluster means that it has formed.
@@ -403,6 +405,7 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir) {
     context.status.update(|status| {
         status.id = Some(hex_id(member_id.0));
         status.cluster_id = Some(hex_id(cluster_id.0));
+        status.lineage = Lineage::of(&hex_id(cluster_id.0), known).into();
         status.raft_applied_index = data_dir.consistent_index.try_into().ok();
         if let Some(scheme) = own_peer_urls(data_dir).next().and_then(|url| scheme_of(url)) {
             status.peer_tls_enabled = Some(scheme == "https");
@@ -414,10 +417,11 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir) {
 fn describe_data_loss(observation: &Observation) -> Option<String> {
     let input = &observation.input;
     (input.formation == ClusterFormation::Formed && input.data != DataState::Outdated).then(|| {
-        let uncovered = match &observation.uncovered {
-            Some(uncovered) => uncovered.to_string(),
-            None => "how many revisions were uncovered isn't known".to_owned(),
-        };
+        let members = observation.facts.members.as_ref();
+        let uncovered = members.and_then(|members| members.records.describe_uncovered());
+        let uncovered = uncovered
+            .as_deref()
+            .unwrap_or("how many revisions were uncovered isn't known");
         format!("no member of this cluster has data left, so its backups are restored: {uncovered}")
     })
 }

@@ -5,6 +5,7 @@ pub mod cluster_record;
 pub mod context;
 pub mod defragmentation;
 pub mod etcd_process;
+pub mod foreign_voters;
 pub mod from_leader;
 pub mod kubernetes;
 pub mod learner;

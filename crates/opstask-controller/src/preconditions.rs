@@ -73,17 +73,12 @@ pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
 }
 
 /// For tasks that make a new cluster: they can't stop members that aren't the Etcd's, and two clusters would serve.
-pub(crate) fn has_only_own_members(etcd: &Etcd) -> Result<(), TaskError> {
-    if etcd.spec.etcd.bootstrap_with_existing_cluster.is_none() {
-        return Ok(());
+pub(crate) fn has_only_own_members(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
+    let statuses = context.members.iter().filter_map(|member| member.status.as_ref());
+    match api::voters::objection_to_new_cluster(etcd, statuses) {
+        Some(message) => Err(TaskError::permanent(NOT_READY_CODE, "InExistingCluster", message)),
+        None => Ok(()),
     }
-    let message = "members of the existing cluster may still serve: stop them for good, and remove \
-                   spec.etcd.bootstrapWithExistingCluster";
-    Err(TaskError::permanent(
-        NOT_READY_CODE,
-        "InExistingCluster",
-        message.to_owned(),
-    ))
 }
 
 /// A quorum of the members is ready.

@@ -20,6 +20,7 @@ mod encryption;
 mod environment;
 mod error;
 mod gcs;
+pub mod lineage;
 mod listing;
 mod local;
 pub mod manifest;

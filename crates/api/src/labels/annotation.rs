@@ -4,6 +4,9 @@
 use super::key::keys;
 
 keys! {
+    /// With `true`, voters that are no members of the Etcd hold up neither its deletion, nor a hibernation, a rewind or a recovery.
+    IGNORE_FOREIGN_VOTERS = "druid.gardener.cloud/ignore-foreign-voters",
+        on "Etcd", by [User], for [EtcdController, OpstaskController];
     /// Asks for one operation: `reconcile`, `rotate-ca` or `drop-old-ca`. It is removed after success.
     OPERATION = "druid.gardener.cloud/operation",
         on "Etcd, Secret `druid-ca`", by [User, Druidctl], for [EtcdController];

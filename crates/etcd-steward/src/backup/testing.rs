@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use snapstore::{Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, manifest::Signing};
+use snapstore::{
+    Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, lineage::Origin, manifest::Signing,
+};
 
-use super::findings::precedence::{ClusterBackups, Origin};
+use super::findings::precedence::ClusterBackups;
 
 pub(super) fn local_store(folder: &tempfile::TempDir) -> Arc<SnapshotStore> {
     let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");
@@ -40,15 +42,19 @@ pub(super) fn origin(cluster: &str, uid: &str, since: i64) -> Origin {
         cluster: cluster.to_owned(),
         etcd_uid: (!uid.is_empty()).then(|| uid.to_owned()),
         since: second(since),
+        until: second(since),
+        ..Origin::default()
     }
 }
 
 pub(super) fn cluster_backups(origin: &Origin, first: i64, newest: i64) -> ClusterBackups {
     ClusterBackups {
-        origin: origin.clone(),
+        origin: Origin {
+            until: second(newest),
+            ..origin.clone()
+        },
         first_stored: second(first),
         newest_stored: second(newest),
         newest_name: "Full-00000000-00000007-1700000000".to_owned(),
-        newest_taken: second(newest),
     }
 }

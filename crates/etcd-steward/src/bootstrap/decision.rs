@@ -4,7 +4,7 @@
 //! The rules behind the table:
 //!
 //! - *Unknown* is never *absent*: the member waits until it knows.
-//! - A new cluster is formed only if this Etcd has never formed one.
+//! - A new cluster is formed only if this Etcd has never formed one, and every volume is known to be empty.
 //! - Data is only given up for data that is better, or when nothing else is left.
 //! - One member restores the backups, and the others join it.
 //! - Data of another cluster is never started: two clusters behind one Service would both accept writes.
@@ -30,7 +30,7 @@ pub enum Decision {
     FormCluster,
     /// Restore the backups, and start as a cluster of one.
     Restore,
-    /// The same from the source that a recovery names, whatever data the member has.
+    /// Start as a cluster of one from the source that a recovery names, whatever data the member has.
     Recover,
     /// Start without data as the learner that the cluster already lists.
     StartAsLearner,
@@ -71,7 +71,7 @@ pub enum WaitReason {
     StoreUnreachable,
     /// The other members have no quorum, and at least one may have data.
     PeersUnreachable,
-    /// Too few of the other members say whether they have data.
+    /// Not all of the other members say whether they have data.
     MembersUnknown,
     /// The data is intact, but another member may have data of another cluster.
     DataUnconfirmed,
@@ -81,13 +81,13 @@ pub enum WaitReason {
     FirstMemberRestoring,
     /// The member has to join as a learner, and no cluster runs.
     NoClusterToJoin,
-    /// The cluster that the spec names doesn't answer.
+    /// The members that aren't this Etcd's don't answer.
     ExistingClusterNotFound,
     /// Scaling in removes the member.
     ScaledIn,
     /// A recovery has stopped the member.
     Recovering,
-    /// The same, and it may have ended since.
+    /// The member has stopped for a recovery whose outcome can't be read.
     RecoveryUnknown,
 }
 
@@ -112,31 +112,31 @@ pub enum RefusalReason {
     NewerDatabase,
 }
 
-impl WaitReason {
-    /// The reasons that occur only for members without usable data. Other members rely on that.
-    pub const WITHOUT_DATA: [Self; 8] = [
-        Self::RecordUnreadable,
-        Self::ConfigOutdated,
-        Self::StoreUnreachable,
-        Self::PeersUnreachable,
-        Self::MembersUnknown,
-        Self::FirstMemberRestoring,
-        Self::NoClusterToJoin,
-        Self::ExistingClusterNotFound,
-    ];
-}
-
 /// Decides. Each `match` lists its combinations, so that a new value of an input doesn't compile before it
 /// has its place.
 pub fn decide(input: &DecisionInput) -> Decision {
     match (input.recovery, input.data) {
         // A volume that can't be used is left alone.
         (RecoveryRole::None, _) | (_, DataState::OtherMember | DataState::Locked | DataState::Unknown) => {
-            with_intent(input)
+            match with_intent(input) {
+                Decision::Rejoin if input.others_lack_quorum => until_removable(input.data),
+                decision => decision,
+            }
         }
         (RecoveryRole::Unknown, _) => Decision::Wait(WaitReason::RecoveryUnknown),
         (RecoveryRole::Stop, _) => Decision::Wait(WaitReason::Recovering),
         (RecoveryRole::Restore, _) => Decision::Recover,
+    }
+}
+
+/// A rejoin removes the member, which takes a quorum of the others. Meanwhile, its reason must not deny data that it has.
+fn until_removable(data: DataState) -> Decision {
+    match data {
+        DataState::Missing | DataState::Damaged | DataState::Outdated => {
+            Decision::Wait(WaitReason::PeersUnreachable)
+        }
+        DataState::OtherCluster => Decision::Wait(WaitReason::DataOfOtherCluster),
+        _ => Decision::Refuse(RefusalReason::DataStale),
     }
 }
 

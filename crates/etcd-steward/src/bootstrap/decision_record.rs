@@ -9,12 +9,13 @@ use tracing::warn;
 use super::{
     decision::input::{DataState, DecisionInput, MemberPosition},
     error::BootstrapError,
-    observation::founders::wanted_cluster,
+    observation::wanted_cluster,
 };
 use crate::{
     etcd::hex_id,
     member::{
         MemberContext,
+        cluster_record::record_cluster,
         status::{Status, now},
     },
 };
@@ -28,7 +29,10 @@ pub(super) async fn record_decision(
 ) -> Result<(), BootstrapError> {
     let status = &context.status;
     add_transitions(status, decision, input);
-    context.identity().claim(&context.volume)?;
+    // Until outdated data is replaced, the identity of the earlier Etcd is the evidence against it.
+    if input.data != DataState::Outdated {
+        context.identity().claim(&context.volume)?;
+    }
     let uses_existing_data = *decision == BootstrapDecision::ExistingData;
     if uses_existing_data && status.read(|status| status.bootstrap.is_some()) {
         return Ok(());
@@ -65,7 +69,7 @@ pub(super) async fn record_decision(
 pub(super) async fn record_empty_start(context: &MemberContext) -> Result<(), BootstrapError> {
     if let Some(cluster) = wanted_cluster(context) {
         let cluster_id = hex_id(cluster.id().0);
-        context.identity().record_cluster(&context.volume, &cluster_id)?;
+        record_cluster(context, &cluster_id, &[])?;
         context
             .status
             .update(|status| (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0)));
@@ -113,9 +117,6 @@ mod tests {
     use api::v1alpha1::EtcdMemberStatus;
 
     use super::*;
-    use crate::bootstrap::decision::input::{
-        ClusterFormation, ConfiguredMembers, Intent, ListedAs, PeerData, RecoveryRole, StoredBackups,
-    };
 
     #[test]
     fn each_decision_has_its_transitions() {
@@ -149,15 +150,7 @@ mod tests {
             let input = DecisionInput {
                 data,
                 position,
-                formation: ClusterFormation::Unknown,
-                bootstrapped_before: false,
-                listed_as: ListedAs::NotListed,
-                peer_data: PeerData::Unknown,
-                backups: StoredBackups::NoStore,
-                configured_members: ConfiguredMembers::Complete,
-                created_as_learner: false,
-                recovery: RecoveryRole::None,
-                intent: Intent::default(),
+                ..DecisionInput::default()
             };
             add_transitions(&status, &decision, &input);
             let transitions = status.read(|status| status.transitions.clone());

@@ -5,11 +5,12 @@ use std::time::Instant;
 
 use etcd_client::{Member, MemberAddOptions};
 use service::error_chain;
+use snapstore::lineage::Lineage;
 use tracing::{info, warn};
 
 use super::{
     decision::Decision,
-    observation::{founders::wanted_cluster, running_cluster::RunningCluster},
+    observation::{running_cluster::RunningCluster, wanted_cluster},
 };
 use crate::{
     etcd::{
@@ -17,7 +18,7 @@ use crate::{
         is_unstarted_learner, list_members,
     },
     etcd_config::InitialCluster,
-    member::{MemberContext, from_leader},
+    member::{MemberContext, cluster_record::record_cluster, foreign_voters, from_leader},
     metrics::MembershipChange,
     volume::{self, VolumeError},
 };
@@ -54,12 +55,12 @@ pub(super) enum JoinError {
 }
 
 /// Has the cluster list this member as a learner, and moves old data aside. Returns all members as
-/// `name=peerURL`, for etcd's `initial-cluster`. Before a rejoin, [`RunningCluster::confirm_quorum_without`]
-/// has to succeed.
+/// `name=peerURL`, for etcd's `initial-cluster`. The cluster's lineage is taken from those that are `known`.
 pub(super) async fn join(
     context: &MemberContext,
     cluster: &RunningCluster,
     decision: Decision,
+    known: &[Lineage],
 ) -> Result<Vec<String>, JoinError> {
     let failed = |source| JoinError::Etcd {
         cluster: cluster.to_string(),
@@ -99,10 +100,11 @@ pub(super) async fn join(
     })?;
     // Recorded on the volume before etcd writes data of this cluster there.
     let cluster_id = hex_id(cluster.id);
-    context.identity().record_cluster(&context.volume, &cluster_id)?;
+    record_cluster(context, &cluster_id, known)?;
     context.status.update(|status| {
         status.id = Some(hex_id(own.id()));
         (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0));
+        status.foreign_voters = foreign_voters::among(context, listed.members());
         from_leader::start(status);
     });
     Ok(initial_cluster(context, listed.members()))

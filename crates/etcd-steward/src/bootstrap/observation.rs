@@ -1,51 +1,40 @@
-//! Gathers the input of the decision: the volume first, then the records, the other members and the backup
-//! store at the same time.
+//! Gathers the [`Facts`]: checks the volume, and then answers each question of the decision. It concludes nothing.
 
 pub(super) mod data_dir_check;
-mod data_origin;
-mod existing_cluster;
-pub(super) mod founders;
-mod inherited_data;
-mod log_position;
 mod member_records;
-mod peer_clusters;
 mod peer_volumes;
 pub(super) mod recovery;
 pub(super) mod running_cluster;
 mod stored_backups;
 pub(super) mod validation_cache;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use api::v1alpha1::Recovery;
-use etcd_storage::{cluster::Id, validate::DataDir};
+use api::v1alpha1::{EtcdMemberStatus, Recovery};
+use etcd_storage::{
+    cluster::{Id, NewCluster},
+    validate::DataDir,
+};
+use futures::future::OptionFuture;
 use tokio::time::{Instant, timeout};
-use tracing::info;
 
 use self::{
-    data_dir_check::check_data_dir,
-    data_origin::{DataOrigin, OriginInput},
-    inherited_data::{InheritedData, PEERS_TIMEOUT, compare_with_backups},
-    log_position::compare_log,
-    member_records::{MemberRecords, UncoveredRevisions, recorded_cluster},
-    peer_clusters::{ClusterOfData, PeerClusters, find_cluster_of_data, query_peers, select_cluster},
-    peer_volumes::{PeerVolume, query_volumes},
-    running_cluster::RunningCluster,
-    stored_backups::{compare_with_databases, intact_revision, stored_backups},
+    data_dir_check::check_volume,
+    peer_volumes::query_volumes,
+    running_cluster::{RunningCluster, query_foreign, query_peers},
     validation_cache::ValidationCache,
 };
 use super::{
     backup_source::BackupSource,
+    classify::{Step, next_step, own_contents},
     decision::{
-        Decision, decide,
-        input::{
-            ClusterFormation, ConfiguredMembers, DataState, DecisionInput, Intent, ListedAs, MemberPosition,
-            PeerData, RecoveryRole, StoredBackups,
-        },
+        Decision,
+        input::{DecisionInput, Intent},
     },
+    facts::{Data, Facts, Members, OtherVoters, OwnMember, Question},
 };
 use crate::{
-    etcd::{CALL_TIMEOUT, hex_id},
+    etcd::CALL_TIMEOUT,
     member::MemberContext,
     volume::contents::{DataPosition, VolumeContents},
 };
@@ -58,23 +47,20 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits how long a member with intact data waits for the Kubernetes API.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits how long a member with intact data waits for a listing of the store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Limits how long a member leaves the first election to others. They may never come.
+const YIELD_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// What was found, for the decision and for acting on it.
+/// What was found, for acting on the decision.
 #[derive(Debug)]
 pub(super) struct Observation {
+    pub(super) facts: Box<Facts>,
     pub(super) input: DecisionInput,
     /// The cluster that the other members run.
     pub(super) cluster: Option<RunningCluster>,
-    /// The data directory, if it is intact.
-    pub(super) data_dir: Option<DataDir>,
-    /// Set if this Etcd has never run on the intact data.
-    inherited: Option<InheritedData>,
-    /// Whether the member leaves the first election to members with newer data.
-    pub(super) yields_election: bool,
     /// The recovery that this member takes part in.
     pub(super) recovery: Option<Recovery>,
-    /// The revisions that a restore can't bring back, as far as they were reported.
-    pub(super) uncovered: Option<UncoveredRevisions>,
     /// Details for users, about everything that isn't as it should be.
     pub(super) notes: Vec<String>,
 }
@@ -100,383 +86,255 @@ impl Setbacks {
     }
 }
 
-/// Observes everything that matters for this member.
+/// Asks until the facts suffice for a decision.
 pub(super) async fn observe(
     context: &MemberContext,
     backups: Option<&BackupSource>,
     intent: Intent,
     cache: &mut ValidationCache,
-    setbacks: Setbacks,
-) -> Observation {
+    setbacks: &mut Setbacks,
+) -> (Decision, Observation) {
     let mut notes = Vec::new();
-    let (mut data, data_dir) = check_data_dir(context, cache, &mut notes).await;
-    let (mut position, mut inherited) = (DataPosition::default(), None);
-    if let Some(data_dir) = &data_dir {
-        (position.applied_index, position.revision) = (data_dir.consistent_index, data_dir.revision);
-        if inherited_data::is_inherited(context, data_dir).await {
-            let comparison = compare_with_backups(context, backups, data_dir, setbacks, &mut notes);
-            inherited = Some(Box::pin(comparison).await);
-        }
-        if inherited == Some(InheritedData::Outdated) {
-            data = DataState::Outdated;
-        }
-    } else if data == DataState::Damaged {
-        position.revision = intact_revision(context, cache).await;
-    }
-    let contents = match inherited {
-        // Other members would rely on intact data to catch up.
-        Some(InheritedData::Uncompared) => VolumeContents::Unknown,
-        _ => peer_volumes::own_contents(data, data_dir.as_ref()),
+    let volume = check_volume(context, cache, &mut notes).await;
+    context
+        .status
+        .update(|status| forget_lost_data(status, &volume.data));
+    let lacks_record = volume.data.intact().is_some() && member_records::lacks_cluster(context).await;
+    let member = OwnMember {
+        name: context.member.name.clone(),
+        wanted: context
+            .cluster
+            .members
+            .iter()
+            .map(|member| member.name.clone())
+            .collect(),
+        etcd: context.cluster.qualified_name(),
+        founding_id: wanted_cluster(context).map(|cluster| cluster.id()),
+        etcd_version: context.etcd.version().borrow().clone(),
+        intent,
+        has_store: backups.is_some(),
+        bootstrapped_before: context.status.read(member_records::was_bootstrapped),
+        lacks_record,
+        foreign_voters: context.status.read(|status| status.foreign_voters.clone()),
+        panics: setbacks.panics,
+        has_yielded: setbacks
+            .yields_since
+            .is_some_and(|since| since.elapsed() >= YIELD_TIMEOUT),
     };
-    context.volume_contents.set_with_position(contents, position);
-    let mut observation = Observation {
-        input: DecisionInput {
-            data,
-            formation: ClusterFormation::Unknown,
-            bootstrapped_before: context
-                .status
-                .read(|status| status.bootstrap.is_some() || status.id.is_some()),
-            listed_as: ListedAs::NoQuorum,
-            peer_data: PeerData::Unknown,
-            backups: StoredBackups::Unknown,
-            position: match (context.cluster.members.len(), context.ordinal()) {
-                (0 | 1, _) if !intent.joins_existing => MemberPosition::Only,
-                (_, 0) => MemberPosition::First,
-                _ => MemberPosition::Later,
-            },
-            configured_members: ConfiguredMembers::Unknown,
-            created_as_learner: false,
-            recovery: RecoveryRole::None,
-            intent,
-        },
-        cluster: None,
-        data_dir: None,
+    let mut observer = Observer {
+        context,
+        backups,
+        setbacks: *setbacks,
+        facts: Box::new(Facts {
+            member,
+            volume,
+            ..Facts::default()
+        }),
+        clusters: Vec::new(),
         recovery: None,
-        uncovered: None,
-        inherited,
-        yields_election: false,
-        notes,
     };
-    match (data, &data_dir) {
-        (DataState::Valid, Some(data_dir)) => {
-            observation
-                .observe_with_data(context, backups, data_dir, setbacks)
-                .await;
-            if observation.input.data == DataState::Missing {
-                observation.observe_without_data(context, backups).await;
+    let verdict = loop {
+        publish_contents(context, &observer.facts);
+        match next_step(&observer.facts) {
+            Step::Ask(question) => Box::pin(observer.ask(question)).await,
+            Step::Decided(verdict) => break verdict,
+        }
+    };
+    if verdict.yields_election {
+        setbacks.yields_since.get_or_insert_with(Instant::now);
+    }
+    notes.extend(verdict.notes);
+    let Observer {
+        facts,
+        clusters,
+        recovery,
+        ..
+    } = observer;
+    let cluster = verdict
+        .cluster
+        .and_then(|view| clusters.into_iter().find(|cluster| cluster.url == view.url));
+    (
+        verdict.decision,
+        Observation {
+            facts,
+            input: verdict.input,
+            cluster,
+            recovery,
+            notes,
+        },
+    )
+}
+
+struct Observer<'a> {
+    context: &'a MemberContext,
+    backups: Option<&'a BackupSource>,
+    setbacks: Setbacks,
+    facts: Box<Facts>,
+    /// The connections behind the views of clusters in the facts.
+    clusters: Vec<RunningCluster>,
+    recovery: Option<Recovery>,
+}
+
+impl Observer<'_> {
+    async fn ask(&mut self, question: Question) {
+        let context = self.context;
+        let limit = |is_needed| if is_needed { CALL_TIMEOUT } else { SHORT_TIMEOUT };
+        match question {
+            Question::HasBackups => self.facts.has_backups = Some(stored_backups::exist(self.backups).await),
+            Question::History => {
+                let volume = &self.facts.volume;
+                let needs_store =
+                    volume.data.intact().is_none() || volume.earlier_etcd.is_some() || volume.was_outdated;
+                // A slow store must not keep the member waiting for ever.
+                let limit = if needs_store && self.setbacks.was_blocked {
+                    Duration::MAX
+                } else {
+                    STORE_TIMEOUT
+                };
+                let history =
+                    stored_backups::history(context, self.backups, volume.data.reachable_revision(), limit);
+                self.facts.history = Some(history.await);
+            }
+            Question::Members => self.ask_members().await,
+            Question::Running { is_needed } => self.add_running(query_peers(context, limit(is_needed)).await),
+            Question::Foreign { is_needed } => {
+                let urls = context.foreign_urls(self.facts.foreign_voters());
+                let answers =
+                    query_foreign(context, &urls, limit(is_needed || self.setbacks.need_answers())).await;
+                let views = answers.iter().map(|answer| {
+                    answer
+                        .as_ref()
+                        .map(|cluster| cluster.view(context))
+                        .map_err(Clone::clone)
+                });
+                self.facts.foreign = Some(views.collect());
+                self.clusters.extend(answers.into_iter().flatten());
+            }
+            Question::Leases { of_others } => {
+                self.facts.leases = Some(member_records::read_leases(context, of_others).await);
+            }
+            Question::Voters { url } => {
+                let cluster = self.clusters.iter_mut().find(|cluster| cluster.url == url);
+                self.facts.voters = Some(match cluster {
+                    Some(cluster) => cluster.ask_other_voters(context).await,
+                    None => OtherVoters {
+                        missing_quorum: Some(format!("{url} doesn't answer")),
+                        ..OtherVoters::default()
+                    },
+                });
             }
         }
-        (DataState::Missing | DataState::Damaged | DataState::Outdated, _) => {
-            observation.observe_without_data(context, backups).await;
-        }
-        _ => {}
     }
-    observation.data_dir = data_dir;
-    observation
+
+    /// A member with intact data shouldn't wait for others: it asks their etcds at the same time, at first with short limits.
+    async fn ask_members(&mut self) {
+        let (context, has_data) = (self.context, self.facts.volume.data.intact().is_some());
+        // If only the volume records the cluster, members that accept connections get more time to answer.
+        let is_brief = matches!(own_contents(&self.facts), Some(VolumeContents::Intact(_)))
+            && context.kubernetes.is_some()
+            && !self.setbacks.need_answers();
+        let (for_records, for_peers) = match (has_data, is_brief) {
+            (false, _) => (Duration::MAX, VOLUMES_TIMEOUT),
+            (true, false) => (CALL_TIMEOUT, CALL_TIMEOUT),
+            (true, true) => (RECORDS_TIMEOUT, SHORT_TIMEOUT),
+        };
+        let for_records = if recovery::needs_records(context) {
+            Duration::MAX
+        } else {
+            for_records
+        };
+        let (records, volumes, running) = tokio::join!(
+            timeout(for_records, member_records::read(context, &self.facts.volume)),
+            query_volumes(context, for_peers),
+            OptionFuture::from(has_data.then(|| query_peers(context, for_peers)))
+        );
+        let (mut records, order) = records.unwrap_or_default();
+        let data_cluster = self.facts.volume.data.cluster();
+        records.recovery = recovery::role(context, &order, &records, data_cluster.as_deref());
+        self.recovery = order.given().cloned();
+        self.facts.members = Some(Members { records, volumes });
+        if let Some(running) = running {
+            self.add_running(running);
+        }
+    }
+
+    fn add_running(&mut self, clusters: Vec<RunningCluster>) {
+        self.facts.running = Some(
+            clusters
+                .iter()
+                .map(|cluster| cluster.view(self.context))
+                .collect(),
+        );
+        self.clusters.extend(clusters);
+    }
+}
+
+/// Tells the other members' stewards what is on this volume, as soon as that is known: they may be waiting for it.
+fn publish_contents(context: &MemberContext, facts: &Facts) {
+    let (applied_index, revision) = match &facts.volume.data {
+        Data::Intact(data_dir) => (data_dir.consistent_index, data_dir.revision),
+        Data::Damaged { revision } => (0, *revision),
+        _ => (0, 0),
+    };
+    if let Some(contents) = own_contents(facts) {
+        let lineage = facts.volume.lineage.clone();
+        context.volume_contents.set_with_position(
+            contents,
+            DataPosition {
+                applied_index,
+                revision,
+                lineage,
+            },
+        );
+    }
+}
+
+/// Removes from the status what describes data that the volume doesn't have. The IDs stay: they say what it should have.
+fn forget_lost_data(status: &mut EtcdMemberStatus, data: &Data) {
+    // It is written only now and then, so it says nothing about the end of the log even on the same volume.
+    let committed = status.raft_index.take();
+    let reached = committed
+        .max(status.raft_applied_index)
+        .map_or(0, i64::cast_unsigned);
+    let is_lost = match data {
+        Data::Intact(data_dir) => data.cluster() != status.cluster_id || data_dir.last_log_index < reached,
+        Data::Missing | Data::Damaged { .. } | Data::OfOtherMember => true,
+        Data::Locked | Data::Unreadable => false,
+    };
+    if is_lost {
+        (status.raft_term, status.raft_applied_index, status.behind) = (None, None, None);
+        (status.db_size, status.db_size_in_use, status.storage_version) = (None, None, None);
+        status.alarms.clear();
+    }
+}
+
+/// The cluster that the wanted members would form. `None` if etcd would refuse their list.
+pub(super) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
+    let wanted = context.cluster.members.iter();
+    let wanted = wanted.map(|member| (member.name.as_str(), member.peer_urls.clone()));
+    NewCluster::new(&context.cluster.token, wanted).ok()
 }
 
 impl Observation {
-    /// Asks the records, the store, and the other members with their stewards.
-    async fn observe_without_data(&mut self, context: &MemberContext, backups: Option<&BackupSource>) {
-        let (records, stored, volumes) = tokio::join!(
-            MemberRecords::read(context),
-            stored_backups(backups, &mut self.notes),
-            query_volumes(context, VOLUMES_TIMEOUT)
-        );
-        (self.input.recovery, self.recovery) = recovery::observe(context, &records, None);
-        self.input.formation = records.formation(context.cluster.members.len(), &volumes);
-        self.input.configured_members = records.configured_members;
-        self.input.created_as_learner = records.created_as_learner;
-        self.input.bootstrapped_before |= records.bootstrapped_before;
-        self.input.backups = match (stored, backups) {
-            (StoredBackups::Present, Some(source)) => {
-                compare_with_databases(context, source, &volumes, &mut self.notes).await
-            }
-            _ => stored,
-        };
-        self.input.peer_data = peer_volumes::summarize(&volumes);
-        // A new Etcd has no record of the volumes that it has inherited, and that of a silent member may be the newest.
-        if self.input.formation == ClusterFormation::Never
-            && decide(&self.input) == Decision::Restore
-            && volumes
-                .iter()
-                .any(|volume| volume.contents == VolumeContents::Unknown)
-        {
-            let note =
-                "before a restore, all members have to report: start them, if need be without their claims";
-            self.notes.push(note.to_owned());
-            self.input.formation = ClusterFormation::Unconfirmed;
-        }
-        // Backups that were reported may still exist: a Local store is empty on another node.
-        self.input.intent.may_start_empty &= backups.is_none() || records.uncovered.is_none();
-        self.uncovered = records.uncovered;
-        if records.is_leaving {
-            self.input.position = MemberPosition::Leaving;
-        }
-        if self.input.recovery != RecoveryRole::None
-            || matches!(
-                self.input.position,
-                MemberPosition::Only | MemberPosition::Leaving
-            )
-        {
-            return;
-        }
-        let mut recorded = records.clusters;
-        recorded.extend(recorded_cluster(context).ok().flatten());
-        let limit = if decide(&self.input) == Decision::FormCluster {
-            SHORT_TIMEOUT
-        } else {
-            CALL_TIMEOUT
-        };
-        let mut clusters = query_peers(context, limit).await;
-        if clusters.is_empty() {
-            let on_volumes = volumes.iter().filter_map(|volume| volume.contents.cluster_id());
-            if recorded.is_empty() {
-                recorded.extend(on_volumes.map(str::to_owned));
-            }
-            clusters = existing_cluster::query(context, &recorded, limit, &mut self.notes).await;
-            recorded.extend(clusters.iter().map(|cluster| hex_id(cluster.id)));
-        }
-        match select_cluster(clusters, &context.cluster, &recorded) {
-            PeerClusters::None => {}
-            PeerClusters::Selected(cluster) => {
-                self.input.listed_as = cluster.listed_as(context);
-                self.cluster = Some(*cluster);
-            }
-            PeerClusters::Other(description) => {
-                self.notes.push(description);
-                self.input.listed_as = ListedAs::OtherCluster;
-            }
-        }
-        if self.input.listed_as == ListedAs::NoQuorum && !volumes.is_empty() {
-            self.notes.push(peer_volumes::describe(&volumes));
-        }
-    }
-
-    /// Checks that intact data belongs to this Etcd's cluster, and that its log fits that cluster. Data of a
-    /// cluster that has never formed, and can't any more, counts as missing.
-    async fn observe_with_data(
-        &mut self,
-        context: &MemberContext,
-        backups: Option<&BackupSource>,
-        data_dir: &DataDir,
-        setbacks: Setbacks,
-    ) {
-        let Some(data_cluster) = data_dir.cluster_id.map(|id| hex_id(id.0)) else {
-            // Without a log there is nothing to compare.
-            return;
-        };
-        let (records, clusters, volumes) = query_for_valid_data(context, self.input.position, setbacks).await;
-        (self.input.recovery, self.recovery) = recovery::observe(context, &records, Some(&data_cluster));
-        if records.is_leaving {
-            self.input.position = MemberPosition::Leaving;
-        }
-        let data_cluster_runs = clusters.iter().any(|cluster| hex_id(cluster.id) == data_cluster);
-        let may_have_formed = data_cluster_runs
-            || records.clusters.contains(&data_cluster)
-            || peer_volumes::have_data_of(&volumes, &data_cluster);
-        // A cluster that runs is joined, whatever the store has.
-        let backups = backups.filter(|_| clusters.is_empty());
-        if !may_have_formed && self.must_not_found(context, backups, data_dir, &volumes).await {
-            return;
-        }
-        self.cluster = if data_cluster_runs {
-            self.find_cluster_of_data(context, clusters, data_dir)
-        } else {
-            self.select_cluster(context, clusters, &records.clusters)
-        };
-        let running_cluster = data_cluster_runs.then(|| data_cluster.clone());
-        let running_cluster = running_cluster.or_else(|| Some(hex_id(self.cluster.as_ref()?.id)));
-        let origin_input = OriginInput {
-            data_cluster: &data_cluster,
-            voters: data_dir.voters,
-            running_cluster: running_cluster.as_deref(),
-            recorded_clusters: &records.clusters,
-            has_all_records: records.is_complete,
-            peer_volumes: volumes.iter().map(|volume| &volume.contents).collect(),
-        };
-        let origin = origin_input.decide();
-        info!(?origin, input = ?origin_input, "compared the cluster of the data");
-        if origin != DataOrigin::ThisEtcd {
-            self.notes
-                .push(origin_input.describe(&peer_volumes::describe(&volumes)));
-        }
-        match origin {
-            DataOrigin::ThisEtcd if self.input.data == DataState::Valid => {
-                let cluster = self.cluster.as_mut().filter(|_| data_cluster_runs);
-                let volumes = records.with_recorded_volumes(&volumes);
-                self.input.data = compare_log(
-                    context,
-                    data_dir,
-                    setbacks.panics,
-                    cluster,
-                    &volumes,
-                    &mut self.notes,
-                )
-                .await;
-            }
-            DataOrigin::ThisEtcd => {}
-            DataOrigin::OtherCluster => self.found_other_cluster(context),
-            DataOrigin::Unconfirmed => self.input.data = DataState::Unconfirmed,
-        }
-        if !data_cluster_runs && self.input.data == DataState::Valid {
-            self.hold_inherited_data(data_dir, &volumes, setbacks);
-            if self.inherited.is_some()
-                && existing_cluster::is_other_than(context, &data_cluster, &mut self.notes).await
-            {
-                self.input.data = DataState::Unconfirmed;
-            }
-        }
-    }
-
-    /// Keeps inherited data from starting its cluster while the store or other members may have newer data.
-    fn hold_inherited_data(&mut self, data_dir: &DataDir, volumes: &[PeerVolume], setbacks: Setbacks) {
-        self.yields_election = self.inherited == Some(InheritedData::Usable)
-            && setbacks
-                .yields_since
-                .is_none_or(|since| since.elapsed() < PEERS_TIMEOUT)
-            && inherited_data::yields_election(data_dir, volumes);
-        if self.yields_election {
-            self.notes
-                .push("the members with newer data elect the first leader".to_owned());
-        }
-        if self.yields_election || self.inherited == Some(InheritedData::Uncompared) {
-            self.input.data = DataState::Unconfirmed;
-        }
-    }
-
-    /// Whether the data has only the founders of a cluster, and they must not form it.
-    async fn must_not_found(
-        &mut self,
-        context: &MemberContext,
-        backups: Option<&BackupSource>,
-        data_dir: &DataDir,
-        volumes: &[PeerVolume],
-    ) -> bool {
-        if !data_dir.has_only_founders {
-            return false;
-        }
-        let backups = if self.input.intent.source.is_some() || self.input.intent.joins_existing {
-            // Like backups, both rule out an empty cluster.
-            StoredBackups::Present
-        } else {
-            stored_backups(backups, &mut self.notes).await
-        };
-        let objection = founders::objection(context, data_dir, volumes, backups);
-        if let Some((data, why)) = objection {
-            self.notes.push(why.to_owned());
-            self.input.data = data;
-        }
-        objection.is_some()
-    }
-
-    /// The data is of another cluster, so it matters how this Etcd's cluster lists the member.
-    fn found_other_cluster(&mut self, context: &MemberContext) {
-        self.input.data = DataState::OtherCluster;
-        let cluster = self.cluster.as_ref();
-        self.input.listed_as = cluster.map_or(ListedAs::NoQuorum, |cluster| cluster.listed_as(context));
-    }
-
-    /// The data's own cluster, if it says whether it lists the member.
-    fn find_cluster_of_data(
-        &mut self,
-        context: &MemberContext,
-        clusters: Vec<RunningCluster>,
-        data_dir: &DataDir,
-    ) -> Option<RunningCluster> {
-        match find_cluster_of_data(clusters, data_dir)? {
-            ClusterOfData::ListsMember(cluster) => Some(cluster),
-            ClusterOfData::MemberRemoved(cluster) => {
-                self.notes
-                    .push(format!("{cluster} doesn't list its member any more"));
-                self.input.data = DataState::MemberRemoved;
-                self.input.listed_as = cluster.listed_as(context);
-                Some(cluster)
-            }
-        }
-    }
-
-    /// The cluster that the other members run, if it is this Etcd's.
-    fn select_cluster(
-        &mut self,
-        context: &MemberContext,
-        clusters: Vec<RunningCluster>,
-        recorded: &BTreeSet<String>,
-    ) -> Option<RunningCluster> {
-        match select_cluster(clusters, &context.cluster, recorded) {
-            PeerClusters::Selected(cluster) => Some(*cluster),
-            PeerClusters::None => None,
-            PeerClusters::Other(description) => {
-                self.notes.push(description);
-                None
-            }
-        }
-    }
-
     /// The peer URLs whose scheme the configuration has to keep if `decision` is carried out: for existing
     /// data those of this member, else those of the running cluster. A restore makes a new cluster, which
     /// records the configured ones.
     pub(super) fn recorded_peer_urls(&self, decision: Decision) -> Vec<String> {
         let mut members = self.cluster.iter().flat_map(|cluster| &cluster.members);
-        let own_id = self.data_dir.as_ref().and_then(|data_dir| data_dir.member_id);
+        let data_dir = self.facts.volume.data.intact();
+        let own_id = data_dir.and_then(|data_dir| data_dir.member_id);
         match decision {
             Decision::Restore | Decision::Recover | Decision::Wait(_) | Decision::Refuse(_) => Vec::new(),
             // The cluster comes first: the data may be from before a switch of the scheme.
             Decision::StartOnData => match members.find(|member| Some(Id(member.id())) == own_id) {
                 Some(own) => own.peer_urls().to_vec(),
-                None => self.data_dir.iter().flat_map(own_peer_urls).cloned().collect(),
+                None => data_dir.into_iter().flat_map(own_peer_urls).cloned().collect(),
             },
             Decision::FormCluster | Decision::StartAsLearner | Decision::Join | Decision::Rejoin => {
                 members.flat_map(|member| member.peer_urls().to_vec()).collect()
             }
         }
     }
-}
-
-/// Asks the records and the other members at the same time. At first the limits are short: a member with intact
-/// data shouldn't wait for others.
-async fn query_for_valid_data(
-    context: &MemberContext,
-    position: MemberPosition,
-    setbacks: Setbacks,
-) -> (MemberRecords, Vec<RunningCluster>, Vec<PeerVolume>) {
-    let query_others = async {
-        if position == MemberPosition::Only {
-            return (Vec::new(), Vec::new());
-        }
-        // If only the volume records the cluster, members that accept connections get more time to answer.
-        let limit = if context.kubernetes.is_some() && !setbacks.need_answers() {
-            SHORT_TIMEOUT
-        } else {
-            CALL_TIMEOUT
-        };
-        tokio::join!(query_peers(context, limit), query_volumes(context, limit))
-    };
-    let limit = if recovery::needs_records(context) {
-        Duration::MAX
-    } else if setbacks.need_answers() {
-        CALL_TIMEOUT
-    } else {
-        RECORDS_TIMEOUT
-    };
-    let read_records = timeout(limit, MemberRecords::read(context));
-    let (records, (mut clusters, volumes)) = tokio::join!(read_records, query_others);
-    let mut records = records.unwrap_or_default();
-    if records.clusters.is_empty()
-        && let Ok(Some(recorded)) = recorded_cluster(context)
-    {
-        records.clusters.insert(recorded);
-        records.is_complete = false;
-    }
-    if clusters.is_empty() && !records.clusters.is_empty() {
-        let limit = if setbacks.need_answers() {
-            CALL_TIMEOUT
-        } else {
-            SHORT_TIMEOUT
-        };
-        clusters = existing_cluster::query(context, &records.clusters, limit, &mut Vec::new()).await;
-    }
-    (records, clusters, volumes)
 }
 
 /// The URLs at which the cluster of a data directory reaches its member. Empty if the database doesn't list
@@ -486,4 +344,35 @@ pub(super) fn own_peer_urls(data_dir: &DataDir) -> impl Iterator<Item = &String>
     members
         .filter(|member| Some(Id(member.id)) == data_dir.member_id)
         .flat_map(|member| &member.peer_urls)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_was_recorded_of_a_volume_goes_with_it() {
+        let intact = |cluster, last_log_index| {
+            Data::Intact(Box::new(DataDir {
+                cluster_id: Some(Id(cluster)),
+                last_log_index,
+                ..DataDir::default()
+            }))
+        };
+        let same = json!({"clusterID": "1", "raftAppliedIndex": 30, "dbSize": "1Mi", "alarms": ["NOSPACE"]});
+        let lost = json!({"clusterID": "1"});
+        for (data, expected) in [
+            (intact(1, 40), &same),
+            (intact(1, 20), &lost),
+            (intact(2, 40), &lost),
+            (Data::Missing, &lost),
+        ] {
+            let mut status: EtcdMemberStatus = serde_json::from_value(same.clone()).unwrap();
+            status.raft_index = Some(30);
+            forget_lost_data(&mut status, &data);
+            assert_eq!(json!(status), *expected, "{data:?}");
+        }
+    }
 }

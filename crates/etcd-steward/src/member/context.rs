@@ -1,10 +1,10 @@
 //! What all parts of the steward that work for this member need.
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use api::{
     steward::{ClusterConfig, ClusterMember, etcd_file},
-    v1alpha1::BootstrapWithExistingClusterSpec,
+    v1alpha1::{BootstrapWithExistingClusterSpec, ForeignVoter},
 };
 use etcd_client::{Client, MemberListResponse};
 use etcd_storage::validate::StoredDatabase;
@@ -59,15 +59,27 @@ impl MemberContext {
         members.filter(|member| member.name != self.member.name)
     }
 
-    /// Whom a learner can ask: the other wanted members, and each endpoint of the existing cluster as a member without a pod.
-    pub fn possible_voters(&self) -> Vec<ClusterMember> {
+    /// The client URLs of members that aren't this Etcd's: the endpoints in the spec, and those of `voters`.
+    pub fn foreign_urls<'a>(&self, voters: impl IntoIterator<Item = &'a ForeignVoter>) -> Vec<String> {
         let endpoints = self
             .existing_cluster
             .iter()
             .flat_map(|existing| &existing.client_endpoints);
-        let existing = endpoints.map(|url| ClusterMember {
-            name: url.to_string(),
-            client_urls: vec![url.to_string()],
+        let mut urls: Vec<_> = endpoints.map(ToString::to_string).collect();
+        let listed = voters.into_iter().map(|voter| voter.client_url.clone());
+        let further: BTreeSet<_> = listed.filter(|url| !urls.contains(url)).collect();
+        urls.extend(further);
+        urls
+    }
+
+    /// Whom a learner can ask: the other wanted members, and each foreign URL as a member without a pod.
+    pub fn possible_voters(&self) -> Vec<ClusterMember> {
+        let urls = self
+            .status
+            .read(|status| self.foreign_urls(&status.foreign_voters));
+        let existing = urls.into_iter().map(|url| ClusterMember {
+            name: url.clone(),
+            client_urls: vec![url],
             ..ClusterMember::default()
         });
         self.other_members().cloned().chain(existing).collect()
@@ -169,8 +181,7 @@ impl MemberContext {
             etcd: self.cluster.name.clone(),
             uid: self.cluster.uid.clone(),
             member: self.member.name.clone(),
-            cluster_id: None,
-            previous_cluster_id: None,
+            ..Identity::default()
         }
     }
 

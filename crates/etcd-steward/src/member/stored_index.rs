@@ -13,7 +13,7 @@ use crate::etcd::hex_id;
 /// text form is `<memberID>:<clusterID>:<index>`, with the IDs in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredIndex {
-    member_id: String,
+    pub member_id: String,
     pub cluster_id: String,
     pub index: u64,
 }

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::{Api, error::ApiError};
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members},
+    member::cluster_record::recorded_lineage,
     volume::contents::VolumeContents,
 };
 
@@ -61,9 +62,14 @@ impl Api {
         list_members(&mut client, Consistency::Local).await
     }
 
-    /// Removes another member from the cluster. Returns false if the cluster doesn't list it.
+    /// Removes a member from the cluster. Returns false if the cluster doesn't list it. This steward's own member can only
+    /// leave a cluster that goes on with foreign voters.
     pub(super) async fn remove_member(&self, name: &str) -> Result<bool, ApiError> {
-        if name.is_empty() || name == self.context.member.name {
+        let may_leave = self
+            .context
+            .status
+            .read(|status| !status.foreign_voters.is_empty());
+        if name.is_empty() || (name == self.context.member.name && !may_leave) {
             return Err(ApiError::InvalidArgument {
                 parameter: "name",
                 message: "name another member than that of this steward".to_owned(),
@@ -76,10 +82,11 @@ impl Api {
     /// What the steward has found on its volume since it was started.
     pub(super) fn own_volume(&self) -> Volume {
         let (contents, position) = self.context.volume_contents.get_with_position();
-        let mut raft_applied_index = position.applied_index;
+        let (mut raft_applied_index, mut lineage) = (position.applied_index, position.lineage);
         if let VolumeContents::Running(_) = contents {
             let reported = self.context.status.read(|status| status.raft_applied_index);
             raft_applied_index = reported.map_or(0, i64::cast_unsigned);
+            lineage = self.context.status.read(recorded_lineage);
         }
         let (data, cluster_id) = match contents {
             VolumeContents::Unknown => (VolumeData::Unspecified, String::new()),
@@ -97,6 +104,7 @@ impl Api {
             cluster_id,
             raft_applied_index,
             revision: position.revision,
+            lineage: lineage.into(),
         }
     }
 

@@ -10,6 +10,7 @@ use crate::{
     member::{
         MemberContext,
         cluster_record::keep_cluster_recorded,
+        foreign_voters,
         learner::{promotion::Promotion, removal::LearnerRemoval},
         monitor::Monitor,
         peer_urls::PeerUrls,
@@ -33,6 +34,8 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
     };
     tasks.spawn("learners", learner_removal.run(shutdown()));
     tasks.spawn("peer URLs", PeerUrls { context: context() }.run(shutdown()));
+    let voters = shutdown().run_until_cancelled_owned(foreign_voters::keep_recorded(context()));
+    tasks.spawn("voters", async { voters.await.unwrap_or(()) });
     let recovery = shutdown().run_until_cancelled_owned(stop_lost_cluster(context()));
     tasks.spawn("recovery", async { recovery.await.unwrap_or(()) });
     let rewinds = shutdown().run_until_cancelled_owned(stop_for_rewinds(context()));

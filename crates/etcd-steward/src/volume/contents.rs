@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use snapstore::lineage::Lineage;
 use tokio::sync::watch;
 
 /// The data on a volume, as the steward of its member has found it since that steward was started.
@@ -54,11 +55,13 @@ impl fmt::Display for VolumeContents {
 }
 
 /// How far the data on a volume reaches. What isn't known is 0.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct DataPosition {
     pub applied_index: u64,
     /// The last revision of the database, if that is intact.
     pub revision: i64,
+    /// That of the cluster which the volume was last used for.
+    pub lineage: Lineage,
 }
 
 /// The contents of this member's volume: written by the bootstrap, read by the API that other members'

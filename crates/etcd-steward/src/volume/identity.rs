@@ -251,7 +251,7 @@ mod tests {
             .claim(volume.path())
             .unwrap_err()
             .to_string();
-        assert!(error.contains("No space left"), "{error}");
+        assert!(error.contains("no storage space"), "{error}");
     }
 
     #[test]

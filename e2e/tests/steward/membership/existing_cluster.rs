@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use serde_json::json;
 use testkit::{
+    kube_api::KubeApi,
     member::Member,
     rig::{Rig, Setup},
 };
@@ -53,4 +54,37 @@ async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::
     rig.start_all()?;
     rig.wait_for_condition("Initialized", "ExistingClusterNotFound")
         .await
+}
+
+/// Nothing in the old Etcd's spec says that others have joined its cluster.
+#[tokio::test]
+async fn a_member_that_others_have_joined_rejoins_them_instead_of_restoring() -> anyhow::Result<()> {
+    let (api, mut old) = (KubeApi::start().await?, Rig::new(Setup::single())?);
+    api.connect(&mut old)?;
+    old.start_all()?;
+    old.wait_until_ready().await?;
+    old.wait_until_stored(old.put("/kept/", 3).await?).await?;
+    let mut joined = Vec::new();
+    for name in ["second-0", "third-0"] {
+        let mut rig = Rig::new(Setup {
+            backup: json!(null),
+            ..Setup::single()
+        })?;
+        name.clone_into(&mut rig.members[0].name);
+        rig.recreate_etcd(name)?;
+        start_joining(&mut rig, &old.members[0], &old.members[0].peer_url())?;
+        rig.wait_until_ready().await?;
+        joined.push(rig);
+    }
+    old.wait_until("it has recorded both", async || {
+        let (_, status) = old.members[0].call("GET", "/member").await?;
+        ensure!(status["foreignVoters"][1].is_object(), "{status}");
+        Ok(())
+    })
+    .await?;
+    let id = old.members[0].id().await?;
+    old.lose_all_volumes().await?;
+    old.wait_until_rejoined(0, id, 3).await?;
+    ensure!(old.members[0].cluster_id().await? == joined[0].members[0].cluster_id().await?);
+    Ok(())
 }

@@ -5,20 +5,10 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use snapstore::{SnapshotName, StoredSnapshot, manifest::SnapshotMetadata};
+use snapstore::{StoredSnapshot, lineage::Origin};
 
 /// A cluster without a new snapshot for this long may be gone for good, however long its delta period is.
 const MAX_RECENT_AGE: Duration = Duration::from_mins(10);
-
-/// The cluster that a snapshot was taken of.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::backup) struct Origin {
-    /// Cluster ID, in hexadecimal digits.
-    pub(in crate::backup) cluster: String,
-    pub(in crate::backup) etcd_uid: Option<String>,
-    /// Since when the cluster stores its backups below this prefix.
-    pub(in crate::backup) since: Timestamp,
-}
 
 /// What another cluster is to this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,26 +23,14 @@ pub(in crate::backup) enum Relation {
     Later,
 }
 
-impl Origin {
-    /// The origin that a manifest records. `None` if it doesn't name the cluster.
-    pub(in crate::backup) fn new(metadata: SnapshotMetadata, name: &SnapshotName) -> Option<Self> {
-        Some(Self {
-            cluster: metadata.cluster_id?,
-            etcd_uid: metadata.etcd_uid,
-            since: metadata.owner_since.unwrap_or(name.created_on),
-        })
-    }
-
-    /// What `other` is to this cluster. For `other`, the answer is the opposite.
-    pub(in crate::backup) fn relation(&self, other: &Self) -> Relation {
-        let came_before = (other.since, &other.cluster) < (self.since, &self.cluster);
-        let is_same_etcd = self.etcd_uid.is_some() && self.etcd_uid == other.etcd_uid;
-        match (is_same_etcd, came_before) {
-            (true, true) => Relation::Predecessor,
-            (true, false) => Relation::Successor,
-            (false, true) => Relation::Earlier,
-            (false, false) => Relation::Later,
-        }
+/// What `other` is to the running cluster `own`. For `other`, the answer is the opposite. A cluster of another Etcd may run too,
+/// even if this one was restored from it.
+pub(in crate::backup) fn relation(own: &Origin, other: &Origin) -> Relation {
+    match own.is_of_same_etcd(other) {
+        true if own.replaces(other) => Relation::Predecessor,
+        true => Relation::Successor,
+        false if own.came_after(other) => Relation::Earlier,
+        false => Relation::Later,
     }
 }
 
@@ -64,8 +42,6 @@ pub(in crate::backup) struct ClusterBackups {
     pub(in crate::backup) first_stored: Timestamp,
     pub(in crate::backup) newest_stored: Timestamp,
     pub(in crate::backup) newest_name: String,
-    /// When the newest snapshot was taken. A copy is stored later than that.
-    pub(in crate::backup) newest_taken: Timestamp,
 }
 
 impl ClusterBackups {
@@ -75,20 +51,14 @@ impl ClusterBackups {
             first_stored: stored_at(stored),
             newest_stored: stored_at(stored),
             newest_name: stored.name.to_string(),
-            newest_taken: stored.name.created_on,
         }
     }
 
     /// Adds another snapshot of the same cluster.
     pub(in crate::backup) fn add(&mut self, origin: Origin, stored: &StoredSnapshot) {
         let at = stored_at(stored);
-        self.origin.since = self.origin.since.min(origin.since);
-        // An Etcd that was created again goes on with the cluster of its volumes: the newest UID counts.
-        if at >= self.newest_stored || self.origin.etcd_uid.is_none() {
-            self.origin.etcd_uid = origin.etcd_uid.or_else(|| self.origin.etcd_uid.take());
-        }
+        self.origin.merge(origin);
         self.first_stored = self.first_stored.min(at);
-        self.newest_taken = self.newest_taken.max(stored.name.created_on);
         if at >= self.newest_stored {
             (self.newest_stored, self.newest_name) = (at, stored.name.to_string());
         }
@@ -110,10 +80,10 @@ pub(in crate::backup) fn must_yield_to<'a>(
 ) -> Option<&'a ClusterBackups> {
     let is_alive = |other: &ClusterBackups| match own {
         // A copy stores snapshots long after they were taken.
-        Some(own) => other.newest_stored > own.first_stored && other.newest_taken >= origin.since,
-        None => is_recent(other.newest_taken, delta_period, now),
+        Some(own) => other.newest_stored > own.first_stored && other.origin.until >= origin.since,
+        None => is_recent(other.origin.until, delta_period, now),
     };
-    others.iter().find(|other| match origin.relation(&other.origin) {
+    others.iter().find(|other| match relation(origin, &other.origin) {
         Relation::Successor => true,
         Relation::Earlier => is_alive(other),
         Relation::Predecessor | Relation::Later => false,
@@ -133,7 +103,7 @@ pub(in crate::backup) fn find_unaware<'a>(
     others: &'a [ClusterBackups],
 ) -> Option<&'a ClusterBackups> {
     others.iter().find(|other| {
-        origin.relation(&other.origin) == Relation::Later
+        relation(origin, &other.origin) == Relation::Later
             && own.is_none_or(|own| own.newest_stored <= other.first_stored)
     })
 }
@@ -179,10 +149,10 @@ mod tests {
             (origin("a", "u2", 5), Relation::Earlier),
             (origin("c", "u2", 5), Relation::Later),
         ] {
-            assert_eq!(own.relation(&other), expected, "{other:?}");
+            assert_eq!(relation(&own, &other), expected, "{other:?}");
         }
         let without_uid = origin("b", "", 5);
-        assert_eq!(without_uid.relation(&origin("a", "", 4)), Relation::Earlier);
+        assert_eq!(relation(&without_uid, &origin("a", "", 4)), Relation::Earlier);
     }
 
     /// Seconds of the own first snapshot, of the newest one of an earlier cluster, and now; whether this
@@ -214,10 +184,8 @@ mod tests {
     #[test]
     fn a_copy_that_ends_late_stops_no_cluster() {
         let own = origin("b", "u2", 100);
-        let copied = [ClusterBackups {
-            newest_taken: second(50),
-            ..cluster_backups(&origin("a", "u1", 1), 90, 120)
-        }];
+        let mut copied = [cluster_backups(&origin("a", "u1", 1), 90, 120)];
+        copied[0].origin.until = second(50);
         let (backups, period) = (cluster_backups(&own, 101, 101), Duration::from_secs(20));
         assert_eq!(
             must_yield_to(&own, Some(&backups), &copied, period, second(121)),
@@ -233,11 +201,12 @@ mod tests {
             stored
         };
         for order in [[1, 2], [2, 1]] {
-            let origins = order.map(|created| (origin("a", &format!("u{created}"), 1), snapshot(created)));
+            let origins =
+                order.map(|created| (origin("a", &format!("u{created}"), created), snapshot(created)));
             let [(first, oldest), (other, newest)] = origins;
             let mut backups = ClusterBackups::new(first, &oldest);
             backups.add(other, &newest);
-            backups.add(origin("a", "", 1), &snapshot(3));
+            backups.add(origin("a", "", 3), &snapshot(3));
             assert_eq!(backups.origin.etcd_uid.as_deref(), Some("u2"), "{order:?}");
         }
     }

@@ -1,15 +1,15 @@
 //! Everything that the decision depends on.
 
-use api::quorum::majority;
-
-/// What the member has observed before it decides.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What the facts amount to. The default says that nothing is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DecisionInput {
     pub data: DataState,
     pub formation: ClusterFormation,
     /// Whether this member was bootstrapped before. It may have voted then, even if its data is gone.
     pub bootstrapped_before: bool,
     pub listed_as: ListedAs,
+    /// Whether the other voters of the running cluster were asked, and have no quorum without this member.
+    pub others_lack_quorum: bool,
     pub peer_data: PeerData,
     pub backups: StoredBackups,
     pub position: MemberPosition,
@@ -25,7 +25,7 @@ pub struct DecisionInput {
 pub struct Intent {
     /// Set with `spec.restoreFrom`.
     pub source: Option<SourceState>,
-    /// `spec.etcd.bootstrapWithExistingCluster`: the cluster may run on members that aren't this Etcd's.
+    /// The cluster may run on members that aren't this Etcd's: the spec names them, or etcd has listed them.
     pub joins_existing: bool,
     /// `spec.backup.startEmptyIfDataLost`.
     pub may_start_empty: bool,
@@ -41,9 +41,10 @@ pub enum SourceState {
 }
 
 /// What a recovery from the loss of the quorum, to which a person has consented, wants from this member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecoveryRole {
     /// There is no recovery, or this member has done its part.
+    #[default]
     None,
     /// The member has stopped for one, and the records don't say what has become of it.
     Unknown,
@@ -54,7 +55,7 @@ pub enum RecoveryRole {
 }
 
 /// The state of this member's data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataState {
     /// There is no data.
     Missing,
@@ -67,55 +68,45 @@ pub enum DataState {
     /// The check has found damage.
     Damaged,
     /// Intact, but from before this Etcd was created. The backups of its cluster are newer, and no other member has
-    /// data from which it could catch up.
+    /// data from which it could catch up; or they are of a cluster that has replaced its own.
     Outdated,
     /// Intact, but the cluster has removed the member. etcd would exit as soon as it learned of that.
     MemberRemoved,
     /// Intact, but it lacks entries that the member has acknowledged. A quorum of the other members can
     /// replace it.
     StaleReplaceable,
-    /// The same, but the other members have no quorum, or the volume has no room for new data.
+    /// It lacks acknowledged entries, and the other members have no quorum, or the volume has no room for new data.
     Stale,
-    /// Intact, and it has committed entries that a quorum of the other members has lost.
+    /// Intact, and it has committed entries that a quorum of the other members has lost, or has replaced their cluster.
     Ahead,
     /// Another process uses it.
     Locked,
     /// The volume belongs to another member.
     OtherMember,
     /// It can't be read.
+    #[default]
     Unknown,
 }
 
 /// Whether this Etcd has ever formed a cluster, by what its members have recorded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterFormation {
-    /// No member has recorded a cluster, and the members that may have data are too few for a quorum.
+    /// No member has recorded a cluster, and every volume is known to be empty.
     Never,
-    /// No member has recorded a cluster, but the members that may have data could be a quorum.
+    /// No member has recorded a cluster, but a volume has data, or is unheard.
     Unconfirmed,
     /// At least one member has recorded a cluster.
     Formed,
     /// The records can't be read.
+    #[default]
     Unknown,
 }
 
-impl ClusterFormation {
-    /// For `members` wanted members without a recorded cluster, of which this one and `others_without_data`
-    /// have no data.
-    pub fn without_record(members: usize, others_without_data: usize) -> Self {
-        let may_have_data = members.saturating_sub(1 + others_without_data);
-        if may_have_data < majority(members) {
-            Self::Never
-        } else {
-            Self::Unconfirmed
-        }
-    }
-}
-
 /// How the running cluster lists this member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListedAs {
     /// Unknown: no other member answers, or those that do have no quorum.
+    #[default]
     NoQuorum,
     /// Another cluster answers at the other members' addresses, or more than one.
     OtherCluster,
@@ -129,7 +120,7 @@ pub enum ListedAs {
 }
 
 /// What the other wanted members report, since their stewards started, about the data on their volumes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerData {
     /// All report that they have no data.
     AllEmpty,
@@ -138,11 +129,12 @@ pub enum PeerData {
     /// At least one has usable data, or runs on it.
     Usable,
     /// None reports data, and at least one doesn't answer.
+    #[default]
     Unknown,
 }
 
 /// Whether the backup store has snapshots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredBackups {
     /// No store is configured.
     NoStore,
@@ -151,17 +143,19 @@ pub enum StoredBackups {
     /// There are snapshots, but a member that doesn't restore has a newer database than a restore would give.
     Behind,
     /// The store can't be read.
+    #[default]
     Unknown,
 }
 
 /// This member's position among the wanted ones, by ordinal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberPosition {
     /// The only member.
     Only,
     /// The first of several, which is the one that restores backups.
     First,
     /// Any other of several.
+    #[default]
     Later,
     /// The last of several, which scaling in removes from the cluster.
     Leaving,

@@ -2,44 +2,44 @@
 
 use std::fmt;
 
-use api::conditions::member as condition;
+use api::startup::StartupReason;
 
 use super::{RefusalReason, WaitReason};
 
 impl WaitReason {
     /// The reason in the member's condition.
-    pub fn reason(self) -> &'static str {
+    pub fn reason(self) -> StartupReason {
         match self {
-            Self::DataDirLocked => condition::DATA_DIR_LOCKED,
-            Self::DataDirUnreadable => condition::DATA_DIR_UNREADABLE,
-            Self::RecordUnreadable => condition::RECORD_UNREADABLE,
-            Self::ConfigOutdated => condition::CONFIG_OUTDATED,
-            Self::StoreUnreachable => condition::STORE_UNREACHABLE,
-            Self::PeersUnreachable => condition::PEERS_UNREACHABLE,
-            Self::MembersUnknown => condition::MEMBERS_UNKNOWN,
-            Self::DataUnconfirmed => condition::DATA_UNCONFIRMED,
-            Self::DataOfOtherCluster => condition::DATA_OF_OTHER_CLUSTER,
-            Self::FirstMemberRestoring => condition::FIRST_MEMBER_RESTORING,
-            Self::NoClusterToJoin => condition::NO_CLUSTER_TO_JOIN,
-            Self::ExistingClusterNotFound => condition::EXISTING_CLUSTER_NOT_FOUND,
-            Self::ScaledIn => condition::SCALED_IN,
-            Self::Recovering | Self::RecoveryUnknown => condition::RECOVERING,
+            Self::DataDirLocked => StartupReason::DataDirLocked,
+            Self::DataDirUnreadable => StartupReason::DataDirUnreadable,
+            Self::RecordUnreadable => StartupReason::RecordUnreadable,
+            Self::ConfigOutdated => StartupReason::ConfigOutdated,
+            Self::StoreUnreachable => StartupReason::StoreUnreachable,
+            Self::PeersUnreachable => StartupReason::PeersUnreachable,
+            Self::MembersUnknown => StartupReason::MembersUnknown,
+            Self::DataUnconfirmed => StartupReason::DataUnconfirmed,
+            Self::DataOfOtherCluster => StartupReason::DataOfOtherCluster,
+            Self::FirstMemberRestoring => StartupReason::FirstMemberRestoring,
+            Self::NoClusterToJoin => StartupReason::NoClusterToJoin,
+            Self::ExistingClusterNotFound => StartupReason::ExistingClusterNotFound,
+            Self::ScaledIn => StartupReason::ScaledIn,
+            Self::Recovering | Self::RecoveryUnknown => StartupReason::Recovering,
         }
     }
 }
 
 impl RefusalReason {
     /// The reason in the member's condition.
-    pub fn reason(self) -> &'static str {
+    pub fn reason(self) -> StartupReason {
         match self {
-            Self::WrongVolume => condition::WRONG_VOLUME,
-            Self::WrongCluster => condition::WRONG_CLUSTER,
-            Self::DataOfOtherCluster => condition::DATA_OF_OTHER_CLUSTER,
-            Self::DataAhead => condition::DATA_AHEAD,
-            Self::DataStale => condition::DATA_STALE,
-            Self::DataLost => condition::DATA_LOST,
-            Self::DataCorrupt => condition::DATA_CORRUPT,
-            Self::NewerDatabase => condition::NEWER_DATABASE,
+            Self::WrongVolume => StartupReason::WrongVolume,
+            Self::WrongCluster => StartupReason::WrongCluster,
+            Self::DataOfOtherCluster => StartupReason::DataOfOtherCluster,
+            Self::DataAhead => StartupReason::DataAhead,
+            Self::DataStale => StartupReason::DataStale,
+            Self::DataLost => StartupReason::DataLost,
+            Self::DataCorrupt => StartupReason::DataCorrupt,
+            Self::NewerDatabase => StartupReason::NewerDatabase,
         }
     }
 }
@@ -60,8 +60,8 @@ impl fmt::Display for WaitReason {
             Self::StoreUnreachable => "the backup store can't be searched for backups; trying again",
             Self::PeersUnreachable => "waiting for a quorum of the other members, to join them",
             Self::MembersUnknown => {
-                "no member has recorded a cluster, and this one has no data; waiting until so many others \
-                 report the same that the rest can't be a quorum"
+                "no member has recorded a cluster, and this one has no data; before a restore or an empty start, all \
+                 members have to report the same: start them, if need be without their claims"
             }
             Self::DataUnconfirmed => {
                 "the data directory is intact, but this Etcd may have newer data, or that of another cluster; waiting until \
@@ -74,15 +74,16 @@ impl fmt::Display for WaitReason {
             Self::FirstMemberRestoring => "waiting for the first member to restore the cluster, to join it",
             Self::NoClusterToJoin => "waiting for a running cluster to join as a learner",
             Self::ExistingClusterNotFound => {
-                "waiting for the cluster of spec.etcd.bootstrapWithExistingCluster: check its endpoints, members and \
-                 certificates. If it is gone for good, remove the field"
+                "waiting for a quorum of the voters that are no members of this Etcd: check their endpoints and certificates. \
+                 If they are gone for good, remove spec.etcd.bootstrapWithExistingCluster if it is set, and delete the \
+                 EtcdMembers of this Etcd, and claims with outdated data"
             }
             Self::Recovering => "etcd is stopped, and its data left as it is, while a task recovers the cluster",
             Self::RecoveryUnknown => {
                 "etcd was stopped for a recovery, and the Kubernetes API doesn't say whether that has made a new \
                  cluster; trying again"
             }
-            Self::ScaledIn => "the Etcd is scaled in: this member leaves the cluster, and its pod is deleted",
+            Self::ScaledIn => "the Etcd is scaled in or deleted: this member leaves the cluster, and its pod is deleted",
         })
     }
 }

@@ -3,6 +3,8 @@ mod table;
 
 use std::iter::successors;
 
+use api::startup::MemberData;
+
 use self::table::{RECOVERY_TABLE, TABLE};
 use super::{
     Decision::*,
@@ -82,6 +84,7 @@ fn all_inputs() -> Vec<DecisionInput> {
                         formation,
                         bootstrapped_before,
                         listed_as,
+                        others_lack_quorum: false,
                         peer_data,
                         backups,
                         position,
@@ -228,16 +231,21 @@ fn makes_a_new_cluster_only_if_no_silent_member_can_have_data() {
     }
 }
 
-/// Other members conclude from the reason that this one has no data.
+/// The custodian and druidctl conclude from the reason what a volume has.
 #[test]
 fn reasons_without_data_occur_only_without_data() {
-    for input in all_inputs() {
+    for (&others_lack_quorum, &input) in pairs(&[false, true], &all_inputs()) {
+        let input = DecisionInput {
+            others_lack_quorum,
+            ..input
+        };
+        assert!(!others_lack_quorum || decide(&input) != Rejoin, "{input:?}");
         if let Wait(reason) = decide(&input)
             // It says nothing about the data.
             && reason != WaitReason::ScaledIn
         {
             assert_eq!(
-                WaitReason::WITHOUT_DATA.contains(&reason),
+                matches!(reason.reason().data(), MemberData::Awaited | MemberData::Lost),
                 matches!(input.data, Missing | Damaged | Outdated),
                 "{input:?}"
             );
@@ -286,26 +294,6 @@ fn never_joins_another_cluster() {
         if input.position != Leaving && input.listed_as == ListedAs::OtherCluster && asks_others {
             assert_eq!(decide(&input), Refuse(RefusalReason::WrongCluster), "{input:?}");
         }
-    }
-}
-
-#[test]
-fn no_cluster_was_formed_if_silent_members_are_no_quorum() {
-    for (members, others_without_data, expected) in [
-        (1, 0, Never),
-        (2, 0, Never),
-        (3, 0, ClusterFormation::Unconfirmed),
-        (3, 1, Never),
-        (5, 1, ClusterFormation::Unconfirmed),
-        (5, 2, Never),
-        (7, 2, ClusterFormation::Unconfirmed),
-        (7, 3, Never),
-    ] {
-        assert_eq!(
-            ClusterFormation::without_record(members, others_without_data),
-            expected,
-            "{others_without_data} of {members}"
-        );
     }
 }
 

@@ -11,16 +11,21 @@ use api::{
 };
 use etcd_storage::{
     safe_path::SafePath,
-    validate::{self, DataDir, ValidationProgress, Verdict},
+    validate::{self, DatabaseSummary, ValidationProgress, Verdict},
 };
 use tokio::time::timeout;
 use tracing::info;
 
 use super::validation_cache::{DataDirState, ValidationCache};
 use crate::{
-    bootstrap::decision::input::DataState,
+    bootstrap::facts::{Data, OwnVolume},
     member::{MemberContext, status::now},
-    volume::{exit_record, identity::ClaimedBy},
+    volume::{
+        VolumeError,
+        contents::VolumeContents,
+        exit_record,
+        identity::{ClaimedBy, Identity},
+    },
 };
 
 /// How long to wait for the lock of the database, which an exiting process may still hold.
@@ -29,52 +34,93 @@ pub(in crate::bootstrap) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks to whom the volume belongs, then the data. What users should know about it is added to `notes`.
-pub(super) async fn check_data_dir(
+pub(super) async fn check_volume(
     context: &MemberContext,
     cache: &mut ValidationCache,
     notes: &mut Vec<String>,
-) -> (DataState, Option<DataDir>) {
-    match context.identity().claimed_by(&context.volume) {
-        Ok(ClaimedBy::Nobody | ClaimedBy::ThisMember) => {}
-        Ok(ClaimedBy::Predecessor) => {
-            info!("the volume is of an earlier Etcd of this name: taking it over");
-        }
-        Ok(ClaimedBy::Other(who)) => {
+) -> OwnVolume {
+    let own = context.identity();
+    let read = || Ok::<_, VolumeError>((own.claimed_by(&context.volume)?, Identity::read(&context.volume)?));
+    let found = match read() {
+        Ok((ClaimedBy::Other(who), _)) => {
             notes.push(format!("the volume has the data of {who}"));
-            let status = &context.status;
-            status.update(|status| status.add_volume_mismatch(&who, Some(now())));
-            return (DataState::OtherMember, None);
+            context
+                .status
+                .update(|status| status.add_volume_mismatch(&who, Some(now())));
+            return OwnVolume {
+                data: Data::OfOtherMember,
+                ..OwnVolume::default()
+            };
+        }
+        Ok((ClaimedBy::Nobody | ClaimedBy::ThisMember | ClaimedBy::Predecessor, found)) => {
+            found.unwrap_or_else(|| own.clone())
         }
         Err(error) => {
             notes.push(format!("read the identity on the volume: {error}"));
-            return (DataState::Unknown, None);
+            return OwnVolume::default();
         }
+    };
+    let is_inherited = found.uid != own.uid;
+    if is_inherited {
+        info!("the volume is of an earlier Etcd of this name: taking it over");
     }
     context
         .status
         .update(|status| status.close_volume_mismatches(&now()));
-    let state = match validate(context, cache).await {
-        Verdict::Missing => DataState::Missing,
+    OwnVolume {
+        data: check_data_dir(context, cache, notes).await,
+        lineage: found.known_lineage(),
+        recorded_cluster: found.cluster_id.filter(|_| !is_inherited),
+        earlier_etcd: is_inherited.then_some(found.uid),
+        was_outdated: context.volume_contents.get() == VolumeContents::Outdated,
+    }
+}
+
+async fn check_data_dir(
+    context: &MemberContext,
+    cache: &mut ValidationCache,
+    notes: &mut Vec<String>,
+) -> Data {
+    match validate(context, cache).await {
+        Verdict::Missing => Data::Missing,
         // etcd, too, starts over if there is no log.
         Verdict::Uninitialized => {
             notes.push("etcd's first start ended before it had stored anything".to_owned());
-            DataState::Missing
+            Data::Missing
         }
-        Verdict::Valid(data_dir) => return (DataState::Valid, Some(data_dir)),
+        Verdict::Valid(data_dir) => Data::Intact(Box::new(data_dir)),
         Verdict::Invalid { reason } => {
             notes.push(format!("the data directory is damaged: {reason}"));
             context
                 .status
                 .record_failure(reason::DB_VALIDATION_FAILED, &reason);
-            DataState::Damaged
+            Data::Damaged {
+                revision: intact_revision(context, cache).await,
+            }
         }
-        Verdict::Locked => DataState::Locked,
+        Verdict::Locked => Data::Locked,
         Verdict::Unknown { reason } => {
             notes.push(format!("read the data directory: {reason}"));
-            DataState::Unknown
+            Data::Unreadable
         }
-    };
-    (state, None)
+    }
+}
+
+/// The last revision of the database in this member's damaged data directory; 0 if the database is damaged too. One
+/// that can't be read to its end may be intact.
+async fn intact_revision(context: &MemberContext, cache: &mut ValidationCache) -> i64 {
+    if let Some(revision) = cache.intact_revision {
+        return revision;
+    }
+    let data_dir = context.data_dir.clone();
+    let check = tokio::task::spawn_blocking(move || {
+        let database = DatabaseSummary::read(&data_dir)?;
+        let is_damaged = matches!(database.find_damage(&data_dir), Ok(Some(_)));
+        (!is_damaged).then_some(database.revision)
+    });
+    *cache
+        .intact_revision
+        .insert(check.await.ok().flatten().unwrap_or(0))
 }
 
 /// Validates the data directory, unless the cache has the result: quickly after a clean exit of etcd,

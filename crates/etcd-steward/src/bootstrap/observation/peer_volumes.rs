@@ -4,30 +4,16 @@
 use std::time::Duration;
 
 use api::steward::ClusterMember;
-use etcd_storage::validate::DataDir;
 use futures::future::join_all;
 use steward_proto::v1::{GetVolumeRequest, Volume, VolumeData, members_service_client::MembersServiceClient};
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::{
-    bootstrap::decision::input::{DataState, PeerData},
-    etcd::hex_id,
+    bootstrap::facts::PeerVolume,
     member::{MemberContext, peer_stewards::connect},
     volume::contents::VolumeContents,
 };
-
-/// What the steward of one other member reports.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct PeerVolume {
-    /// Name of the member.
-    pub(super) member: String,
-    pub(super) contents: VolumeContents,
-    /// A Raft index that the member has applied in the cluster of `contents`.
-    pub(super) applied_index: u64,
-    /// The last revision of its database; 0 unless that is intact and not in use.
-    pub(super) revision: i64,
-}
 
 /// Asks the stewards of all other members at once. The contents are unknown for those that don't answer in
 /// time.
@@ -45,12 +31,7 @@ pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> V
                 Volume::default()
             }
         };
-        PeerVolume {
-            member: member.name.clone(),
-            contents: contents_of(&volume, &context.cluster.uid, &member.name),
-            applied_index: volume.raft_applied_index,
-            revision: volume.revision,
-        }
+        report_of(volume, &context.cluster.uid, &member.name)
     });
     join_all(queries).await
 }
@@ -63,12 +44,20 @@ async fn query_volume(context: &MemberContext, member: &ClusterMember) -> anyhow
     Ok(answer.into_inner().volume.unwrap_or_default())
 }
 
-/// The contents that a steward reports. Unknown unless it is the expected member's steward: an address may
-/// lead anywhere.
-fn contents_of(volume: &Volume, etcd_uid: &str, member: &str) -> VolumeContents {
-    if volume.etcd_uid != etcd_uid || volume.member != member {
-        return VolumeContents::Unknown;
+/// Only the expected member's steward is heard: an address may lead anywhere.
+fn report_of(volume: Volume, etcd_uid: &str, member: &str) -> PeerVolume {
+    let is_expected = volume.etcd_uid == etcd_uid && volume.member == member;
+    let volume = if is_expected { volume } else { Volume::default() };
+    PeerVolume {
+        member: member.to_owned(),
+        contents: contents_of(&volume),
+        applied_index: volume.raft_applied_index,
+        revision: volume.revision,
+        lineage: volume.lineage.into(),
     }
+}
+
+fn contents_of(volume: &Volume) -> VolumeContents {
     let cluster_id = || Some(volume.cluster_id.clone()).filter(|id| !id.is_empty());
     match volume.data() {
         VolumeData::Unspecified => VolumeContents::Unknown,
@@ -81,81 +70,10 @@ fn contents_of(volume: &Volume, etcd_uid: &str, member: &str) -> VolumeContents 
     }
 }
 
-/// What other members' stewards get to know about this volume.
-pub(super) fn own_contents(data: DataState, data_dir: Option<&DataDir>) -> VolumeContents {
-    match data {
-        DataState::Missing => VolumeContents::Empty,
-        DataState::Damaged => VolumeContents::Damaged,
-        DataState::Outdated => VolumeContents::Outdated,
-        DataState::Valid if data_dir.is_some_and(|data_dir| data_dir.has_only_founders) => {
-            VolumeContents::Starting
-        }
-        DataState::Valid
-        | DataState::MemberRemoved
-        | DataState::OtherCluster
-        | DataState::Unconfirmed
-        | DataState::StaleReplaceable
-        | DataState::Stale
-        | DataState::Ahead => data_dir
-            .and_then(|data_dir| data_dir.cluster_id)
-            .map_or(VolumeContents::Unknown, |id| VolumeContents::Intact(hex_id(id.0))),
-        DataState::Locked | DataState::OtherMember | DataState::Unknown => VolumeContents::Unknown,
-    }
-}
-
-/// Summarizes the reports for the decision.
-pub(super) fn summarize(volumes: &[PeerVolume]) -> PeerData {
-    let any = |matches: fn(&VolumeContents) -> bool| volumes.iter().any(|volume| matches(&volume.contents));
-    if any(|contents| contents.cluster_id().is_some()) {
-        PeerData::Usable
-    } else if any(|contents| matches!(contents, VolumeContents::Unknown | VolumeContents::Starting)) {
-        PeerData::Unknown
-    } else if any(|contents| matches!(contents, VolumeContents::Damaged | VolumeContents::Outdated)) {
-        PeerData::NoneUsable
-    } else {
-        PeerData::AllEmpty
-    }
-}
-
-/// Whether one of the volumes has data of the cluster with this ID.
-pub(super) fn have_data_of(volumes: &[PeerVolume], cluster: &str) -> bool {
-    let mut volumes = volumes.iter();
-    volumes.any(|volume| volume.contents.cluster_id() == Some(cluster))
-}
-
-/// Lists the reports for a message to users.
-pub(super) fn describe(volumes: &[PeerVolume]) -> String {
-    let volumes = volumes.iter();
-    let texts: Vec<_> = volumes
-        .map(|volume| format!("{} {}", volume.member, volume.contents))
-        .collect();
-    texts.join(", ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume::contents::VolumeContents::{Damaged, Empty, Intact, Running, Starting, Unknown};
-
-    #[test]
-    fn a_member_without_an_answer_may_have_data() {
-        for (contents, expected) in [
-            (vec![], PeerData::AllEmpty),
-            (vec![Empty, Empty], PeerData::AllEmpty),
-            (vec![Empty, Damaged], PeerData::NoneUsable),
-            (vec![Damaged, Unknown], PeerData::Unknown),
-            (vec![Empty, Starting], PeerData::Unknown),
-            (vec![Unknown, Intact("a".into())], PeerData::Usable),
-            (vec![Damaged, Running("a".into())], PeerData::Usable),
-        ] {
-            let volumes = contents.into_iter().map(|contents| PeerVolume {
-                contents,
-                ..PeerVolume::default()
-            });
-            let volumes: Vec<_> = volumes.collect();
-            assert_eq!(summarize(&volumes), expected, "{volumes:?}");
-        }
-    }
+    use crate::volume::contents::VolumeContents::{Empty, Intact, Unknown};
 
     #[test]
     fn ignores_answers_of_other_members() {
@@ -175,7 +93,11 @@ mod tests {
             (volume("u", "m", VolumeData::Intact, ""), Unknown),
             (volume("", "", VolumeData::Unspecified, ""), Unknown),
         ] {
-            assert_eq!(contents_of(&volume, "u", "m"), expected, "{volume:?}");
+            assert_eq!(
+                report_of(volume.clone(), "u", "m").contents,
+                expected,
+                "{volume:?}"
+            );
         }
     }
 }

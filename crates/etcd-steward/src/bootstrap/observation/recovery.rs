@@ -13,15 +13,10 @@ use service::{Backoff, error_chain};
 use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 
-use super::{
-    VOLUMES_TIMEOUT,
-    member_records::MemberRecords,
-    peer_clusters::{PeerClusters, query_peers, select_cluster},
-    peer_volumes::query_volumes,
-};
+use super::{VOLUMES_TIMEOUT, peer_volumes::query_volumes, running_cluster::query_peers};
 use crate::{
-    bootstrap::decision::input::RecoveryRole,
-    etcd::CALL_TIMEOUT,
+    bootstrap::{classify::select_cluster, decision::input::RecoveryRole, facts::Records},
+    etcd::{CALL_TIMEOUT, hex_id},
     member::{MemberContext, is_ready, kubernetes::Kubernetes},
     volume::{contents::VolumeContents, recovery_mark},
 };
@@ -30,40 +25,31 @@ use crate::{
 const FIRST_CHECK: Duration = Duration::from_secs(5);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// This member's role in the recorded recovery, and the recovery itself. `data_cluster`: the cluster of the
-/// member's intact data.
-pub(super) fn observe(
+/// This member's role in the recovery that it has an order for. `data_cluster` is the cluster of its intact data.
+pub(super) fn role(
     context: &MemberContext,
-    records: &MemberRecords,
+    order: &RecoveryOrder,
+    records: &Records,
     data_cluster: Option<&str>,
-) -> (RecoveryRole, Option<Recovery>) {
-    if records.recovery == RecoveryOrder::None {
-        // The record of another member may have the new cluster.
-        let is_open = !records.is_complete && is_marked(context);
-        return (
-            if is_open {
-                RecoveryRole::Unknown
-            } else {
-                RecoveryRole::None
-            },
-            None,
-        );
+) -> RecoveryRole {
+    // For a member that has stopped, a missing record may have the new cluster.
+    if *order == RecoveryOrder::None && (records.is_complete || !is_marked(context)) {
+        return RecoveryRole::None;
     }
-    let Some(recovery) = records.recovery.given().cloned() else {
-        return (RecoveryRole::Unknown, None);
+    let Some(recovery) = order.given() else {
+        return RecoveryRole::Unknown;
     };
-    let own = records.own_status.as_deref();
+    let own = records.statuses.get(&context.member.name);
     let made = own.and_then(|own| own.cluster_of_recovery(&recovery.uid));
-    let role = if made.is_some() && made == data_cluster {
+    if made.is_some() && made == data_cluster {
         RecoveryRole::None
-    } else if is_restoring_member(context, &recovery)
+    } else if is_restoring_member(context, recovery)
         && recovery.has_consent(&context.cluster.uid, Timestamp::now())
     {
         RecoveryRole::Restore
     } else {
         RecoveryRole::Stop
-    };
-    (role, Some(recovery))
+    }
 }
 
 /// Whether the API server confirms that this member still has this recovery.
@@ -160,12 +146,13 @@ pub async fn stop_lost_cluster(context: MemberContext) {
 /// Whether a quorum of other members runs another cluster than that of this member's data.
 async fn is_replaced(context: &MemberContext) -> bool {
     let clusters = query_peers(context, CALL_TIMEOUT).await;
-    let PeerClusters::Selected(running) = select_cluster(clusters, &context.cluster, &BTreeSet::new()) else {
+    let views: Vec<_> = clusters.iter().map(|cluster| cluster.view(context)).collect();
+    let Ok(Some(running)) = select_cluster(&views.iter().collect::<Vec<_>>(), &BTreeSet::new()) else {
         return false;
     };
     let data_dir = context.data_dir.clone();
     let own = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir)).await;
-    matches!(own, Ok(Some(own)) if own.cluster_id.is_some_and(|id| id.0 != running.id))
+    matches!(own, Ok(Some(own)) if own.cluster_id.is_some_and(|id| hex_id(id.0) != running.id))
 }
 
 #[cfg(test)]
@@ -189,9 +176,12 @@ mod tests {
                 "source": "Backup", "sourceClusterID": "", "minRevision": 1, "highestRevision": 1,
                 "etcdUID": etcd_uid, "deadline": deadline,
             });
-            let mut records = MemberRecords::default();
-            records.recovery = RecoveryOrder::parse(&order.to_string());
-            assert_eq!(observe(&context, &records, None).0, expected, "{order}");
+            let order = RecoveryOrder::parse(&order.to_string());
+            assert_eq!(
+                role(&context, &order, &Records::default(), None),
+                expected,
+                "{order:?}"
+            );
         }
     }
 }

@@ -1,19 +1,62 @@
 //! A cluster that runs, as one of its members describes it.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use etcd_client::{Client, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
+use nix::sys::statvfs::statvfs;
 use service::error_chain;
+use tokio::time::timeout;
+use tracing::{debug, warn};
 
 use crate::{
-    bootstrap::decision::input::ListedAs,
+    bootstrap::{
+        decision::input::ListedAs,
+        facts::{ClusterView, OtherVoters},
+    },
     etcd::{
         CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, is_unstarted_learner,
         list_members,
     },
     member::{MemberContext, quorum::Voters},
 };
+
+/// What a new data directory needs in addition to the database, in bytes: two segments of the write-ahead
+/// log.
+const WAL_SIZE: u64 = 2 * (64 << 20);
+
+/// Asks all other members at once. Members at whose address nothing listens don't take up the time limit.
+pub(super) async fn query_peers(context: &MemberContext, limit: Duration) -> Vec<RunningCluster> {
+    // A slow API server must leave most of the wait to the member itself.
+    let record_limit = limit / 3;
+    let queries = context.other_members().map(|member| async move {
+        if !context.connector.is_listening(member.client_urls.first()?).await {
+            return None;
+        }
+        let urls = context.serving_urls(member, record_limit).await;
+        let answer = query_within(context, urls.first()?, limit).await;
+        answer
+            .inspect_err(|error| debug!(error, "no answer from a member"))
+            .ok()
+    });
+    join_all(queries).await.into_iter().flatten().collect()
+}
+
+/// Asks members that aren't this Etcd's at their client URLs, all at once.
+pub(super) async fn query_foreign(
+    context: &MemberContext,
+    urls: &[String],
+    limit: Duration,
+) -> Vec<Result<RunningCluster, String>> {
+    join_all(urls.iter().map(|url| query_within(context, url, limit))).await
+}
+
+async fn query_within(context: &MemberContext, url: &str, limit: Duration) -> Result<RunningCluster, String> {
+    let answer = timeout(limit, RunningCluster::query(&context.connector, url)).await;
+    answer
+        .map_err(|_| format!("{url} doesn't answer"))?
+        .map_err(|error| format!("{url}: {}", error_chain(&error)))
+}
 
 pub(in crate::bootstrap) struct RunningCluster {
     /// The cluster's ID.
@@ -25,7 +68,7 @@ pub(in crate::bootstrap) struct RunningCluster {
     /// Client URL of the member that answered.
     pub(in crate::bootstrap) url: String,
     /// ID of the member that answered.
-    pub(in crate::bootstrap) answered_by: u64,
+    answered_by: u64,
 }
 
 impl fmt::Debug for RunningCluster {
@@ -45,7 +88,7 @@ impl fmt::Display for RunningCluster {
 
 impl RunningCluster {
     /// Asks the member at a client URL. It only answers if it has a quorum.
-    pub(in crate::bootstrap) async fn query(connector: &Connector, url: &str) -> Result<Self, EtcdError> {
+    async fn query(connector: &Connector, url: &str) -> Result<Self, EtcdError> {
         let mut client = connector.remote(&[url]).await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
         Ok(Self {
@@ -87,7 +130,41 @@ impl RunningCluster {
         })
     }
 
-    pub(in crate::bootstrap) fn listed_as(&self, context: &MemberContext) -> ListedAs {
+    pub(super) fn view(&self, context: &MemberContext) -> ClusterView {
+        let wanted = context
+            .cluster
+            .members
+            .iter()
+            .flat_map(|member| &member.peer_urls);
+        let wanted: Vec<_> = wanted.filter_map(|url| host_port(url)).collect();
+        let answering = self
+            .members
+            .iter()
+            .filter(|member| member.id() == self.answered_by);
+        let mut addresses = answering
+            .flat_map(Member::peer_urls)
+            .filter_map(|url| host_port(url));
+        let existing = context.existing_cluster.as_ref();
+        let is_named = |member: &Member| {
+            existing.is_some_and(|existing| existing.has_member(member.name(), member.peer_urls()))
+        };
+        let describe = |member: &Member| format!("{} at {}", member.name(), member.peer_urls().join(" and "));
+        ClusterView {
+            id: hex_id(self.id),
+            url: self.url.clone(),
+            is_from_wanted_member: addresses.any(|address| wanted.contains(&address)),
+            is_named_in_spec: self.members.iter().any(is_named),
+            listed_as: self.listed_as(context),
+            members: self
+                .members
+                .iter()
+                .map(|member| (member.id(), describe(member)))
+                .collect(),
+            voters: self.members.iter().filter(|member| !member.is_learner()).count(),
+        }
+    }
+
+    fn listed_as(&self, context: &MemberContext) -> ListedAs {
         let is_own = |url: &String| {
             context
                 .member
@@ -107,38 +184,42 @@ impl RunningCluster {
         }
     }
 
-    /// Refreshes the member list, and checks that the other voters have a quorum without this member. If not,
-    /// the error says what is missing.
+    /// Refreshes the member list, and asks the other voters whether they have a quorum without this member.
     ///
     /// With such a quorum the member can be removed however many other voters are down: removing a voter that
     /// doesn't run never costs the quorum, and etcd applies one membership change at a time.
-    pub(in crate::bootstrap) async fn confirm_quorum_without(
-        &mut self,
-        context: &MemberContext,
-    ) -> Result<(), String> {
+    pub(super) async fn ask_other_voters(&mut self, context: &MemberContext) -> OtherVoters {
         let listed = list_members(&mut self.client.clone(), Consistency::Quorum).await;
         if let Ok(listed) = &listed {
             self.members = listed.members().to_vec();
         }
+        let statuses = self.other_voter_statuses(context).await;
         let others = Voters {
             total: self.other_voters(context).count(),
-            serving: self.other_voter_statuses(context).await.len(),
+            serving: statuses.len(),
         };
-        match listed {
-            Ok(_) if others.have_quorum() => Ok(()),
-            Ok(_) => Err(format!("{self}, without this member: {others}")),
-            Err(error) => Err(format!(
-                "{self}, without this member: {others}; {}",
-                error_chain(&error)
-            )),
+        let is_leader = |status: &&StatusResponse| {
+            status
+                .header()
+                .is_some_and(|header| header.member_id() == status.leader())
+        };
+        OtherVoters {
+            missing_quorum: match listed {
+                Ok(_) if others.have_quorum() => None,
+                Ok(_) => Some(format!("{self}, without this member: {others}")),
+                Err(error) => Some(format!(
+                    "{self}, without this member: {others}; {}",
+                    error_chain(&error)
+                )),
+            },
+            missing_room: missing_room(context, &statuses),
+            applied_index: statuses.iter().map(StatusResponse::raft_applied_index).max(),
+            commit_index: statuses.iter().find(is_leader).map(StatusResponse::raft_index),
         }
     }
 
     /// The statuses of the other voters that answer and know a leader.
-    pub(in crate::bootstrap) async fn other_voter_statuses(
-        &self,
-        context: &MemberContext,
-    ) -> Vec<StatusResponse> {
+    async fn other_voter_statuses(&self, context: &MemberContext) -> Vec<StatusResponse> {
         let queries = self.other_voters(context).map(|voter| async {
             let mut client = context.connector.remote(voter.client_urls()).await.ok()?;
             let status = call("status", CALL_TIMEOUT, client.status()).await.ok()?;
@@ -155,4 +236,24 @@ impl RunningCluster {
         let members = self.members.iter();
         members.filter(move |member| Some(member.id()) != own_id && !member.is_learner())
     }
+}
+
+/// `None` if the volume has room for another copy of the database.
+fn missing_room(context: &MemberContext, others: &[StatusResponse]) -> Option<String> {
+    let db_size = others.iter().map(StatusResponse::db_size).max().unwrap_or(0);
+    let needed = u64::try_from(db_size).unwrap_or(0) + WAL_SIZE;
+    let free = match statvfs(&context.volume) {
+        Ok(stat) => stat.blocks_available().saturating_mul(stat.fragment_size()),
+        Err(error) => {
+            warn!(%error, "failed to read how much room the volume has");
+            0
+        }
+    };
+    (free < needed).then(|| {
+        format!(
+            "the volume has {} MiB left, and {} are needed to rejoin beside the old data",
+            free >> 20,
+            needed >> 20
+        )
+    })
 }

@@ -1,91 +1,79 @@
-//! Whether the store has backups, and whether a database beside a damaged log is newer than they are.
+//! Asks the store whether it has backups, and of which clusters.
 
-use etcd_storage::validate::DatabaseSummary;
+use std::{error::Error, time::Duration};
+
+use etcd_backup::restore::{Backups, Refusal};
 use service::error_chain;
+use tokio::time::timeout;
+use tracing::warn;
 
-use super::{peer_volumes::PeerVolume, validation_cache::ValidationCache};
 use crate::{
-    bootstrap::{
-        backup_source::{BackupSource, catalog_of_etcd},
-        decision::input::StoredBackups,
-    },
+    bootstrap::{backup_source::BackupSource, facts::StoredHistory},
     member::MemberContext,
-    volume::contents::VolumeContents,
 };
 
-pub(super) async fn stored_backups(source: Option<&BackupSource>, notes: &mut Vec<String>) -> StoredBackups {
-    let Some(source) = source else {
-        return StoredBackups::NoStore;
-    };
-    match source.store.list().await {
-        Ok(listing) if listing.is_empty() => StoredBackups::Absent,
-        // Objects that this version doesn't know may be backups of a newer one, and a manifest is left of a
-        // backup that was there: the cluster must not start empty.
-        Ok(_) => StoredBackups::Present,
-        Err(error) => unknown(source, &error, notes),
-    }
+/// Objects that this version doesn't know may be backups of a newer one, and a manifest is left of a backup that was there.
+/// Both count, because the cluster must not start empty.
+pub(super) async fn exist(source: Option<&BackupSource>) -> Result<bool, String> {
+    let Some(source) = source else { return Ok(false) };
+    let listing = source
+        .store
+        .list()
+        .await
+        .map_err(|error| describe(source, &error))?;
+    Ok(!listing.is_empty())
 }
 
-fn unknown(source: &BackupSource, error: &snapstore::Error, notes: &mut Vec<String>) -> StoredBackups {
+/// Plans a restore only if that may reach beyond the revision `reachable`: it takes a request for each delta.
+pub(super) async fn history(
+    context: &MemberContext,
+    source: Option<&BackupSource>,
+    reachable: Option<i64>,
+    limit: Duration,
+) -> Result<StoredHistory, String> {
+    let Some(source) = source else {
+        return Ok(StoredHistory::default());
+    };
+    let failed = |error: Refusal| describe(source, &error);
+    let opened = timeout(limit, source.survey(context)).await;
+    let mut backups = opened
+        .map_err(|error| describe(source, &error))?
+        .map_err(failed)?;
+    let last_revision = backups.last_revision();
+    let newest = match reachable {
+        Some(reachable) if reachable < last_revision => newest_state(&mut backups).await.map_err(failed)?,
+        _ => None,
+    };
+    Ok(StoredHistory {
+        clusters: backups.origins(),
+        last_revision,
+        newest,
+    })
+}
+
+async fn newest_state(backups: &mut Backups) -> Result<Option<(String, i64)>, Refusal> {
+    match backups.plan().await {
+        Ok(plan) => {
+            if let Some(cluster) = plan.cluster_id() {
+                return Ok(Some((cluster.to_owned(), plan.revision)));
+            }
+        }
+        Err(error @ Refusal::Store(_)) => return Err(error),
+        // Damaged backups prove later writes too. Their restore fails, and a person chooses what to give up.
+        Err(_) => {}
+    }
+    let cluster = backups
+        .newest_metadata()
+        .await?
+        .and_then(|metadata| metadata.cluster_id);
+    Ok(cluster.map(|cluster| (cluster, backups.last_revision())))
+}
+
+fn describe(source: &BackupSource, error: &(dyn Error + 'static)) -> String {
     let (location, error) = (source.store.location(), error_chain(error));
-    notes.push(match &source.endpoint {
+    warn!(location, error, "failed to read the backup store");
+    match &source.endpoint {
         Some(endpoint) => format!("backup store {location} at {endpoint}: {error}"),
         None => format!("backup store {location}: {error}"),
-    });
-    StoredBackups::Unknown
-}
-
-/// The last revision of the database in this member's damaged data directory; 0 if the database is damaged too. One
-/// that can't be read to its end may be intact.
-pub(super) async fn intact_revision(context: &MemberContext, cache: &mut ValidationCache) -> i64 {
-    if let Some(revision) = cache.intact_revision {
-        return revision;
-    }
-    let data_dir = context.data_dir.clone();
-    let check = tokio::task::spawn_blocking(move || {
-        let database = DatabaseSummary::read(&data_dir)?;
-        let is_damaged = matches!(database.find_damage(&data_dir), Ok(Some(_)));
-        (!is_damaged).then_some(database.revision)
-    });
-    *cache
-        .intact_revision
-        .insert(check.await.ok().flatten().unwrap_or(0))
-}
-
-/// Compares backups that are present with the databases in damaged data directories. The first member restores its
-/// own database if that is the newest, so only a newer one of another member is in the way.
-pub(super) async fn compare_with_databases(
-    context: &MemberContext,
-    source: &BackupSource,
-    peers: &[PeerVolume],
-    notes: &mut Vec<String>,
-) -> StoredBackups {
-    let (contents, position) = context.volume_contents.get_with_position();
-    let own = PeerVolume {
-        member: context.member.name.clone(),
-        contents,
-        applied_index: position.applied_index,
-        revision: position.revision,
-    };
-    let first = context.cluster.members.first().map(|first| &first.name);
-    let is_first = |volume: &PeerVolume| Some(&volume.member) == first;
-    let newest = peers
-        .iter()
-        .chain([&own])
-        .filter(|volume| volume.contents == VolumeContents::Damaged && volume.revision > 0)
-        .max_by_key(|volume| (volume.revision, is_first(volume)));
-    let Some(PeerVolume { member, revision, .. }) = newest.filter(|newest| !is_first(newest)) else {
-        return StoredBackups::Present;
-    };
-    let catalog = catalog_of_etcd(&source.store, &context.cluster.uid).await;
-    match catalog.map(|catalog| catalog.last_revision()) {
-        Ok(stored) if stored >= *revision => StoredBackups::Present,
-        Ok(stored) => {
-            notes.push(format!(
-                "the database of {member} has revision {revision}, and the backups end at {stored}"
-            ));
-            StoredBackups::Behind
-        }
-        Err(error) => unknown(source, &error, notes),
     }
 }

@@ -132,3 +132,61 @@ async fn a_restore_waits_for_the_only_volume_that_has_come_back() -> anyhow::Res
     rig.wait_until("it finds the data", async || says(&rig, "t1-2 has data").await)
         .await
 }
+
+/// Like a rewind, each restore makes a cluster that replaces the one before.
+#[tokio::test]
+async fn a_volume_from_two_restores_ago_gives_way_to_the_backups() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let (copies, revision) = copy_volumes(&rig).await?;
+    rig.wait_until_stored(revision).await?;
+    for prefix in ["/kept/second/", "/kept/third/"] {
+        rig.lose_all_volumes().await?;
+        rig.wait_until_stored(rig.put(prefix, 1).await?).await?;
+    }
+    rig.kill_all();
+    come_back(&mut rig, &copies, 22).await
+}
+
+#[tokio::test]
+async fn a_majority_from_before_a_restore_does_not_start_without_a_store() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    let (copies, revision) = copy_volumes(&rig).await?;
+    rig.wait_until_stored(revision).await?;
+    rig.lose_all_volumes().await?;
+    rig.wait_until_all_vote().await?;
+    rig.kill_all();
+    rig.change_backup(serde_json::Value::Null)?;
+    rig.recreate_etcd("u-2")?;
+    for (member, copy) in rig.members[..2].iter_mut().zip(&copies) {
+        roll_back_volume(member, copy)?;
+        member.start()?;
+    }
+    rig.wait_for_condition("Initialized", "t1-1 has data").await?;
+    // It has only joined the restored cluster.
+    rig.members[2].start()?;
+    rig.wait_for_condition("Initialized", "has replaced cluster")
+        .await?;
+    ensure!(
+        rig.members[..2].iter().all(|member| member.etcd_pid().is_none()),
+        "etcd runs"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_empty_majority_waits_for_the_last_volume() -> anyhow::Result<()> {
+    let (mut rig, api) = with_leases(3).await?;
+    rig.kill_all();
+    rig.recreate_etcd("u-2")?;
+    for member in &rig.members {
+        api.create::<EtcdMember>(&member.name);
+    }
+    for member in &mut rig.members[..2] {
+        member.wipe_volume()?;
+        member.start()?;
+    }
+    rig.wait_for_condition("Initialized", "t1-1 has no data, t1-2 doesn't say")
+        .await?;
+    rig.members[2].start()?;
+    rig.wait_for_condition("Initialized", "t1-2 has data").await
+}

@@ -7,6 +7,7 @@
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::{
     delta,
+    restore::MIN_REVISION_BUMP,
     snapshot::{ManifestError, checked_metadata},
 };
 use etcd_client::{Client, GetOptions};
@@ -27,7 +28,7 @@ use crate::{
 
 /// Whose history a chain belongs to. The texts give the evidence.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::backup) enum Lineage {
+pub(in crate::backup) enum Continuity {
     Own,
     Other(String),
     /// Nothing shows that the history is this cluster's.
@@ -73,10 +74,10 @@ pub(in crate::backup) async fn check(
     context: &BackupContext,
     full: &StoredSnapshot,
     newest: &StoredSnapshot,
-) -> Result<Lineage, BackupError> {
+) -> Result<Continuity, BackupError> {
     match compare(context, full, newest).await {
-        Ok(lineage) => Ok(lineage),
-        Err(ReadError::Unusable(why)) => Ok(Lineage::Unproven(why)),
+        Ok(continuity) => Ok(continuity),
+        Err(ReadError::Unusable(why)) => Ok(Continuity::Unproven(why)),
         Err(ReadError::Failed(error)) => Err(error),
     }
 }
@@ -85,13 +86,13 @@ async fn compare(
     context: &BackupContext,
     full: &StoredSnapshot,
     newest: &StoredSnapshot,
-) -> Result<Lineage, ReadError> {
+) -> Result<Continuity, ReadError> {
     let Some(own) = context.cluster_id() else {
-        return Ok(Lineage::Unproven("this cluster's ID isn't known".to_owned()));
+        return Ok(Continuity::Unproven("this cluster's ID isn't known".to_owned()));
     };
     let is_missing = full_presence::is_missing(context, full).await;
     if is_missing.map_err(ReadError::Failed)? {
-        return Ok(Lineage::Unproven(format!(
+        return Ok(Continuity::Unproven(format!(
             "the store lists {}, but doesn't have it",
             full.name
         )));
@@ -104,7 +105,7 @@ async fn compare(
         match &metadata.cluster_id {
             Some(cluster) if *cluster == own => newest_metadata = metadata,
             Some(cluster) => {
-                return Ok(Lineage::Other(format!(
+                return Ok(Continuity::Other(format!(
                     "{name} is of cluster {cluster}, this is {own}"
                 )));
             }
@@ -112,7 +113,7 @@ async fn compare(
             // event decides.
             None if name.kind == SnapshotKind::Delta => {}
             None => {
-                return Ok(Lineage::Unproven(format!(
+                return Ok(Continuity::Unproven(format!(
                     "no manifest says of which cluster {name} is"
                 )));
             }
@@ -144,42 +145,56 @@ async fn compare_full(
     context: &BackupContext,
     full: &StoredSnapshot,
     metadata: &SnapshotMetadata,
-) -> Result<Lineage, ReadError> {
+) -> Result<Continuity, ReadError> {
     let (name, revision) = (&full.name, full.name.last_revision);
     if revision <= 1 {
         // Nothing was written yet: all histories of a cluster begin like this.
-        return Ok(Lineage::Own);
+        return Ok(Continuity::Own);
     }
     if let Some(expected) = metadata.keys
         && let Some(found) = unless_compacted(context.connector.count_keys(revision).await)?
         && found != expected
     {
-        return Ok(Lineage::Other(format!(
+        return Ok(Continuity::Other(format!(
             "{name} has {expected} keys at revision {revision}, this cluster has {found}"
         )));
     }
     let Some(event) = metadata.last_event.as_ref() else {
+        if metadata.keys.is_some() && begins_at(context, revision).await? {
+            return Ok(Continuity::Own);
+        }
         let why = format!("the manifest of {name} names no event");
-        return Ok(Lineage::Unproven(why));
+        return Ok(Continuity::Unproven(why));
     };
     // etcd refuses to read an empty key, however often it is asked.
     let key = BASE64.decode_to_vec(&event.key).ok();
     let Some(key) = key.filter(|key| !key.is_empty()) else {
-        return Ok(Lineage::Unproven(format!("the manifest of {name} names no key")));
+        return Ok(Continuity::Unproven(format!(
+            "the manifest of {name} names no key"
+        )));
     };
     let mut client = context.connector.local().await?;
     let happened = unless_compacted(event_happened(&mut client, key, revision, event).await)?;
     Ok(by_last_event(happened, name))
 }
 
-fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Lineage {
+/// Whether the history of a restored cluster begins at this revision. A restore raises the revision without an event, and compacts
+/// all before it.
+async fn begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdError> {
+    let connector = &context.connector;
+    Ok(revision > MIN_REVISION_BUMP
+        && unless_compacted(connector.count_keys(revision - 1).await)?.is_none()
+        && unless_compacted(connector.count_keys(revision).await)?.is_some())
+}
+
+fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Continuity {
     let revision = name.last_revision;
     match happened {
-        Some(true) => Lineage::Own,
-        Some(false) => Lineage::Other(format!(
+        Some(true) => Continuity::Own,
+        Some(false) => Continuity::Other(format!(
             "the last event of {name}, at revision {revision}, never happened here"
         )),
-        None => Lineage::Unproven(format!(
+        None => Continuity::Unproven(format!(
             "etcd has compacted revision {revision}, with which {name} ends"
         )),
     }

@@ -134,7 +134,7 @@ impl OriginInput<'_> {
 }
 
 /// Like [`majority`], but 0 if there are no others.
-pub(super) fn majority_of_others(others: usize) -> usize {
+fn majority_of_others(others: usize) -> usize {
     if others == 0 { 0 } else { majority(others) }
 }
 

@@ -1,0 +1,75 @@
+//! Keeps the voters that aren't this Etcd's in the member's status. They are needed when etcd can't list them any more.
+
+use std::time::Duration;
+
+use api::{
+    v1alpha1::{EtcdMemberStatus, ForeignVoter, MemberRole},
+    voters::is_foreign,
+};
+use etcd_client::{Client, Member};
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::context::MemberContext;
+use crate::etcd::{Consistency, EtcdError, list_members};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The foreign voters among the members that etcd lists. One that has never started has neither data nor a client URL.
+pub fn among(context: &MemberContext, listed: &[Member]) -> Vec<ForeignVoter> {
+    // Without Kubernetes, the wanted members may have any names.
+    let is_wanted = |name: &str| context.cluster.members.iter().any(|wanted| wanted.name == name);
+    listed
+        .iter()
+        .filter(|member| {
+            !member.is_learner()
+                && !is_wanted(member.name())
+                && is_foreign(&context.member.name, member.name())
+        })
+        .filter_map(|voter| {
+            Some(ForeignVoter {
+                name: voter.name().to_owned(),
+                client_url: voter.client_urls().first()?.clone(),
+            })
+        })
+        .take(ForeignVoter::MAX_RECORDED)
+        .collect()
+}
+
+/// etcd has no watch for its members, but each change of them is an entry of the log: an idle cluster isn't asked.
+pub async fn keep_recorded(context: MemberContext) {
+    let (mut changes, mut client, mut listed_at) = (context.status.subscribe(), None, None);
+    loop {
+        let has_advanced = |status: &EtcdMemberStatus| {
+            matches!(status.role, Some(MemberRole::Leader | MemberRole::Follower))
+                && status.raft_applied_index != listed_at
+        };
+        let Ok(index) = changes
+            .wait_for(has_advanced)
+            .await
+            .map(|status| status.raft_applied_index)
+        else {
+            return;
+        };
+        match Box::pin(record(&context, client.take())).await {
+            Ok(connected) => (client, listed_at) = (Some(connected), index),
+            Err(error) => {
+                debug!(%error, "failed to list the voters");
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Returns the connection for the next time: a new one has etcd check the password.
+async fn record(context: &MemberContext, client: Option<Client>) -> Result<Client, EtcdError> {
+    let mut client = match client {
+        Some(client) => client,
+        None => context.connector.local().await?,
+    };
+    let listed = list_members(&mut client, Consistency::Local).await?;
+    context
+        .status
+        .update(|status| status.foreign_voters = among(context, listed.members()));
+    Ok(client)
+}

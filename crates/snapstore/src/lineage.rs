@@ -1,0 +1,250 @@
+//! Which cluster has replaced which. Every restore, rewind and recovery makes a cluster with a new ID, while volumes and
+//! snapshots of the earlier one remain. See docs/design/0013-restored-clusters.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A lineage forgets the oldest clusters beyond this number.
+const MAX_CLUSTERS: usize = 32;
+
+/// The ID of a cluster, followed by those of the clusters that it has replaced, directly or not. Empty if nothing is
+/// known. Volumes, EtcdMembers and manifests store it in this form.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<String>")]
+pub struct Lineage(Vec<String>);
+
+impl Lineage {
+    /// The lineage of a new cluster that takes the place of `replaced`.
+    pub fn succeeding(cluster: &str, replaced: &[Self]) -> Self {
+        // Generation by generation, so that the limit cuts off the oldest.
+        let generation = |age: usize| replaced.iter().filter_map(move |lineage| lineage.0.get(age));
+        let ancestors = (0..MAX_CLUSTERS).flat_map(generation).map(String::as_str);
+        std::iter::once(cluster).chain(ancestors).collect()
+    }
+
+    /// All that `known` says about an existing cluster. Lineages of other clusters are ignored.
+    pub fn of<'a>(cluster: &'a str, known: impl IntoIterator<Item = &'a Self>) -> Self {
+        let own = known.into_iter().filter(|known| known.cluster() == Some(cluster));
+        let ancestors = own.flat_map(Self::replaced).map(String::as_str);
+        std::iter::once(cluster).chain(ancestors).collect()
+    }
+
+    pub fn cluster(&self) -> Option<&str> {
+        self.0.first().map(String::as_str)
+    }
+
+    pub fn replaced(&self) -> &[String] {
+        self.0.get(1..).unwrap_or_default()
+    }
+
+    /// Whether the history of `cluster` was abandoned for this one.
+    pub fn replaces(&self, cluster: &str) -> bool {
+        self.replaced().iter().any(|replaced| replaced == cluster)
+    }
+
+    /// Such a lineage says no more than a cluster ID, and needn't be stored.
+    pub fn replaces_nothing(&self) -> bool {
+        self.replaced().is_empty()
+    }
+}
+
+/// Ends before the first text that can't be an ID: stores and volumes aren't trusted, and the IDs are shown to users.
+impl<'a> FromIterator<&'a str> for Lineage {
+    fn from_iter<I: IntoIterator<Item = &'a str>>(ids: I) -> Self {
+        let is_id =
+            |id: &&str| (1..=16).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let mut seen = BTreeSet::new();
+        let ids = ids.into_iter().take_while(is_id).filter(|id| seen.insert(*id));
+        Self(ids.take(MAX_CLUSTERS).map(str::to_owned).collect())
+    }
+}
+
+impl From<Vec<String>> for Lineage {
+    fn from(ids: Vec<String>) -> Self {
+        ids.iter().map(String::as_str).collect()
+    }
+}
+
+impl From<Lineage> for Vec<String> {
+    fn from(lineage: Lineage) -> Self {
+        lineage.0
+    }
+}
+
+/// What manifests below one prefix say about the cluster that their snapshots were taken of.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// Cluster ID, in hexadecimal digits.
+    pub cluster: String,
+    pub lineage: Lineage,
+    /// UID of the Etcd that has run the cluster last. Manifests of release 304eeaf have none.
+    pub etcd_uid: Option<String>,
+    /// UIDs of deleted Etcds that have run it before, on the same volumes.
+    pub earlier_uids: BTreeSet<String>,
+    /// `<namespace>/<name>` of the Etcd.
+    pub etcd: Option<String>,
+    /// Since when the cluster stores its backups below this prefix.
+    pub since: Timestamp,
+    /// When its newest snapshot was taken.
+    pub until: Timestamp,
+}
+
+impl Origin {
+    /// Merges the origins of snapshots into one for each cluster.
+    pub fn by_cluster(origins: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut clusters = BTreeMap::<String, Self>::new();
+        for origin in origins {
+            if let Some(known) = clusters.get_mut(&origin.cluster) {
+                known.merge(origin);
+            } else {
+                clusters.insert(origin.cluster.clone(), origin);
+            }
+        }
+        clusters.into_values().collect()
+    }
+
+    /// Adds what another manifest says about the same cluster.
+    pub fn merge(&mut self, mut other: Self) {
+        if other.until >= self.until {
+            std::mem::swap(self, &mut other);
+        }
+        self.lineage = Lineage::of(&self.cluster, [&self.lineage, &other.lineage]);
+        self.since = self.since.min(other.since);
+        self.etcd = self.etcd.take().or(other.etcd);
+        self.earlier_uids.extend(other.earlier_uids);
+        if self.etcd_uid.is_none() {
+            self.etcd_uid = other.etcd_uid;
+        } else if self.etcd_uid != other.etcd_uid {
+            self.earlier_uids.extend(other.etcd_uid);
+        }
+    }
+
+    /// Whether the Etcd with this UID has ever run the cluster.
+    pub fn was_run_by(&self, etcd_uid: &str) -> bool {
+        self.uids().any(|uid| uid == etcd_uid)
+    }
+
+    /// Whether one Etcd was the last to run both clusters.
+    pub fn is_of_same_etcd(&self, other: &Self) -> bool {
+        self.etcd_uid.is_some() && self.etcd_uid == other.etcd_uid
+    }
+
+    /// Orders all clusters below a prefix, in the same way for each of them.
+    pub fn came_after(&self, other: &Self) -> bool {
+        (self.since, &self.cluster) > (other.since, &other.cluster)
+    }
+
+    /// Whether the history of `other` was abandoned for this cluster's. Never true in both directions.
+    pub fn replaces(&self, other: &Self) -> bool {
+        let names = self.lineage.replaces(&other.cluster);
+        let follows = if names == other.lineage.replaces(&self.cluster) {
+            // Releases up to 0.2.0 wrote no lineage.
+            self.came_after(other) && (self.is_related_to(other) || other.etcd_uid.is_none())
+        } else {
+            names
+        };
+        // An Etcd that was given the prefix of a running one restores its backups, and is only a copy of it.
+        let has_ended = self.is_of_same_etcd(other) || other.until <= self.since;
+        self.cluster != other.cluster && follows && has_ended
+    }
+
+    /// Whether a restore may choose this one of `clusters`: none has replaced it. Of clusters of one Etcd that went on side
+    /// by side, the one with the newest snapshot counts.
+    pub fn is_current_among(&self, clusters: &[Self]) -> bool {
+        let is_replaced = |cluster: &Self| clusters.iter().any(|other| other.replaces(cluster));
+        let outlasts =
+            |other: &Self| other.is_related_to(self) && other.until > self.until && !is_replaced(other);
+        !is_replaced(self) && !clusters.iter().any(outlasts)
+    }
+
+    /// The one of an Etcd's `clusters` that has replaced the others.
+    pub fn latest(clusters: &[Self]) -> Option<&Self> {
+        clusters
+            .iter()
+            .max_by_key(|cluster| (cluster.is_current_among(clusters), cluster.since))
+    }
+
+    /// Whether both clusters are of one Etcd, which may have been created again in between.
+    fn is_related_to(&self, other: &Self) -> bool {
+        (self.etcd.is_some() && self.etcd == other.etcd) || self.uids().any(|uid| other.was_run_by(uid))
+    }
+
+    fn uids(&self) -> impl Iterator<Item = &String> {
+        self.etcd_uid.iter().chain(&self.earlier_uids)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lineage(ids: &str) -> Lineage {
+        ids.split_whitespace().collect()
+    }
+
+    /// `etcd` is `<name>/<UID>`; either may be empty.
+    fn origin(ids: &str, etcd: &str, since: i64, until: i64) -> Origin {
+        let (name, uid) = etcd.split_once('/').unwrap();
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        Origin {
+            cluster: lineage(ids).cluster().unwrap().to_owned(),
+            lineage: lineage(ids),
+            etcd_uid: given(uid),
+            earlier_uids: BTreeSet::new(),
+            etcd: given(name),
+            since: Timestamp::from_second(since).unwrap(),
+            until: Timestamp::from_second(until).unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_lineage_is_transitive_and_forgets_the_oldest() {
+        let known = [lineage("c b a"), lineage("d a"), Lineage::default()];
+        assert_eq!(Lineage::succeeding("e", &known), lineage("e c d b a"));
+        assert_eq!(Lineage::of("d", &known), lineage("d a"));
+        let last = (1..=100).fold(Lineage::default(), |last, id| {
+            Lineage::succeeding(&id.to_string(), &[last])
+        });
+        assert!(last.replaces("69") && !last.replaces("68") && !last.replaces("100"));
+    }
+
+    #[test]
+    fn only_ids_are_read() {
+        let read: Lineage = serde_json::from_str(r#"["b", "a", "secret", "c"]"#).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), r#"["b","a"]"#);
+    }
+
+    #[test]
+    fn a_cluster_replaces_only_what_its_etcd_has_given_up() {
+        for (what, old, new, expected) in [
+            ("a late clock", "x/1", origin("b a", "x/1", 5, 6), true),
+            ("no lineage", "/1", origin("b", "/1", 15, 40), true),
+            ("created again", "x/1", origin("b", "x/2", 30, 40), true),
+            ("no name", "/1", origin("b a", "x/2", 30, 40), true),
+            ("no Etcd", "/", origin("b", "/", 30, 40), true),
+            ("a copy", "x/1", origin("b a", "x/2", 15, 16), false),
+            ("another Etcd", "x/1", origin("b", "y/2", 30, 40), false),
+            ("an upload", "x/1", origin("b", "/", 30, 40), false),
+        ] {
+            let old = origin("a", old, 10, 20);
+            assert_eq!(
+                (new.replaces(&old), old.replaces(&new)),
+                (expected, false),
+                "{what}"
+            );
+            assert_eq!(old.is_current_among(&[old.clone(), new]), !expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_history_that_was_taken_up_again_stays_the_latest() {
+        let mut stored = vec![origin("a", "/1", 10, 20), origin("b a", "/1", 30, 40)];
+        for expected in ["b", "a"] {
+            let clusters = Origin::by_cluster(stored.clone());
+            assert_eq!(Origin::latest(&clusters).unwrap().cluster, expected);
+            stored.push(origin("a", "/2", 10, 50));
+        }
+    }
+}
