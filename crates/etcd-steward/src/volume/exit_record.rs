@@ -25,14 +25,14 @@ mod tests {
     use std::{fs, os::unix::fs::symlink};
 
     use etcd_launcher::exit_record::ExitState;
+    use testkit::small_volume::SmallVolume;
 
     use super::*;
-    use crate::volume::testing::SmallVolume;
 
     /// etcd can run on a full volume: it may only have to be compacted.
     #[test]
     fn a_start_on_a_full_volume_leaves_no_clean_exit() {
-        let Some(volume) = SmallVolume::mount() else {
+        let Some(volume) = SmallVolume::mount(4 << 20) else {
             return;
         };
         ExitRecord::now(ExitState::Clean).write(volume.path()).unwrap();
