@@ -9,3 +9,4 @@ mod lifecycle;
 mod platforms;
 mod recovery;
 mod tasks;
+mod tutorial;
