@@ -163,6 +163,8 @@ pub(crate) async fn remove_last(
             events.normal(etcd, "Scale", "MemberRemoved", note).await;
         }
         Ok(false) => {}
+        // The other stewards restart for the shorter list of members. The call is repeated once the pod is gone.
+        Err(_) if has_pod && ordinal >= layout.replicas => {}
         Err(error) => {
             let consequence = format!("member {name} can't leave the cluster");
             return Ok(Progress::blocked_by(&consequence, &error));

@@ -100,6 +100,24 @@ async fn members_leave_one_by_one_before_their_pods_are_deleted() {
     assert_eq!(*stewards.removed.lock().unwrap(), ["main-2", "main-1"]);
 }
 
+#[tokio::test]
+async fn stewards_need_not_answer_while_the_pod_of_a_removed_member_terminates() {
+    let (server, stewards) = (formed().await, Arc::default());
+    want(&server, 1, |_| ());
+    step(&server, &stewards).await;
+    step(&server, &stewards).await;
+    let restarting = Arc::new(FakeStewards {
+        keeps_members: true,
+        ..FakeStewards::default()
+    });
+    for (pods, state) in [(3, "Processing"), (2, "Error")] {
+        report_pods(&server, pods);
+        step(&server, &restarting).await;
+        assert_eq!(last_operation(&server).0, state);
+        assert!(server.get::<EtcdMember>("main-2").is_some());
+    }
+}
+
 /// Whoever comes next finds all it needs in the API server.
 #[tokio::test]
 async fn scaling_continues_after_a_crash_at_any_write() {
