@@ -200,8 +200,10 @@ impl QuorumLossRecovery {
 
         let now = Timestamp::now();
         let is_early = now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS;
+        // A pod that has just started may not be reachable by its name yet, and a look would offer nothing.
+        let sees_nothing = config.source.is_none() && members.iter().all(|member| member.error.is_some());
         if remains.is_checking(config.source.as_ref())
-            || (is_early && members.iter().any(Member::is_starting))
+            || (is_early && (sees_nothing || members.iter().any(Member::is_starting)))
         {
             "the members check what is left".clone_into(&mut progress.message);
             return Ok(WAIT_FOR_MEMBERS);
