@@ -67,7 +67,14 @@ fn json_documents_about_a_store_have_their_fields() {
     assert_fields(&verify["chains"][0]["snapshots"][0], &checked);
     assert_fields(
         &verify["newest"],
-        &["restorable", "unknown", "revision", "leftOut", "damage"],
+        &[
+            "restorable",
+            "unknown",
+            "revision",
+            "leftOut",
+            "damage",
+            "passedOver",
+        ],
     );
 
     let explain = on(&store, "explain", &["-o", "json"]).ok().json();
@@ -91,6 +98,8 @@ fn json_documents_about_results_have_their_fields() {
         "baseRevision",
         "snapshots",
         "leftOut",
+        "plan",
+        "notes",
         "lost",
         "warning",
         "clusterId",
