@@ -97,7 +97,10 @@ impl TaskJobs {
                 })
             }
             // `cancel` stops what is left, once the result is safe in the status of the task.
-            JobState::Ended(result) if result.succeeded => Ok(ControlFlow::Continue(result.report)),
+            JobState::Ended(result) if result.succeeded => {
+                progress.message = format!("Job {name} has succeeded");
+                Ok(ControlFlow::Continue(result.report))
+            }
             JobState::Ended(result) => {
                 progress.message = format!("Job {name} has failed");
                 Err(failure(result))
