@@ -261,6 +261,13 @@ fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Op
     if cluster.etcd.recovery().is_some() {
         return Some(member_condition::RECOVERING.to_owned());
     }
+    // That a hibernated Etcd doesn't serve is no news, but that its backups wouldn't restore is.
+    if cluster.wanted_members() == 0
+        && let Some(backups) =
+            find_condition(conditions, backup_ready::TYPE).filter(|backups| backups.is_false())
+    {
+        return Some(backups.reason.clone());
+    }
     let etcd_conditions = cluster.etcd.status.as_ref().map_or(&[][..], |s| &s.conditions);
     let of_others = [tls_ready::TYPE, compaction::TYPE].map(|type_| find_condition(etcd_conditions, type_));
     let mut all = conditions.iter().chain(of_others.into_iter().flatten());

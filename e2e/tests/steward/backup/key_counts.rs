@@ -1,14 +1,14 @@
 //! Full snapshots that lack most keys: etcd loses keys that one transaction deletes and puts again, when
 //! history is compacted at exactly its revision (etcd-io/etcd#22376). There are no events for that.
 
-use std::{collections::HashSet, fs, path::Path, time::Duration};
+use std::{collections::HashSet, fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, Txn, TxnOp};
 use serde_json::json;
 use testkit::{
     kube_api::KubeApi,
-    rig::{Rig, Setup, put_key, restore_and_dump_with, snapshots_in},
+    rig::{Rig, Setup, put_key, restore_and_dump_with, revisions, snapshots_in},
 };
 use tokio::time::sleep;
 
@@ -37,7 +37,7 @@ async fn start(setup: Setup) -> anyhow::Result<(Rig, KubeApi)> {
     fs::create_dir(rig.secondary_store())?;
     rig.start_all()?;
     // The first full snapshot is empty. It stays, since no scheduled one replaces it.
-    rig.wait_until_reported(1).await?;
+    rig.wait_until_stored(1).await?;
     rig.wait_until_ready().await?;
     Ok((rig, api))
 }
@@ -67,16 +67,11 @@ async fn wait_for_key_count_reason(rig: &Rig, wanted: &str) -> anyhow::Result<St
     .await
 }
 
-fn full_snapshots_in(store: &Path) -> anyhow::Result<Vec<String>> {
-    let mut stored = snapshots_in(store)?;
-    stored.retain(|name| name.starts_with("Full-"));
-    Ok(stored)
-}
-
-/// Waits until both stores have this many full snapshots.
+/// Waits until both stores have this many full snapshots, and no delta.
 async fn wait_for_full_snapshots(rig: &Rig, wanted: usize) -> anyhow::Result<()> {
     rig.wait_until(&format!("{wanted} full snapshots are left"), async || {
-        let (one, other) = (rig.full_snapshots()?, full_snapshots_in(&rig.secondary_store())?);
+        let (one, other) = (rig.snapshots()?, snapshots_in(&rig.secondary_store())?);
+        ensure!(one == rig.full_snapshots()?, "{one:?}");
         ensure!(one.len() == wanted && one == other, "{one:?}, {other:?}");
         Ok(())
     })
@@ -170,7 +165,9 @@ async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
         put_key(&mut client, "/other", "x").await?;
         let last = put_key(&mut client, "/other", "y").await?;
         rig.wait_until_stored(last).await?;
-        let chain = rig.snapshots()?;
+        // Retention may not have deleted the deltas of the first chain yet.
+        let mut chain = rig.snapshots()?;
+        chain.retain(|name| name.starts_with("Full-") || revisions(name).1 > revision);
         rig.compact(revision).await?;
         // etcd 3.6 exits at the next read. 3.7 continues, and reports all keys as present.
         if etcd == "3.6" {
@@ -201,6 +198,8 @@ async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
         check_advice(&rig, &message)?;
         let collapsed = message.split(' ').next().unwrap_or_default();
         ensure!(newest != collapsed, "{newest}");
+        let later = wait_for_key_count_reason(&rig, "KeysCollapsed").await?;
+        ensure!(later.starts_with(collapsed), "{later}");
 
         take_full_snapshot(&rig, "?acceptFewerKeys=true").await?;
         wait_for_key_count_reason(&rig, "KeysAccountedFor").await?;

@@ -24,6 +24,8 @@ async fn start_with_both_stores(retention_period: &str) -> anyhow::Result<Rig> {
     fs::create_dir(rig.secondary_store())?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
+    // Only writes after the first full snapshot leave deltas for retention to delete.
+    rig.wait_until_stored(1).await?;
     Ok(rig)
 }
 

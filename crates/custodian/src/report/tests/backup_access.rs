@@ -75,6 +75,9 @@ fn each_change_shows_until_it_is_taken_back() {
         ] {
             let changed = status_with(&cluster, change, &status);
             assert_eq!(changed.last_backup_time, None);
+            if reason.is_some() {
+                assert_eq!(changed.reason.as_deref(), reason);
+            }
             status = status_with(&cluster, ["main", "", "a"], &changed);
             for type_ in OF_FIRST_STORE {
                 match reason {
