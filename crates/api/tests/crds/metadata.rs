@@ -1,5 +1,7 @@
 //! Metadata keys and their values are stored, and read by the programs of other releases.
 
+#![expect(clippy::unwrap_used, reason = "everything here is a test")]
+
 use api::{AppliedState, MemberOrders, OrderChange, RecoveryOrder, labels::ALL_KEYS};
 use k8s_openapi::api::{apps::v1::StatefulSet, coordination::v1::Lease};
 use serde::de::DeserializeOwned;
