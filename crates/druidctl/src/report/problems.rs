@@ -4,7 +4,7 @@ use api::{
     conditions::{
         all_members_ready, all_members_updated, backup_ready, bootstrapped_with_existing_cluster,
         cluster_id_mismatch, compaction, data_volumes_ready, member as member_condition, members_spread,
-        policy_met, ready, tls_ready,
+        policy_met, ready, shared, tls_ready,
     },
     takeover::taken_over,
     v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberSummary, MemberStatus},
@@ -129,9 +129,11 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         // An update of Druid that waits for its time is no problem of the cluster.
         let certain = (condition.is_true() || condition.is_false())
             && condition.reason != all_members_updated::UPDATE_PENDING;
-        // The conditions of an Etcd that is scaled to zero aren't updated.
-        (condition.status != *wanted && etcd.spec.replicas > 0)
-            .then(|| Problem::of_condition(etcd, condition, certain))
+        // In hibernation, only the backups are still compared with the store and the keys.
+        let is_of_store = [backup_ready::TYPE, member_condition::SECONDARY_BACKUP_READY]
+            .contains(&condition.type_.as_str());
+        let is_checked = etcd.spec.replicas > 0 || (is_of_store && condition.reason != shared::NOT_CHECKED);
+        (condition.status != *wanted && is_checked).then(|| Problem::of_condition(etcd, condition, certain))
     };
     let mut problems: Vec<_> = etcd
         .status
@@ -215,4 +217,23 @@ pub(super) fn near_quota(etcd: &Etcd, percent: Option<usize>, known: &[Problem])
             "etcd refuses writes once the database has reached its quota",
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hibernated_etcd_is_unhealthy_if_its_store_lacks_the_backups() {
+        for (reason, problems) in [(backup_ready::OTHER_STORE, 1), (shared::NOT_CHECKED, 0)] {
+            let etcd = serde_json::json!({
+                "metadata": {"name": "main"}, "spec": {"replicas": 0},
+                "status": {"conditions": [{"type": "BackupReady", "status": "False", "reason": reason}]},
+            });
+            assert_eq!(
+                of_health(&serde_json::from_value(etcd).unwrap(), &[]).len(),
+                problems
+            );
+        }
+    }
 }
