@@ -38,6 +38,8 @@ pub enum Edit {
     MaxTxnOps(u32),
     /// In GiB.
     Storage(u32),
+    /// The quota of the database, in MiB.
+    Quota(u32),
     /// The tag of etcd's image.
     Image(&'static str),
 }
@@ -59,6 +61,7 @@ impl Edit {
                 // Volumes can't shrink.
                 spec["storageCapacity"] = json!(format!("{}Gi", now.max(size)));
             }
+            Self::Quota(size) => spec["etcd"]["quota"] = json!(format!("{size}Mi")),
             Self::Image(tag) => spec["etcd"]["image"] = json!(format!("localhost/etcd:{tag}")),
         }
     }
@@ -100,7 +103,7 @@ impl TestEtcd {
         applied.map(drop).with_context(|| format!("{edits:?}"))
     }
 
-    /// The same, and waits until they are carried out.
+    /// Makes the edits, and waits until they are carried out.
     pub async fn change(&mut self, edits: &[Edit]) -> anyhow::Result<()> {
         self.edit(edits).await?;
         let settled = self.wait_until_settled().await;
@@ -111,16 +114,6 @@ impl TestEtcd {
     pub async fn replace_certificates(&self) -> anyhow::Result<()> {
         self.ns.certificates("peer", "t1").await?;
         self.ns.request_operation("t1", "reconcile").await
-    }
-
-    /// Deletes the claim and the pod of a member, and waits until it serves again.
-    pub async fn delete_volume(&self, ordinal: u8) -> anyhow::Result<()> {
-        let (claims, pods) = (self.ns.api::<PersistentVolumeClaim>(), self.ns.api::<Pod>());
-        let (pod, params) = (format!("t1-{ordinal}"), DeleteParams::default());
-        let uid = pods.get(&pod).await?.uid();
-        claims.delete(&format!("t1-{pod}"), &params).await?;
-        pods.delete(&pod, &params).await?;
-        self.ns.wait_until_replaced(&pod, uid).await
     }
 
     /// Waits until everything is as the manifest wants it.
@@ -178,6 +171,18 @@ impl TestEtcd {
         ns.wait_until_deleted::<StatefulSet>("t1").await?;
         ns.wait_until_deleted::<Service>("t1-client").await?;
         ns.wait_until_deleted::<EtcdMember>("t1-0").await
+    }
+}
+
+impl TestNamespace {
+    /// Deletes the claim and the pod of a member, and waits until it serves again.
+    pub async fn delete_volume(&self, ordinal: u8) -> anyhow::Result<()> {
+        let (claims, pods) = (self.api::<PersistentVolumeClaim>(), self.api::<Pod>());
+        let (pod, params) = (format!("t1-{ordinal}"), DeleteParams::default());
+        let uid = pods.get(&pod).await?.uid();
+        claims.delete(&format!("t1-{pod}"), &params).await?;
+        pods.delete(&pod, &params).await?;
+        self.wait_until_replaced(&pod, uid).await
     }
 }
 

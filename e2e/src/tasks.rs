@@ -23,6 +23,9 @@ use crate::{
     store::state_dir,
 };
 
+/// The prefix of keys that only an abandoned history has.
+pub const ABANDONED: &str = "/abandoned/";
+
 /// The manifest of a task. Only copies have no Etcd.
 pub fn task(name: &str, config: &Value) -> Value {
     let mut task = json!({
@@ -91,6 +94,25 @@ impl TestNamespace {
     pub async fn run_task(&self, name: &str, config: &Value) -> anyhow::Result<TaskResult> {
         self.start_task(name, config).await?;
         self.task_result(name).await
+    }
+
+    /// Rehearses a rewind to a point, and returns the config of a task that consents to it.
+    pub async fn rehearse_rewind(&self, name: &str, to: Value) -> anyhow::Result<Value> {
+        let mut config = config_of("task-rewind.yaml")?;
+        config["rewind"]["to"] = to;
+        let rehearsed = self.run_task(name, &config).await?.rewind.context("a result")?;
+        config["rewind"]["consent"] = json!(rehearsed.loss);
+        config["rewind"]["discardLaterWrites"] = json!(true);
+        Ok(config)
+    }
+
+    /// Writes a key under [`ABANDONED`], and rewinds to the revision before it.
+    pub async fn abandon_a_write(&self, task: &str) -> anyhow::Result<()> {
+        let revision = self.fill("/before-rewind/", 1, 8).await?;
+        self.fill(ABANDONED, 1, 8).await?;
+        let to = json!({"revision": revision});
+        let config = self.rehearse_rewind(&format!("{task}-rehearsal"), to).await?;
+        self.run_task(task, &config).await.map(drop)
     }
 
     /// Waits until a task has succeeded.

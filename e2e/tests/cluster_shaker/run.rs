@@ -1,5 +1,7 @@
 //! Takes the steps of a schedule, and checks that the cluster heals and has all writes.
 
+mod turns;
+
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -46,6 +48,8 @@ const REACTION_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct Run {
     ns: TestNamespace,
     etcd: TestEtcd,
+    /// The store in the spec.
+    store: Store,
     history: History,
     controllers: Controllers,
     controller_stops: Vec<JoinHandle<anyhow::Result<()>>>,
@@ -62,6 +66,7 @@ impl Run {
         Ok(Self {
             ns,
             etcd,
+            store: Store::S3,
             history: History::default(),
             controllers,
             controller_stops: Vec::new(),
@@ -78,10 +83,8 @@ impl Run {
             () = Box::pin(writer::write(&ns, &history)) => bail!("the writer has ended"),
         }
         self.check_cluster().await?;
-        ns.wait_long_until(ETCD, "have its backups ready", HEAL_TIMEOUT, |etcd: &Etcd| {
-            has(etcd, "BackupReady")
-        })
-        .await?;
+        self.wait_for_backups().await?;
+        eventually(async || self.check_that_nothing_came_back().await).await?;
         eventually(async || self.check_backups().await).await?;
         for stop in self.controller_stops {
             stop.await??;
@@ -101,6 +104,7 @@ impl Run {
                 Step::Fault(fault) => self.inject(fault).await,
                 Step::Hibernate(waking) => Box::pin(self.hibernate(waking)).await,
                 Step::CreateAgain => Box::pin(self.create_again()).await,
+                Step::Turn(turn) => Box::pin(self.take_turn(&format!("step-{number}"), turn)).await,
             };
             taken.with_context(|| format!("{step:?}"))?;
         }
@@ -270,6 +274,14 @@ impl Run {
         Ok(())
     }
 
+    async fn wait_for_backups(&self) -> anyhow::Result<()> {
+        let is_ready = |etcd: &Etcd| has(etcd, "BackupReady");
+        self.ns
+            .wait_long_until(ETCD, "have its backups ready", HEAL_TIMEOUT, is_ready)
+            .await
+            .map(drop)
+    }
+
     async fn wait_for_write(&self) -> anyhow::Result<()> {
         let before = self.history.records().acknowledged.len();
         eventually(async || {
@@ -315,7 +327,7 @@ impl Run {
 
     async fn check_backups(&self) -> anyhow::Result<()> {
         let mut keys = BTreeSet::new();
-        for record in self.ns.restored_keys(Store::S3, None).await?.values() {
+        for record in self.ns.restored_keys(self.store, None).await?.values() {
             let key = BASE64_STANDARD.decode(record["key"].as_str().context("a key")?)?;
             keys.insert(String::from_utf8(key)?);
         }

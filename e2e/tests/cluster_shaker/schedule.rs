@@ -25,6 +25,42 @@ pub(crate) enum Step {
     Hibernate(Waking),
     /// Deletes the running Etcd, and creates it again on its volumes.
     CreateAgain,
+    Turn(Turn),
+}
+
+/// A turn in the life of a cluster that changes what a restore needs, or what it must give.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Turn {
+    /// A key gets a short lease.
+    Lease,
+    AddUsers,
+    /// Retention keeps as little as it can.
+    ShortenRetention,
+    /// A new key for encryption takes the place of all others.
+    ReplaceKey,
+    ChangeStore,
+    LowerQuota,
+    /// The member of another Etcd joins, and that Etcd is deleted again.
+    Join,
+    Rewind,
+    LoseVolume,
+    /// After a rewind, the Etcd is created again on its volumes from before.
+    VolumesComeBack,
+}
+
+impl Turn {
+    const ALL: [Self; 10] = [
+        Self::Lease,
+        Self::AddUsers,
+        Self::ShortenRetention,
+        Self::ReplaceKey,
+        Self::ChangeStore,
+        Self::LowerQuota,
+        Self::Join,
+        Self::Rewind,
+        Self::LoseVolume,
+        Self::VolumesComeBack,
+    ];
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,12 +94,15 @@ impl Schedule {
     pub(crate) fn from_seed(seed: u64) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
         let pause = |random: &mut StdRng| Duration::from_secs(one_of(random, &[0, 0, 2, 8]));
-        Self {
-            replicas: one_of(random, &[1, 3, 3]),
-            steps: (0..random.random_range(3..5))
-                .map(|_| (pause(random), step(random)))
-                .collect(),
-        }
+        let replicas = one_of(random, &[1, 3, 3]);
+        let mut steps: Vec<_> = (0..random.random_range(3..5))
+            .map(|_| (pause(random), step(random)))
+            .collect();
+        // Each run ends with a pair of turns, and with a new Etcd that has to find the data.
+        steps.extend((0..2).map(|_| (pause(random), Step::Turn(one_of(random, &Turn::ALL)))));
+        let ends = [Step::Hibernate(Waking::FromBackups), Step::CreateAgain];
+        steps.push((pause(random), one_of(random, &ends)));
+        Self { replicas, steps }
     }
 }
 
@@ -116,8 +155,12 @@ fn the_first_thirty_seeds_have_each_kind_of_step() {
     let schedules: Vec<_> = (1..=30).map(Schedule::from_seed).collect();
     let schedules = format!("{schedules:?}");
     let mistakes = Mistake::ALL.map(|mistake| format!("{mistake:?}"));
+    let turns = Turn::ALL.map(|turn| format!("{turn:?}"));
     let others = "Replicas Label Task KillEtcd KillSteward Evict StopController After OnVolumes FromBackups CreateAgain";
-    for kind in others.split(' ').chain(mistakes.iter().map(String::as_str)) {
+    for kind in others
+        .split(' ')
+        .chain(mistakes.iter().chain(&turns).map(String::as_str))
+    {
         assert!(schedules.contains(kind), "no {kind} in {schedules}");
     }
 }

@@ -117,7 +117,7 @@ impl Plan {
                 Step::DeleteVolume(_) if etcd.replicas() < 3 => {}
                 Step::DeleteVolume(ordinal) => {
                     etcd.change(&[image]).await?;
-                    etcd.delete_volume(ordinal).await?;
+                    etcd.ns.delete_volume(ordinal).await?;
                 }
             }
         }

@@ -11,16 +11,10 @@ use e2e::{
     task_flows::copies::copy,
     tasks::snapshot,
 };
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::DeleteParams;
-use serde_json::{Value, json};
+use serde_json::json;
 use testkit::age;
-
-async fn set_keys(ns: &TestNamespace, keys: &Value) -> anyhow::Result<()> {
-    let secret =
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "keys"}, "stringData": keys});
-    ns.apply::<Secret>(&secret).await.map(drop)
-}
 
 async fn ensure_encrypted(ns: &TestNamespace) -> anyhow::Result<()> {
     for stored in ns.list_store(Store::Local).await?.snapshots {
@@ -55,19 +49,18 @@ async fn encrypted_backups_are_compacted_copied_and_restored() -> anyhow::Result
             ns.store(Store::Local, "own").await?,
             ns.store(Store::S3, "target").await?,
         );
-        let mut keys = json!({"k1": age::new_key()?});
-        set_keys(&ns, &keys).await?;
+        let first = age::new_key()?;
+        let encryption = ns.set_keys(&[("k1", &first)]).await?;
         let backup = json!({
             "store": store, "deltaSnapshotPeriod": "0s", "fullSnapshotSchedule": "0 0 1 1 *",
-            "encryption": {"secretRef": {"name": "keys"}},
+            "encryption": encryption,
         });
         ns.start_etcd(&etcd("t1", 1, &backup)).await?;
         ns.wait_until("t1", "be backed up", |etcd: &Etcd| has(etcd, "BackupReady"))
             .await?;
         let kept = ns.fill("/kept", 5, 8).await?;
         ns.run_task("delta", &snapshot("delta")).await?;
-        keys["k2"] = json!(age::new_key()?);
-        set_keys(&ns, &keys).await?;
+        ns.set_keys(&[("k1", &first), ("k2", &age::new_key()?)]).await?;
         ns.run_task("compact", &json!({"onDemandSnapshotCompaction": {}}))
             .await?;
         ns.run_task("proof", &json!({"verifyBackups": {}})).await?;

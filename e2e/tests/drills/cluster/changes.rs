@@ -89,7 +89,7 @@ impl Flow {
                 ns.wait_for_missing_image("t1").await?;
                 etcd.edit(&[Image("3.7"), Label(2)]).await
             }
-            Self::DeleteVolume => etcd.delete_volume(1).await,
+            Self::DeleteVolume => etcd.ns.delete_volume(1).await,
             Self::LoseNode => node::lose_node_of_follower(&ns).await,
         }
     }

@@ -13,7 +13,7 @@ use e2e::{
     namespace::{WAIT_TIMEOUT, etcd, has, run},
     probe::client_address,
     store::Store,
-    tasks::{config_of, snapshot},
+    tasks::snapshot,
 };
 use futures::StreamExt as _;
 use jiff::Timestamp;
@@ -36,16 +36,6 @@ async fn start(ns: &TestNamespace, replicas: u32) -> anyhow::Result<()> {
     })
     .await
     .map(drop)
-}
-
-/// Looks at what going back would lose, and returns the config of a task that consents to it.
-async fn look(ns: &TestNamespace, name: &str, to: Value) -> anyhow::Result<Value> {
-    let mut config = config_of("task-rewind.yaml")?;
-    config["rewind"]["to"] = to;
-    ns.start_task(name, &config).await?;
-    config["rewind"]["consent"] = json!(result(ns, name).await?.loss);
-    config["rewind"]["discardLaterWrites"] = json!(true);
-    Ok(config)
 }
 
 async fn result(ns: &TestNamespace, name: &str) -> anyhow::Result<RewindResult> {
@@ -115,7 +105,10 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
         create(&guest, "later").await?;
         wait_for_cache(&cache, &["later"]).await?;
 
-        let (config, mut acknowledged) = (look(&ns, "look", json!({"time": before})).await?, Vec::new());
+        let (config, mut acknowledged) = (
+            ns.rehearse_rewind("look", json!({"time": before})).await?,
+            Vec::new(),
+        );
         let rewind = async {
             sleep(Duration::from_secs(1)).await;
             ns.start_task("back", &config).await?;
@@ -131,15 +124,17 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
         expect_failure(&ns, "again", &config, "ConsentMismatch").await?;
 
         // The revisions of the abandoned history can still be chosen.
-        let same = look(
-            &ns,
-            "look-again",
-            json!({"revision": config["rewind"]["consent"]["lastRevision"]}),
-        )
-        .await?;
+        let same = ns
+            .rehearse_rewind(
+                "look-again",
+                json!({"revision": config["rewind"]["consent"]["lastRevision"]}),
+            )
+            .await?;
         ensure!(same["rewind"]["consent"]["afterRevision"] == config["rewind"]["consent"]["lastRevision"]);
 
-        let undo = look(&ns, "look-undo", json!({"snapshot": back.undo_snapshot})).await?;
+        let undo = ns
+            .rehearse_rewind("look-undo", json!({"snapshot": back.undo_snapshot}))
+            .await?;
         ns.run_task("undo", &undo).await?;
         wait_for_cache(&cache, &["later"]).await?;
         let last = acknowledged.last().context("nothing was written")?;
@@ -197,7 +192,7 @@ async fn an_interrupted_rewind_of_one_member_outlasts_its_volume() -> anyhow::Re
         let future = json!({"rewind": {"to": {"time": "2999-01-01T00:00:00Z"}}});
         ns.expect_rejection("future", &future, &["PointNotRestorable"])
             .await?;
-        let config = look(&ns, "look", json!({"revision": revision})).await?;
+        let config = ns.rehearse_rewind("look", json!({"revision": revision})).await?;
         let last = ns.fill("/abandoned/unseen", 1, 16).await?;
         let mut strict = config.clone();
         strict["rewind"]["discardLaterWrites"] = json!(false);
