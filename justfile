@@ -35,7 +35,7 @@ check:
     cargo clippy --workspace --all-targets --all-features -- -D warnings
     cargo test --workspace --doc --quiet
     cargo build --workspace --bins
-    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds docs install memory releases snapstore usage") }}
+    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds docs install memory model releases snapstore usage") }}
 
 # The tests of S3 on a second server. SeaweedFS isn't built from source
 [private]
@@ -83,6 +83,16 @@ one program *filter: build
 drill *filter: install
     {{ cluster }}/stores.sh up gcs
     {{ unlimited }} --test drills {{ filter }} -- --skip shake_controllers {{ if env("ETCD_DRUID", "") == "" { "--skip takeover::" } else { "" } }}
+
+# Compare restore plans, retention and start-ups with a model, in so many random lives. `model 1 17` repeats seed 17
+[group("by hand")]
+model lives="100000" seed=`date +%s`:
+    MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --test model
+
+# Test the model: it has to fail with each Druid that lacks a rule
+[group("by hand")]
+model-mutants *names:
+    e2e/mutants/model/run.sh {{ names }}
 
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 [group("by hand")]

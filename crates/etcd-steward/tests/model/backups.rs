@@ -49,7 +49,7 @@ impl World {
             None => {
                 self.covered_since = self
                     .covered_since
-                    .filter(|_| state.previous.is_none() && self.now - state.time < 30)
+                    .filter(|_| state.previous.is_none() && self.now - state.time < 30);
             }
         }
         match chain.filter(|(_, stored)| full == Full::IfNeeded && stored.auth == database.auth) {

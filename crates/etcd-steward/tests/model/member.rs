@@ -70,6 +70,11 @@ impl Member {
         let (status, cluster) = (&mut self.record.status, lineage.cluster().unwrap().to_owned());
         (status.id, status.cluster_id) = (Some(hex_id(self.volume.member_id)), Some(cluster.clone()));
         status.lineage = lineage.clone().into();
+        status.raft_applied_index = self
+            .volume
+            .database
+            .as_ref()
+            .map(|database| database.index.cast_signed());
         (self.volume.etcd_uid, self.volume.lineage) = (etcd_uid.to_owned(), lineage);
         (self.runs_etcd, self.contents) = (true, VolumeContents::Intact(cluster));
     }
