@@ -62,18 +62,19 @@ async fn backups_of_each_release_restore() -> Result<()> {
     for release in releases()? {
         let (folder, answer) = unpack(&release).await?;
         let (backups, data_dir) = (folder.path().join("backups"), folder.path().join("restored"));
-        let (provider, container) = (
-            "--store-provider=Local",
-            format!("--store-container={}", backups.display()),
-        );
-        steward(&["verify", provider, &container]).await?;
-        steward(&[
-            "restore",
-            provider,
-            &container,
-            "--data-dir",
-            &data_dir.to_string_lossy(),
-        ])
+        let container = format!("--store-container={}", backups.display());
+        let keys = folder.path().join("encryption");
+        let with_keys = format!("--encryption-keys={}", keys.display());
+        let mut store = vec!["--store-provider=Local", &container];
+        store.extend(keys.exists().then_some(with_keys.as_str()));
+        steward(&[&["verify"], &store[..]].concat()).await?;
+        steward(
+            &[
+                &["restore", "--data-dir", &*data_dir.to_string_lossy()],
+                &store[..],
+            ]
+            .concat(),
+        )
         .await?;
         assert_has_keys(&data_dir, &answer).await?;
     }

@@ -21,28 +21,41 @@ const KINDS: [Kind; 6] = [
     Kind::WithTask,
     Kind::LocalStore,
 ];
+/// Clusters that only 0.2.0 and later releases can have.
+const LATER_KINDS: [Kind; 2] = [Kind::Rewound, Kind::Encrypted];
 /// The release to which users can go back.
-const LAST_RELEASE: &str = "539ee5f";
+const LAST_RELEASE: &str = "180aea7d";
 /// The tag of today's images.
 const TODAY: &str = "dev";
 
 #[tokio::test]
 #[ignore = "replaces Druid in the dev cluster"]
 async fn from_304eeaf() -> Result<()> {
-    upgrade_from("304eeaf").await
+    upgrade_from("304eeaf", &KINDS).await
+}
+
+#[tokio::test]
+#[ignore = "replaces Druid in the dev cluster"]
+async fn from_539ee5f() -> Result<()> {
+    upgrade_from("539ee5f", &KINDS).await
 }
 
 #[tokio::test]
 #[ignore = "replaces Druid in the dev cluster"]
 async fn from_the_last_release_and_back() -> Result<()> {
-    upgrade_from(LAST_RELEASE).await
+    upgrade_from(LAST_RELEASE, &[&KINDS[..], &LATER_KINDS].concat()).await
 }
 
-async fn upgrade_from(release: &'static str) -> Result<()> {
-    let all = &Barrier::new(KINDS.len());
+async fn upgrade_from(release: &'static str, kinds: &[Kind]) -> Result<()> {
+    let all = &Barrier::new(kinds.len());
     let result = async {
         script("releases/install.sh", &[release]).await?;
-        try_join_all(KINDS.map(|kind| run("upgrade", move |ns| scenario(ns, kind, release, all)))).await
+        try_join_all(
+            kinds
+                .iter()
+                .map(|&kind| run("upgrade", move |ns| scenario(ns, kind, release, all))),
+        )
+        .await
     };
     let result = result.await;
     result.and(script("install.sh", &[]).await)
@@ -60,6 +73,7 @@ async fn scenario(ns: TestNamespace, kind: Kind, release: &'static str, all: &Ba
     cluster.open_window().await?;
     cluster.wait_for_pods_of(TODAY).await?;
     cluster.check_jobs().await?;
+    Box::pin(cluster.check_restore()).await?;
 
     if release == LAST_RELEASE {
         once_for(all, script("releases/install.sh", &[release, "--back"])).await?;
