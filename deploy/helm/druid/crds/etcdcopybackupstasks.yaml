@@ -550,7 +550,7 @@ spec:
             description: The state of the copy.
             properties:
               conditions:
-                description: Those of an EtcdOpsTask, and `Failed`.
+                description: The conditions of an EtcdOpsTask, and `Failed`.
                 items:
                   description: One aspect of an object's state.
                   properties:

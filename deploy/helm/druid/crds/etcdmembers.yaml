@@ -201,6 +201,24 @@ spec:
                 description: Version of etcd that runs.
                 maxLength: 64
                 type: string
+              foreignVoters:
+                description: >-
+                  The voters of that cluster that are no members of this Etcd, as etcd has listed
+                  them last.
+                items:
+                  description: A voter of the cluster that belongs to another Etcd, or to none.
+                  properties:
+                    clientURL:
+                      description: The first client URL that it advertises.
+                      maxLength: 1024
+                      type: string
+                    name:
+                      description: The member's name in etcd.
+                      maxLength: 1024
+                      type: string
+                  type: object
+                maxItems: 16
+                type: array
               id:
                 description: ID of the member in etcd, in hexadecimal.
                 maxLength: 16
@@ -336,6 +354,13 @@ spec:
                 - status
                 - type
                 type: object
+              lineage:
+                description: "`clusterID`, followed by the IDs of the clusters that restores, rewinds and recoveries have replaced by it."
+                items:
+                  maxLength: 16
+                  type: string
+                maxItems: 32
+                type: array
               memberName:
                 description: Name of the member in etcd.
                 maxLength: 253
@@ -366,7 +391,9 @@ spec:
                 format: int64
                 type: integer
               raftIndex:
-                description: Index of the newest Raft entry that is known to be committed.
+                description: >-
+                  Index of the newest Raft entry that is known to be committed. Absent while etcd
+                  waits to be started.
                 format: int64
                 type: integer
               raftTerm:
@@ -387,9 +414,63 @@ spec:
                   accumulatedDeltaSize:
                     description: Size of all delta snapshots since the newest full one, before compression.
                     x-kubernetes-int-or-string: true
+                  chain:
+                    description: Where these snapshots are, and which keys they need.
+                    properties:
+                      address:
+                        description: Fingerprint of the endpoint or account, if the store's Secret names it.
+                        maxLength: 64
+                        type: string
+                      keys:
+                        description: The keys that a restore may need.
+                        properties:
+                          encryption:
+                            description: Keys of `spec.backup.encryption`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                          signing:
+                            description: Keys of `spec.backup.signing`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                        type: object
+                      store:
+                        description: Provider, endpoint, name of the Secret, container and prefix.
+                        maxLength: 4096
+                        type: string
+                    type: object
                   coveredUntil:
                     description: Everything written up to then is in a backup.
                     format: date-time
+                    type: string
+                  failingType:
+                    description: Set while only snapshots of this type can't be stored.
+                    enum:
+                    - full
+                    - delta
                     type: string
                   lastDelta:
                     description: The newest delta snapshot since then.
@@ -443,6 +524,54 @@ spec:
                       kept.
                     format: date-time
                     type: string
+                  secondaryChain:
+                    description: The chain that was last copied to the second store, as it is there.
+                    properties:
+                      address:
+                        description: Fingerprint of the endpoint or account, if the store's Secret names it.
+                        maxLength: 64
+                        type: string
+                      keys:
+                        description: The keys that a restore may need.
+                        properties:
+                          encryption:
+                            description: Keys of `spec.backup.encryption`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                          signing:
+                            description: Keys of `spec.backup.signing`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                        type: object
+                      store:
+                        description: Provider, endpoint, name of the Secret, container and prefix.
+                        maxLength: 4096
+                        type: string
+                    type: object
                   uncoveredRevisions:
                     description: Revisions that are in no snapshot yet; 0 when backups are current.
                     format: int64

@@ -536,6 +536,29 @@ spec:
                         format: int64
                         minimum: 1.0
                         type: integer
+                      plan:
+                        description: "With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups give another."
+                        properties:
+                          dbSize:
+                            description: Bytes of the database in the rehearsal.
+                            format: int64
+                            type: integer
+                          fullSnapshot:
+                            description: The full snapshot that the restore begins with.
+                            maxLength: 253
+                            type: string
+                          keys:
+                            description: The number of keys, if the plan was rehearsed.
+                            format: int64
+                            type: integer
+                          sha256:
+                            description: SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+                            maxLength: 64
+                            type: string
+                        required:
+                        - fullSnapshot
+                        - sha256
+                        type: object
                       source:
                         description: "Where the data comes from: `Backup` or `Survivor`. Choosing one is the consent to lose what it lacks."
                         enum:
@@ -582,6 +605,31 @@ spec:
                             description: The last revision of the cluster.
                             format: int64
                             type: integer
+                          plan:
+                            description: >-
+                              What takes its place. A consent without it is for the plan that its own task
+                              rehearses.
+                            properties:
+                              dbSize:
+                                description: Bytes of the database in the rehearsal.
+                                format: int64
+                                type: integer
+                              fullSnapshot:
+                                description: The full snapshot that the restore begins with.
+                                maxLength: 253
+                                type: string
+                              keys:
+                                description: The number of keys, if the plan was rehearsed.
+                                format: int64
+                                type: integer
+                              sha256:
+                                description: SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+                                maxLength: 64
+                                type: string
+                            required:
+                            - fullSnapshot
+                            - sha256
+                            type: object
                         required:
                         - afterRevision
                         - authRevision
@@ -795,6 +843,10 @@ spec:
                   restarts.
                 maxLength: 128
                 type: string
+              percent:
+                description: How much of the current step is done, from 0 to 100, if that is known.
+                format: int64
+                type: integer
               progress:
                 description: "Progress in a few words: `2/3 members`, `40%`."
                 maxLength: 256
@@ -978,6 +1030,29 @@ spec:
                               description: Advantages and disadvantages of this source.
                               maxLength: 4096
                               type: string
+                            plan:
+                              description: "For the backups: the snapshots that would be restored."
+                              properties:
+                                dbSize:
+                                  description: Bytes of the database in the rehearsal.
+                                  format: int64
+                                  type: integer
+                                fullSnapshot:
+                                  description: The full snapshot that the restore begins with.
+                                  maxLength: 253
+                                  type: string
+                                keys:
+                                  description: The number of keys, if the plan was rehearsed.
+                                  format: int64
+                                  type: integer
+                                sha256:
+                                  description: SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+                                  maxLength: 64
+                                  type: string
+                              required:
+                              - fullSnapshot
+                              - sha256
+                              type: object
                             revision:
                               description: "The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why."
                               format: int64
@@ -1042,6 +1117,31 @@ spec:
                             description: The last revision of the cluster.
                             format: int64
                             type: integer
+                          plan:
+                            description: >-
+                              What takes its place. A consent without it is for the plan that its own task
+                              rehearses.
+                            properties:
+                              dbSize:
+                                description: Bytes of the database in the rehearsal.
+                                format: int64
+                                type: integer
+                              fullSnapshot:
+                                description: The full snapshot that the restore begins with.
+                                maxLength: 253
+                                type: string
+                              keys:
+                                description: The number of keys, if the plan was rehearsed.
+                                format: int64
+                                type: integer
+                              sha256:
+                                description: SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+                                maxLength: 64
+                                type: string
+                            required:
+                            - fullSnapshot
+                            - sha256
+                            type: object
                         required:
                         - afterRevision
                         - authRevision
@@ -1086,6 +1186,9 @@ spec:
                         - revision
                         - sha256
                         type: object
+                      hibernated:
+                        description: True if there was no cluster to compare with, because the Etcd hibernated.
+                        type: boolean
                       notCompared:
                         description: Why there is no hash of the cluster to compare.
                         maxLength: 4096
@@ -1119,12 +1222,13 @@ spec:
                         maxLength: 4096
                         type: string
                       verdict:
-                        description: "`Proven`, `NotCompared`, `Damaged` or `Mismatch`. Unset if the task couldn't tell."
+                        description: "`Proven`, `NotCompared`, `Damaged`, `Mismatch` or `Refused`. Unset if the task couldn't tell."
                         enum:
                         - Proven
                         - NotCompared
                         - Damaged
                         - Mismatch
+                        - Refused
                         - Inconclusive
                         type: string
                     type: object

@@ -135,7 +135,7 @@ spec:
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                   deltaSnapshotRetentionPeriod:
-                    description: "How long delta snapshots are kept that no restore needs any more. Default: until the next garbage collection."
+                    description: "How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they need. Default: 24h, but no further than `maxBackupsLimitBasedGC` reaches, if that is set."
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -252,7 +252,7 @@ spec:
                           rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                     type: object
                   maxBackupsLimitBasedGC:
-                    description: "How many full snapshots `LimitBased` keeps. Default: 7."
+                    description: "How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never replace these. Default: 7."
                     format: int32
                     minimum: 0.0
                     type: integer
@@ -2875,11 +2875,61 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               backupProof:
                 description: Whether the backups are proven to restore.
                 properties:
+                  chain:
+                    description: >-
+                      The chain that was restored. The record is removed when the Etcd's keys no
+                      longer open it.
+                    properties:
+                      address:
+                        description: Fingerprint of the endpoint or account, if the store's Secret names it.
+                        maxLength: 64
+                        type: string
+                      keys:
+                        description: The keys that a restore may need.
+                        properties:
+                          encryption:
+                            description: Keys of `spec.backup.encryption`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                          signing:
+                            description: Keys of `spec.backup.signing`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                        type: object
+                      store:
+                        description: Provider, endpoint, name of the Secret, container and prefix.
+                        maxLength: 4096
+                        type: string
+                    type: object
                   lastAttemptTime:
                     description: When the last proof ended.
                     format: date-time
@@ -2904,19 +2954,84 @@ spec:
                     type: string
                   verdict:
                     description: >-
-                      That of the last proof. `Damaged` and `Mismatch` stay until a proof refutes
-                      them.
+                      That of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a proof
+                      refutes them.
                     enum:
                     - Proven
                     - NotCompared
                     - Damaged
                     - Mismatch
+                    - Refused
                     - Inconclusive
                     type: string
                 required:
                 - lastAttemptTime
                 - message
                 - verdict
+                type: object
+              backupSecrets:
+                description: >-
+                  What the Secrets of `spec.backup` have now. The conditions on backups compare
+                  the newest chain with it.
+                properties:
+                  address:
+                    description: Fingerprint of the endpoint or account in the store's Secret.
+                    maxLength: 64
+                    type: string
+                  keys:
+                    description: All keys. New snapshots get the last one of each kind.
+                    properties:
+                      encryption:
+                        description: Keys of `spec.backup.encryption`.
+                        items:
+                          description: A key of backups, without its secret part.
+                          properties:
+                            fingerprint:
+                              description: A truncated hash, which tells the key from others.
+                              maxLength: 64
+                              type: string
+                            name:
+                              description: Name of the entry in the Secret.
+                              maxLength: 253
+                              type: string
+                          type: object
+                        maxItems: 4096
+                        type: array
+                      signing:
+                        description: Keys of `spec.backup.signing`.
+                        items:
+                          description: A key of backups, without its secret part.
+                          properties:
+                            fingerprint:
+                              description: A truncated hash, which tells the key from others.
+                              maxLength: 64
+                              type: string
+                            name:
+                              description: Name of the entry in the Secret.
+                              maxLength: 253
+                              type: string
+                          type: object
+                        maxItems: 4096
+                        type: array
+                    type: object
+                  names:
+                    description: Names of the Secrets that were read. A missing Secret counts as empty.
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 4
+                    type: array
+                  readForTasks:
+                    description: UIDs of the running tasks that had begun before the Secrets were read.
+                    items:
+                      maxLength: 64
+                      type: string
+                    maxItems: 1024
+                    type: array
+                  secondaryAddress:
+                    description: Fingerprint of the endpoint or account in the second store's Secret.
+                    maxLength: 64
+                    type: string
                 type: object
               bootstrapWithExistingCluster:
                 description: The result of joining an existing cluster.
@@ -2964,6 +3079,12 @@ spec:
                     maxItems: 10
                     type: array
                 type: object
+              certificatesExpireAt:
+                description: >-
+                  When the first of the certificates that `TLSReady` is about expires, or has
+                  expired.
+                format: date-time
+                type: string
               clusterID:
                 description: >-
                   ID of the etcd cluster, in hexadecimal. Once set it is never removed, so that a
@@ -3075,6 +3196,9 @@ spec:
                     maxLength: 253
                     type: string
                 type: object
+              hadQuorum:
+                description: Whether a majority has served since the cluster was created or woke up.
+                type: boolean
               knownRevisions:
                 description: >-
                   What the last `quorumLossRecovery` without a source has found. The next
@@ -3250,6 +3374,74 @@ spec:
                 description: "Members that serve, of those wanted: `2/3`."
                 maxLength: 16
                 type: string
+              newestBackups:
+                description: The newest chain of snapshots.
+                properties:
+                  chain:
+                    description: >-
+                      Where the chain is, and which keys it needs. For a steward that doesn't record
+                      that, it is taken from the spec.
+                    properties:
+                      address:
+                        description: Fingerprint of the endpoint or account, if the store's Secret names it.
+                        maxLength: 64
+                        type: string
+                      keys:
+                        description: The keys that a restore may need.
+                        properties:
+                          encryption:
+                            description: Keys of `spec.backup.encryption`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                          signing:
+                            description: Keys of `spec.backup.signing`.
+                            items:
+                              description: A key of backups, without its secret part.
+                              properties:
+                                fingerprint:
+                                  description: A truncated hash, which tells the key from others.
+                                  maxLength: 64
+                                  type: string
+                                name:
+                                  description: Name of the entry in the Secret.
+                                  maxLength: 253
+                                  type: string
+                              type: object
+                            maxItems: 4096
+                            type: array
+                        type: object
+                      store:
+                        description: Provider, endpoint, name of the Secret, container and prefix.
+                        maxLength: 4096
+                        type: string
+                    type: object
+                  fullSnapshot:
+                    description: Name of the chain's full snapshot.
+                    maxLength: 1024
+                    type: string
+                  hasDeltas:
+                    description: Whether delta snapshots follow the full one.
+                    type: boolean
+                  upToDate:
+                    description: "While the Etcd hibernates: whether the chain was up to date when the members stopped."
+                    enum:
+                    - "True"
+                    - "False"
+                    - Unknown
+                    type: string
+                type: object
               observedGeneration:
                 description: The generation of the spec that was last carried out.
                 format: int64
@@ -3317,6 +3509,29 @@ spec:
                     - Restoring
                     - Joining
                     type: string
+                  plan:
+                    description: "With `Backup`: the snapshots that were checked. Unset if the steward is of a release that names none."
+                    properties:
+                      dbSize:
+                        description: Bytes of the database in the rehearsal.
+                        format: int64
+                        type: integer
+                      fullSnapshot:
+                        description: The full snapshot that the restore begins with.
+                        maxLength: 253
+                        type: string
+                      keys:
+                        description: The number of keys, if the plan was rehearsed.
+                        format: int64
+                        type: integer
+                      sha256:
+                        description: SHA-256 of the names, sizes and hashes of that snapshot and its deltas.
+                        maxLength: 64
+                        type: string
+                    required:
+                    - fullSnapshot
+                    - sha256
+                    type: object
                   restoringMember:
                     description: The one among them that makes the new cluster.
                     maxLength: 253
@@ -3391,6 +3606,11 @@ spec:
                 description: Selects the pods of the members, for the scale subresource.
                 maxLength: 1024
                 type: string
+              takeoverAwaitsUpgradeConsent:
+                description: >-
+                  True while a takeover from etcd-druid needs the annotation
+                  `druid.gardener.cloud/allow-etcd-upgrade`.
+                type: boolean
               targetVersion:
                 description: Version of etcd that the members change to, until all of them run it.
                 maxLength: 64
