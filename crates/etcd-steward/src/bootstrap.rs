@@ -406,6 +406,7 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir, known: &[Lineage
         status.id = Some(hex_id(member_id.0));
         status.cluster_id = Some(hex_id(cluster_id.0));
         status.lineage = Lineage::of(&hex_id(cluster_id.0), known).into();
+        status.raft_index = data_dir.commit_index.min(data_dir.last_log_index).try_into().ok();
         status.raft_applied_index = data_dir.consistent_index.try_into().ok();
         if let Some(scheme) = own_peer_urls(data_dir).next().and_then(|url| scheme_of(url)) {
             status.peer_tls_enabled = Some(scheme == "https");

@@ -1,6 +1,7 @@
 //! The opstask-controller: carries out EtcdOpsTasks, each once, and those of one Etcd one after the other.
 
 mod class;
+mod compat;
 mod config;
 mod controller;
 mod copy_backups_controller;
@@ -27,7 +28,10 @@ use api::{
     conditions::member as condition,
     labels::{self, component},
     names,
-    v1alpha1::{Condition, EtcdCopyBackupsTask, EtcdMember, EtcdMemberStatus, EtcdOpsTask, find_condition},
+    v1alpha1::{
+        Condition, EtcdCopyBackupsTask, EtcdMember, EtcdMemberStatus, EtcdOpsTask, MemberSnapshots,
+        MemberSubState, find_condition,
+    },
 };
 use futures::TryStreamExt as _;
 use k8s_openapi::api::batch::v1::Job;
@@ -149,7 +153,8 @@ fn watches(
     (members, cache, class::follow_etcds(context, controller))
 }
 
-/// Keeps what tasks wait for: who owns the backups, whether members start and serve, and their sizes.
+/// Keeps what tasks read: who owns the backups and what they have stored, whether members start and serve, who else votes,
+/// and their sizes. Handlers find every other field empty.
 fn trim_member(member: &mut EtcdMember) {
     (member.metadata.annotations, member.metadata.owner_references) = (None, None);
     member.status = member.status.take().map(|status| {
@@ -157,6 +162,10 @@ fn trim_member(member: &mut EtcdMember) {
             let found = find_condition(&status.conditions, type_)?;
             Some(Condition::new(type_, found.status.clone(), &found.reason, ""))
         };
+        let last_election = status
+            .transitions
+            .into_iter()
+            .rfind(|transition| transition.sub_state == Some(MemberSubState::Leader));
         EtcdMemberStatus {
             conditions: [condition::INITIALIZED, condition::READY]
                 .into_iter()
@@ -174,7 +183,14 @@ fn trim_member(member: &mut EtcdMember) {
             client_tls_enabled: status.client_tls_enabled,
             observed_steward_tls_hash: status.observed_steward_tls_hash,
             cluster_id: status.cluster_id,
+            foreign_voters: status.foreign_voters,
             last_restoration: status.last_restoration,
+            transitions: Vec::from_iter(last_election),
+            snapshots: MemberSnapshots {
+                last_full: status.snapshots.last_full,
+                last_delta: status.snapshots.last_delta,
+                ..MemberSnapshots::default()
+            },
             ..EtcdMemberStatus::default()
         }
     });
@@ -219,4 +235,26 @@ fn running_tasks(tasks: &TaskCache, member: &Guarded<EtcdMember>) -> Vec<TaskRef
     let mut running = tasks.of_etcd(namespace, etcd);
     running.retain(|task| lifecycle::is_running(task));
     running.iter().map(|task| task_ref(task)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_cache_keeps_what_a_proof_reads() {
+        let became = |role: &str, day: u8| json!({"state": "Started", "subState": role, "transitionTime": format!("2026-01-0{day}T00:00:00Z")});
+        let status = json!({
+            "snapshots": {"lastFull": {"endRevision": 8}, "lastDelta": {"endRevision": 14}},
+            "transitions": [became("Leader", 1), became("Leader", 2), became("Follower", 3)],
+        });
+        let mut member: EtcdMember = from_value(json!({"metadata": {}, "status": status})).unwrap();
+        let whole = member.status.clone().unwrap();
+        trim_member(&mut member);
+        let cached = member.status.unwrap();
+        assert_eq!(cached.snapshots, whole.snapshots);
+        assert_eq!(cached.transitions, whole.transitions[1..2]);
+    }
 }

@@ -184,17 +184,21 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
 #[ignore = "needs Druid in the dev cluster"]
 async fn a_deleted_etcd_leaves_the_cluster_that_it_has_joined() -> anyhow::Result<()> {
     run("leave", |ns| async move {
-        ns.start_etcd(&etcd("old", 1, &json!({}))).await?;
-        let host = names::pod_host("old", &ns.name, 0);
-        let mut manifest = etcd("t1", 3, &json!({}));
+        ns.start_etcd(&etcd("t1", 1, &json!({}))).await?;
+        let host = names::pod_host("t1", &ns.name, 0);
+        let mut manifest = etcd("new", 3, &json!({}));
         manifest["spec"]["etcd"]["bootstrapWithExistingCluster"] = json!({
-            "members": [{"name": "old-0", "peerUrls": [format!("http://{host}:2380")]}],
+            "members": [{"name": "t1-0", "peerUrls": [format!("http://{host}:2380")]}],
             "clientEndpoints": [format!("http://{host}:2379")],
         });
         ns.start_etcd(&manifest).await?;
-        delete(&ns, "t1").await?;
-        ns.put_keys("old-0", "/later/", 3).await?;
-        ns.check_cluster("old", 1).await
+        ns.start_task("rewind", &json!({"rewind": {"to": {"revision": 1}}}))
+            .await?;
+        ns.wait_for_task("rewind", TaskState::Rejected, "no members of this Etcd")
+            .await?;
+        delete(&ns, "new").await?;
+        ns.put_keys("t1-0", "/later/", 3).await?;
+        ns.check_cluster("t1", 1).await
     })
     .await
 }

@@ -254,6 +254,8 @@ impl Run<'_> {
     async fn lock(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         if own_recovery(self.task, self.etcd).is_none() {
             preconditions::unlocked(self.etcd)?;
+            // Another Etcd may have joined during the rehearsal.
+            preconditions::has_only_own_members(self.context, self.etcd)?;
             let members = self.members().await;
             let loss = result(progress).loss.get_or_insert_default();
             *loss = RewindLoss {

@@ -34,12 +34,18 @@ impl Kubernetes {
     pub async fn send_heartbeats(&self, period: Duration, alive: watch::Receiver<bool>, status: Status) {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut alive_changes = alive.clone();
+        let (mut alive_changes, mut status_changes) = (alive.clone(), status.subscribe());
         let mut stored_index = StoredIndexTracker::default();
         loop {
+            let is_down = !*alive.borrow();
             tokio::select! {
                 _ = ticks.tick() => {}
                 changed = alive_changes.changed() => if changed.is_err() { return },
+                // With the index that etcd starts from, the first heartbeat has a stored one, even if nobody writes.
+                Ok(()) = status_changes.changed(), if is_down => {
+                    stored_index.observe(&status_changes.borrow());
+                    continue;
+                }
             }
             if !*alive.borrow() {
                 continue;
