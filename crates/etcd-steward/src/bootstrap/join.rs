@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::{
     decision::Decision,
-    observation::{running_cluster::RunningCluster, wanted_cluster},
+    observation::{lineages_of_peers, running_cluster::RunningCluster, wanted_cluster},
 };
 use crate::{
     etcd::{
@@ -98,9 +98,12 @@ pub(super) async fn join(
     let own = own.ok_or_else(|| JoinError::NotALearner {
         cluster: cluster.to_string(),
     })?;
+    // A restore may have made the cluster after the other members had reported.
+    let mut lineages = Box::pin(lineages_of_peers(context)).await;
+    lineages.extend_from_slice(known);
     // Recorded on the volume before etcd writes data of this cluster there.
     let cluster_id = hex_id(cluster.id);
-    record_cluster(context, &cluster_id, known)?;
+    record_cluster(context, &cluster_id, &lineages)?;
     context.status.update(|status| {
         status.id = Some(hex_id(own.id()));
         (status.cluster_id, status.raft_applied_index) = (Some(cluster_id), Some(0));

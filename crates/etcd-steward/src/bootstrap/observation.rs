@@ -16,6 +16,7 @@ use etcd_storage::{
     validate::DataDir,
 };
 use futures::future::OptionFuture;
+use snapstore::lineage::Lineage;
 use tokio::time::{Instant, timeout};
 
 use self::{
@@ -306,6 +307,12 @@ fn forget_lost_data(status: &mut EtcdMemberStatus, data: &Data) {
         (status.db_size, status.db_size_in_use, status.storage_version) = (None, None, None);
         status.alarms.clear();
     }
+}
+
+/// The lineages that the other members' stewards report now.
+pub(super) async fn lineages_of_peers(context: &MemberContext) -> Vec<Lineage> {
+    let volumes = query_volumes(context, VOLUMES_TIMEOUT).await;
+    volumes.into_iter().map(|volume| volume.lineage).collect()
 }
 
 /// The cluster that the wanted members would form. `None` if etcd would refuse their list.

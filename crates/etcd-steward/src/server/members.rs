@@ -86,6 +86,8 @@ impl Api {
         if let VolumeContents::Running(_) = contents {
             let reported = self.context.status.read(|status| status.raft_applied_index);
             raft_applied_index = reported.map_or(0, i64::cast_unsigned);
+        }
+        if matches!(contents, VolumeContents::Starting | VolumeContents::Running(_)) {
             lineage = self.context.status.read(recorded_lineage);
         }
         let (data, cluster_id) = match contents {
