@@ -186,6 +186,8 @@ struct Inner {
     /// What was attempted, in the form "list s3://bucket/prefix".
     action: String,
     detail: String,
+    /// The store's code for the error, if it has sent one.
+    code: String,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
@@ -195,6 +197,7 @@ impl Error {
             kind,
             action: action.into(),
             detail: detail.into(),
+            code: String::new(),
             source: None,
         }))
     }
@@ -203,6 +206,20 @@ impl Error {
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.0.source = Some(source.into());
         self
+    }
+
+    #[must_use]
+    pub(crate) fn with_code(mut self, code: &str) -> Self {
+        code.clone_into(&mut self.0.code);
+        self
+    }
+
+    /// Whether S3 has refused credentials that are expired or revoked, which says nothing about their rights.
+    pub(crate) fn has_stale_credentials(&self) -> bool {
+        matches!(
+            self.0.code.as_str(),
+            "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" | "InvalidAccessKeyId"
+        )
     }
 
     /// For requests that don't need an existing object: what isn't found is the bucket.

@@ -158,8 +158,12 @@ impl Client {
             query,
             ..Request::new(Method::GET, &object.key)
         };
+        let read = match self.fetch(request, &action).await {
+            Err(error) if error.has_stale_credentials() => return Err(error),
+            read => read,
+        };
         let without = "this deleted object is used, even if it is marked as excluded";
-        match if_permitted(if_found(self.fetch(request, &action).await), without)?.flatten() {
+        match if_permitted(if_found(read), without)?.flatten() {
             Some(body) => Ok(xml::parse::<Tags>(&body, &action)?.is_excluded()),
             None => Ok(false),
         }

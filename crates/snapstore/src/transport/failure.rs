@@ -93,7 +93,7 @@ impl RequestFailure {
     }
 
     pub(crate) fn to_error(&self, action: impl Into<String>) -> Error {
-        Error::new(self.kind, action, self.to_string())
+        Error::new(self.kind, action, self.to_string()).with_code(&self.code)
     }
 }
 

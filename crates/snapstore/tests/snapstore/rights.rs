@@ -39,6 +39,15 @@ fn action(request: &RecordedRequest) -> &'static str {
 
 /// A bucket with the full snapshots of revisions 1 and 2, of which those in `marked` have a delete marker.
 async fn bucket(denied: Vec<&'static str>, marked: &[i64]) -> Stub {
+    bucket_that_answers((403, "AccessDenied", "Access Denied"), denied, marked).await
+}
+
+/// A [`bucket`] that gives this error for the `denied` actions.
+async fn bucket_that_answers(
+    (status, code, message): (u16, &'static str, &'static str),
+    denied: Vec<&'static str>,
+    marked: &[i64],
+) -> Stub {
     let key = |revision| format!("p/v2/{}", full(revision, 0));
     let marked: BTreeSet<_> = marked.iter().copied().map(key).collect();
     let state = Mutex::new((BTreeSet::from([key(1), key(2)]), marked));
@@ -57,7 +66,7 @@ async fn bucket(denied: Vec<&'static str>, marked: &[i64]) -> Stub {
         let page =
             |tag: &str, rows: &str| ok(format!("<{tag}><IsTruncated>false</IsTruncated>{rows}</{tag}>"));
         match action(request) {
-            action if denied.contains(&action) => error(403, "AccessDenied", "Access Denied"),
+            action if denied.contains(&action) => error(status, code, message),
             "GetBucketVersioning" => {
                 ok("<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
             }
@@ -148,4 +157,13 @@ async fn versions_that_may_not_be_read_or_deleted_are_not_absent() {
         store.delete(&listed[0].object).await.unwrap_err().kind(),
         ErrorKind::Locked
     );
+}
+
+/// With the next token, a restore would read the snapshot that the tag excludes.
+#[tokio::test]
+async fn a_token_that_expires_during_a_listing_hides_no_tag() {
+    let expired = (400, "ExpiredToken", "The provided token has expired.");
+    let stub = bucket_that_answers(expired, vec!["GetObjectVersionTagging"], &[1]).await;
+    let store = stub.config(Provider::S3).open_without_manifests().unwrap();
+    assert_eq!(store.list().await.unwrap_err().kind(), ErrorKind::AccessDenied);
 }
