@@ -1,6 +1,9 @@
-//! Watches of all keys.
+//! Watches, which also read the events of past revisions.
+
+use std::time::Duration;
 
 use etcd_client::{Client, WatchOptions, WatchStream, proto::PbEvent};
+use tokio::time::timeout;
 
 use super::{CALL_TIMEOUT, EtcdError, call};
 
@@ -8,6 +11,9 @@ use super::{CALL_TIMEOUT, EtcdError, call};
 const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// `mvccpb.Event.EventType` of a deletion.
 const DELETE: i32 = 1;
+
+/// etcd sends a past event at once, or never: a restore skips revisions, which then have no events.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const CALL: &str = "watch etcd";
 
@@ -20,6 +26,35 @@ pub async fn watch_all(client: &Client, start: i64) -> Result<WatchStream, EtcdE
         .with_fragment();
     let mut watches = client.watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
     call(CALL, CALL_TIMEOUT, watches.watch("\0", Some(options))).await
+}
+
+/// Whether etcd shows that `key` was deleted at `revision`. At the compact revision only a watch can, and not with
+/// every release, so `false` proves nothing.
+pub async fn has_deletion(client: &Client, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
+    let options = WatchOptions::new().with_start_revision(revision).with_fragment();
+    let mut watches = client.watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let stream = call(CALL, CALL_TIMEOUT, watches.watch(key, Some(options))).await?;
+    let is_at_revision = |event: &PbEvent| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision);
+    let events = past_events(stream).await?;
+    Ok(events
+        .iter()
+        .any(|event| is_delete(event) && is_at_revision(event)))
+}
+
+/// The first events of a watch that begins in the past. Empty if etcd doesn't have them.
+pub async fn past_events(mut stream: WatchStream) -> Result<Vec<PbEvent>, EtcdError> {
+    let read = async {
+        while let Some(response) = stream.message().await.map_err(watch_error)? {
+            if response.compact_revision() > 0 || response.canceled() {
+                break;
+            }
+            if !response.0.events.is_empty() {
+                return Ok(response.0.events);
+            }
+        }
+        Ok(Vec::new())
+    };
+    timeout(EVENT_TIMEOUT, read).await.unwrap_or(Ok(Vec::new()))
 }
 
 /// An error of the stream that [`watch_all`] returned.

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use etcd_client::DeleteOptions;
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use serde_json::{Value, json};
 use testkit::{
@@ -95,6 +96,27 @@ async fn a_missed_snapshot_is_taken_after_the_start() -> anyhow::Result<()> {
     let log = rig.members[0].steward_log();
     ensure!(
         fulls.len() == 2 && !log.contains("HistoryUnproven"),
+        "{fulls:?}\n{log}"
+    );
+    Ok(())
+}
+
+/// A full database is compacted at its last deletion, and the defragmentation then changes the backup owner.
+#[tokio::test]
+async fn a_chain_that_ends_with_a_compacted_deletion_is_continued() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let full = rig.wait_until_full_snapshot_is_reported().await?;
+    let deletion = rig.put("/junk/", 5).await? + 1;
+    let prefix = Some(DeleteOptions::new().with_prefix());
+    rig.client().await?.delete("/junk/", prefix).await?;
+    rig.wait_until_stored(deletion).await?;
+    rig.compact(deletion).await?;
+    rig.restart_stewards()?;
+    let last = rig.put("/later/", 1).await?;
+    rig.wait_until_stored(last).await?;
+    let (fulls, log) = (rig.full_snapshots()?, rig.members[0].steward_log());
+    ensure!(
+        fulls == [full] && !log.contains("HistoryUnproven"),
         "{fulls:?}\n{log}"
     );
     Ok(())

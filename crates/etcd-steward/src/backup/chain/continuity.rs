@@ -23,7 +23,7 @@ use super::full_presence;
 use crate::{
     backup::context::BackupContext,
     backup_handle::BackupError,
-    etcd::{CALL_TIMEOUT, EtcdError, call},
+    etcd::{CALL_TIMEOUT, EtcdError, call, watch::has_deletion},
 };
 
 /// Whose history a chain belongs to. The texts give the evidence.
@@ -262,7 +262,14 @@ async fn event_happened(
         (false, Some(kv)) => Ok(kv.mod_revision() == revision
             && kv.version() == expected.version
             && hex::encode(Sha256::digest(kv.value())) == expected.value_sha256),
-        (true, None) => Ok(get(revision - 1).await?.is_some()),
+        (true, None) => match get(revision - 1).await {
+            // A full database gets its space back by a compaction at the deletion itself.
+            Err(error) if error.is_compacted() => Box::pin(has_deletion(client, key, revision))
+                .await?
+                .then_some(true)
+                .ok_or(error),
+            before => Ok(before?.is_some()),
+        },
         _ => Ok(false),
     }
 }

@@ -1,23 +1,17 @@
 //! Reads an event of a full snapshot's last revision from etcd, for the manifest. By it the next backup owner
 //! can tell whether the snapshot belongs to the cluster's history; without it, it takes a new full snapshot.
 
-use std::time::Duration;
-
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::delta::MAX_EVENT_KEY_BYTES;
 use etcd_client::proto::{PbEvent, PbKeyValue};
 use etcd_storage::checksum::Sha256Sum;
 use snapstore::manifest::LastEvent;
-use tokio::time::timeout;
 use tracing::debug;
 
 use crate::etcd::{
     Connector, EtcdError,
-    watch::{is_delete, watch_all, watch_error},
+    watch::{is_delete, past_events, watch_all},
 };
-
-/// etcd sends the event at once, or never: a restore skips revisions, which then have no events.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `None` if there is no such event, or if etcd fails.
 pub(super) async fn last_event(connector: &Connector, revision: i64) -> Option<LastEvent> {
@@ -34,19 +28,8 @@ pub(super) async fn last_event(connector: &Connector, revision: i64) -> Option<L
 
 async fn watch_revision(connector: &Connector, revision: i64) -> Result<Option<LastEvent>, EtcdError> {
     let client = connector.local().await?;
-    let mut stream = watch_all(&client, revision).await?;
-    let read = async {
-        while let Some(response) = stream.message().await.map_err(watch_error)? {
-            if response.compact_revision() > 0 || response.canceled() {
-                return Ok(None);
-            }
-            if !response.0.events.is_empty() {
-                return Ok(choose(&response.0.events, revision));
-            }
-        }
-        Ok(None)
-    };
-    timeout(EVENT_TIMEOUT, read).await.unwrap_or(Ok(None))
+    let events = past_events(watch_all(&client, revision).await?).await?;
+    Ok(choose(&events, revision))
 }
 
 /// A put of the revision if there is one, else a deletion: to check that, one needs the revision before it,
