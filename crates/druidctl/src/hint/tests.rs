@@ -60,7 +60,7 @@ fn each_command_in_a_message_can_be_pasted() {
             }
             let source = fs::read_to_string(file).unwrap();
             let code = source.lines().take_while(|line| *line != "mod tests {");
-            for line in code.filter(|line| !line.trim_start().starts_with("//")) {
+            for line in code.filter(|line| line.contains('`') && !line.trim_start().starts_with("//")) {
                 let literals: Vec<_> = line.split(['{', '}']).step_by(2).collect();
                 count += assert_can_be_pasted(&literals.join("shop/main").replace("NAME", "shop/main"));
             }

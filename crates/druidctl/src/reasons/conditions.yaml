@@ -286,7 +286,7 @@ sections:
   - reasons: [MultipleClusterIDsDetected]
     with: "True"
     meaning: Members belong to different clusters, and clients may write to either.
-    next: Find out with `druidctl etcdctl NAME --member MEMBER get '' --prefix --keys-only --limit 20` which cluster has your data, and scale the Etcd to 0 before clients write more. Keep all volumes.
+    next: Find out with `druidctl etcdctl NAME --member MEMBER -- get '' --prefix --keys-only --limit 20` which cluster has your data, and scale the Etcd to 0 before clients write more. Keep all volumes.
 
 - title: RestoredFromSource
   subject: Etcd
