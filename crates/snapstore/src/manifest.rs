@@ -84,6 +84,9 @@ pub struct SnapshotMetadata {
     /// Whether the schedule has caused a full snapshot. Releases up to 0.2.0 don't say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<bool>,
+    /// Only of compacted snapshots: when the cluster had this state. The name has the later time of the compaction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_time: Option<Timestamp>,
     /// SHA-256 of the uncompressed database. Only of full snapshots.
     #[serde(rename = "databaseSHA256", skip_serializing_if = "Option::is_none")]
     pub database_sha256: Option<String>,

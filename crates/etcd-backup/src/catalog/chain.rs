@@ -89,7 +89,13 @@ impl Catalog {
     /// Whether a later snapshot shows that the cluster had no revision beyond this one at `time`.
     fn was_still_at(&self, revision: i64, time: Timestamp) -> bool {
         self.own()
-            .any(|entry| entry.link.last == revision && entry.link.created_on >= time.as_second())
+            .filter(|entry| entry.link.last == revision)
+            .any(|entry| {
+                let compacted = self
+                    .metadata(entry.link.index)
+                    .and_then(|metadata| metadata.state_time);
+                compacted.map_or(entry.link.created_on, Timestamp::as_second) >= time.as_second()
+            })
     }
 
     /// The first snapshot which shows that revisions may have followed those of a chain.

@@ -101,7 +101,9 @@ impl Plan {
 
     /// What was written after this time doesn't come back.
     pub fn covered_until(&self) -> Timestamp {
-        let taken = self.last().stored.name.created_on;
+        let last = self.last();
+        let compacted = last.metadata().and_then(|metadata| metadata.state_time);
+        let taken = compacted.unwrap_or(last.stored.name.created_on);
         match self.target {
             RestoreTarget::Time(time) => taken.min(time),
             RestoreTarget::Latest | RestoreTarget::Revision(_) => taken,

@@ -112,6 +112,7 @@ fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>,
         RestorePoint::Latest => true,
         RestorePoint::Time(time) => {
             last.created_on < time.as_second()
+                && chain.end >= catalog.last_revision()
                 && newest
                     .first()
                     .is_some_and(|newest| newest.cluster_id == rules.running_cluster)

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use etcd_storage::auth::AuthState;
 use serde_json::{Value, json};
 use snapstore::{
-    Body, Provider, StoreConfig,
+    Body, Provider, StoreConfig, StoredSnapshot,
     manifest::{Signing, SnapshotMetadata},
 };
 
@@ -57,6 +57,70 @@ fn an_idle_time_before_a_rewind_is_covered() {
         "Full-00000000-1000000020-140.gz",
     ];
     assert_eq!(planned(&names, &json!({}), &at(time(115))).unwrap().names(), [F8]);
+}
+
+#[test]
+fn a_compaction_vouches_only_for_the_time_of_its_data() {
+    let names = [F8, D14, "Full-00000000-00000014-118.gz", F20];
+    let stored = Timestamp::from_second(110).unwrap();
+    let compacted = json!({"stateTime": stored});
+    let refusal = planned(&names, &compacted, &at(time(115))).unwrap_err();
+    assert!(
+        refusal.to_string().contains("no delta snapshot says"),
+        "{refusal}"
+    );
+    let newest = planned(&names[..3], &compacted, &Rules::default()).unwrap();
+    assert_eq!(newest.covered_until(), stored);
+}
+
+#[test]
+fn an_idle_time_is_not_behind_what_was_stored_later() {
+    let mut rules = at(time(105));
+    rules.recorded.last_stored = Some(LastStored {
+        snapshot: F20.to_owned(),
+        revision: 20,
+    });
+    let names = [F8, "Full-00000000-00000008-110.gz", F20];
+    assert_eq!(planned(&names, &json!({}), &rules).unwrap().mismatch, None);
+}
+
+/// Cluster a was rewound to b. Then the Etcd was created again, and has restored c.
+#[test]
+fn a_recreated_etcd_goes_back_into_an_abandoned_history() {
+    let names = [
+        F8,
+        D14,
+        D20,
+        "Full-00000000-1000000020-130.gz",
+        "Full-00000000-2000000020-140.gz",
+    ];
+    // Release 0.2.0 wrote no lineage.
+    for has_lineage in [true, false] {
+        let manifest_of = |stored: &StoredSnapshot| {
+            let (uid, lineage) = match stored.name.last_revision / 1_000_000_000 {
+                0 => ("old", vec!["a"]),
+                1 => ("old", vec!["b", "a"]),
+                _ => ("new", vec!["c", "b", "a"]),
+            };
+            let mut manifest = json!({
+                "snapshot": stored.name.to_string(), "size": 1000, "sha256": "a",
+                "clusterID": lineage[0], "etcdUID": uid, "etcd": "lab/main",
+            });
+            if has_lineage {
+                manifest["lineage"] = json!(lineage);
+            }
+            ReadManifest::Signed(serde_json::from_value(manifest).unwrap())
+        };
+        let mut rules = Rules {
+            point: time(105),
+            ..Rules::newest(Purpose::Check, Some("new"))
+        };
+        let shown = plan(listing(&names), &rules, &[], manifest_of).unwrap();
+        assert_eq!(shown.names(), [F8, D14]);
+        (rules.point, rules.pinned) = (RestorePoint::Revision(11), Some(shown.pin(11, None)));
+        let run = plan(listing(&names), &rules, &[], manifest_of).unwrap();
+        assert_eq!(Some(run.pin(11, None)), rules.pinned);
+    }
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub(super) async fn of_compacted(store: &Arc<SnapshotStore>, plan: &Plan) -> Sna
         .filter_map(|snapshot| snapshot.metadata()?.auth_state)
         .max();
     metadata.auth_outdated = plan.auth() < metadata.auth_state;
+    metadata.state_time = Some(plan.covered_until());
     if let Some(delta) = plan.deltas.last() {
         metadata.last_event = last_event_of(store, &delta.stored).await;
     }
