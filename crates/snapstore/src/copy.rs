@@ -10,15 +10,18 @@ mod verify;
 mod wait;
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
 };
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use jiff::{SignedDuration, Timestamp};
 use tracing::{info, warn};
 
-pub use self::wait::{OnTimeout, WaitForFinal};
+pub use self::{
+    compare::ComparisonCache,
+    wait::{OnTimeout, WaitForFinal},
+};
 use self::{
     compare::{Difference, compare},
     outcome::Side,
@@ -279,16 +282,6 @@ impl SnapshotIndex {
     }
 }
 
-/// Names of snapshots that are the same in both stores. Clones share their content.
-#[derive(Debug, Clone, Default)]
-pub struct ComparisonCache(Arc<Mutex<HashSet<SnapshotName>>>);
-
-impl ComparisonCache {
-    fn lock(&self) -> MutexGuard<'_, HashSet<SnapshotName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Whether the target has a copy of a snapshot.
 enum Presence {
     Present,
@@ -326,6 +319,14 @@ impl Transfer<'_> {
 
     /// Copies one chain in order. Stops at the first snapshot that can't be copied.
     async fn copy_chain(&mut self, chain: &Chain<'_>) -> Result<()> {
+        if self.options.comparison == Comparison::ManifestOrSize {
+            let pairs: Vec<_> = chain
+                .deltas
+                .iter()
+                .filter_map(|delta| Some((*delta, self.present.get(delta)?)))
+                .collect();
+            self.options.compared.fill(self.source, self.target, pairs).await;
+        }
         let only_encrypted = !self.options.for_new_etcd && self.target.encryption().is_on();
         let mut missing = Vec::new();
         for snapshot in chain.snapshots().filter(|snapshot| snapshot.is_usable()) {

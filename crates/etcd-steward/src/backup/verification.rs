@@ -21,7 +21,7 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use super::{context::BackupContext, prefix::PrefixClusters};
+use super::{context::BackupContext, prefix::PrefixClusters, secrets};
 use crate::backup_handle::NewestChain;
 
 /// The delay of the first verification: a new backup owner has more urgent work.
@@ -65,10 +65,9 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
     let (mut was_unfit, mut backoff) = (false, Backoff::new(FIRST_RETRY, INTERVAL));
     loop {
         let full = state.borrow().chain.full.as_ref().map(|full| full.name.clone());
+        let login = context.connector.login();
         let verdict = verify_newest_chain(context).await;
         let is_unknown = matches!(verdict, ChainVerdict::Unknown(_));
-        // A change of the Secret may end a refusal, and causes no snapshot.
-        let is_open = is_unknown || matches!(verdict, ChainVerdict::Refused(_));
         let is_unfit = verdict.needs_new_chain();
         let unreadable_for = if is_unknown {
             unreadable_since.get_or_insert_with(Instant::now).elapsed()
@@ -87,12 +86,19 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             backoff.reset();
         }
         was_unfit = is_unfit;
-        let delay = if is_open { FIRST_RETRY } else { INTERVAL };
+        let delay = if is_unknown { FIRST_RETRY } else { INTERVAL };
         let new_full = state.wait_for(|state| {
             let newest = state.chain.full.as_ref();
             newest.map(|full| &full.name) != full.as_ref()
         });
+        // Other credentials may begin or end a refusal, and cause no snapshot.
+        let new_login = async {
+            while context.connector.login() == login {
+                sleep(secrets::CHECK_INTERVAL).await;
+            }
+        };
         tokio::select! {
+            () = new_login => {}
             // The sender exists as long as the context.
             _ = timeout(delay, new_full) => {}
             () = context.verified.recheck_requested() => {}

@@ -1,12 +1,54 @@
 //! Compares snapshots of the same name in both stores.
 
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use futures::future::join_all;
+
 use super::{Comparison, prepare};
 use crate::{
     error::{Error, ErrorKind, Result},
     listing::StoredSnapshot,
     manifest::Attestation,
+    name::SnapshotName,
     snapshot_store::SnapshotStore,
 };
+
+const MAX_CONCURRENT_COMPARISONS: usize = 16;
+
+/// Names of snapshots that are the same in both stores. Clones share their content.
+#[derive(Debug, Clone, Default)]
+pub struct ComparisonCache(Arc<Mutex<HashSet<SnapshotName>>>);
+
+impl ComparisonCache {
+    pub(super) fn lock(&self) -> MutexGuard<'_, HashSet<SnapshotName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Compares `pairs` of originals and copies by their manifests, several at a time: a day has thousands of deltas, and a
+    /// hibernation waits for them. Stops at a difference or an error, which the copy then finds and handles in its order.
+    pub(super) async fn fill(
+        &self,
+        source: &SnapshotStore,
+        target: &SnapshotStore,
+        mut pairs: Vec<(&StoredSnapshot, &StoredSnapshot)>,
+    ) {
+        pairs.retain(|(original, _)| !self.lock().contains(&original.name));
+        for batch in pairs.chunks(MAX_CONCURRENT_COMPARISONS) {
+            let comparisons: Vec<_> = batch
+                .iter()
+                .map(|(original, copy)| compare(source, original, target, copy, Comparison::ManifestOrSize))
+                .collect();
+            let differences = join_all(comparisons).await;
+            for ((original, _), difference) in batch.iter().zip(differences) {
+                let Ok(None) = difference else { return };
+                self.lock().insert(original.name.clone());
+            }
+        }
+    }
+}
 
 /// What keeps a snapshot at the target from being a copy of its original.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

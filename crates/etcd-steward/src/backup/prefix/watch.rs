@@ -28,6 +28,8 @@ const FULL_SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
 /// A snapshot counts as missing after so many listings without it: one listing may be older than the
 /// snapshot.
 const MAX_LISTINGS_WITHOUT: u32 = 2;
+/// A page of a listing has 1000 objects, and each snapshot has a manifest.
+const SNAPSHOTS_PER_PAGE: usize = 500;
 
 /// Watches until the backup owner has to start again, and returns why. `found` gets newer full snapshots of
 /// this cluster.
@@ -35,10 +37,7 @@ pub(in crate::backup) async fn run(
     context: &BackupContext,
     found: mpsc::Sender<StoredSnapshot>,
 ) -> BackupError {
-    let interval = context
-        .settings
-        .delta_period
-        .map_or(MAX_LISTING_INTERVAL, |period| period.min(MAX_LISTING_INTERVAL));
+    let period = context.settings.delta_period.unwrap_or(MAX_LISTING_INTERVAL);
     let mut watch = PrefixWatch::default();
     loop {
         match watch.check(context, &found).await {
@@ -46,12 +45,20 @@ pub(in crate::backup) async fn run(
             Err(error @ (BackupError::PrefixInUse { .. } | BackupError::SnapshotMissing(_))) => return error,
             Err(error) => debug!(%error, "the prefix can't be checked"),
         }
-        sleep(interval).await;
+        sleep(listing_interval(period, watch.listed)).await;
     }
+}
+
+/// One delta period for each page: stores charge by the page, and a day of deltas fills many.
+fn listing_interval(period: Duration, snapshots: usize) -> Duration {
+    let pages = u32::try_from(snapshots / SNAPSHOTS_PER_PAGE + 1).unwrap_or(u32::MAX);
+    period.saturating_mul(pages).min(MAX_LISTING_INTERVAL)
 }
 
 #[derive(Default)]
 struct PrefixWatch {
+    /// The number of snapshots in the last listing.
+    listed: usize,
     /// Deltas that were there at the start, or that were checked. `None` before the first listing.
     seen_deltas: Option<HashSet<SnapshotName>>,
     /// Consecutive listings without the newest snapshot.
@@ -69,6 +76,7 @@ impl PrefixWatch {
         let chain = context.state().chain;
         let store_error = |source| context.store_error(source);
         let listing = context.store.list().await.map_err(store_error)?;
+        self.listed = listing.snapshots.len();
         self.check_presence(&chain, &listing)?;
         self.alterations.check(&chain, &listing, &context.verified);
         if let Some(origin) = context.origin() {
@@ -180,4 +188,19 @@ async fn report_shared(context: &BackupContext, cluster: &str, newest: &str) {
         context.store.location()
     );
     context.report_warning(PREFIX_SHARED, &note).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_store_is_listed_less_often_but_once_a_minute() {
+        for (period, snapshots, interval) in [(20, 0, 20), (20, 700, 40), (20, 4320, 60), (300, 0, 60)] {
+            assert_eq!(
+                listing_interval(Duration::from_secs(period), snapshots).as_secs(),
+                interval
+            );
+        }
+    }
 }
