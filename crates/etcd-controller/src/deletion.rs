@@ -57,7 +57,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
     if let Some(set) = set {
         if set.meta().deletion_timestamp.is_none() {
             // The deletion of a namespace doesn't wait for this: it deletes the StatefulSet itself.
-            let leaving = foreign_voters::leave(ctx, etcd, time_since_deletion(etcd)).await?;
+            let leaving = foreign_voters::leave(ctx, etcd).await?;
             if let Some(pause) = leaving.continue_after() {
                 report(
                     ctx,

@@ -1,13 +1,14 @@
 //! Keeps an Etcd that stops its members from taking the quorum of voters that aren't its own, on either side of a join.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use api::{
     OrderChange, names,
     quorum::majority,
-    v1alpha1::{Etcd, EtcdMember},
+    v1alpha1::{Etcd, EtcdMember, LastOperationType},
     voters,
 };
+use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 use operator::RequestError;
 use service::error_chain;
@@ -22,7 +23,9 @@ use crate::{children::members::annotate_member, context::StepContext, progress::
 pub(super) const UNKNOWN_VOTER: &str = "UnknownVoter";
 const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
 /// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
-const PATIENCE: Duration = Duration::from_mins(1);
+const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
+const SILENT: &str =
+    "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute";
 
 /// Whether a member that etcd lists votes, and isn't one of this Etcd's.
 pub(super) fn is_foreign_voter(etcd: &Etcd, member: &Member) -> bool {
@@ -47,11 +50,31 @@ fn may_have_any(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
 fn blocked(etcd: &Etcd, cause: &str) -> Progress {
     Progress::Blocked {
         code: IN_EXISTING_CLUSTER,
-        description: format!(
-            "{cause}. To stop the members all the same, run {}",
-            voters::command_to_ignore(etcd)
-        ),
+        description: with_advice(etcd, cause),
     }
+}
+
+fn with_advice(etcd: &Etcd, cause: &str) -> String {
+    let command = voters::command_to_ignore(etcd);
+    format!("{cause}. To stop the members all the same, run {command}")
+}
+
+/// Whether a deletion that gets no answer goes on waiting. Each silence counts from its report in the status, so a voter may
+/// restart late in a long deletion. If the status can't be written, it counts from the deletion.
+fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
+    let of_deletion = etcd.status.as_ref().filter(|status| {
+        let operation = status.last_operation.as_ref();
+        operation.is_some_and(|operation| operation.type_ == LastOperationType::Delete)
+    });
+    let since = of_deletion.map_or(etcd.metadata.deletion_timestamp.as_ref(), |status| {
+        let silent = with_advice(etcd, SILENT);
+        let error = status
+            .last_errors
+            .iter()
+            .find(|error| error.description == silent)?;
+        error.observed_at.as_ref()
+    });
+    since.is_none_or(|since| now.duration_since(since.0).abs() < PATIENCE)
 }
 
 /// A broken Etcd, whose stewards can't list the voters, may hibernate.
@@ -69,12 +92,8 @@ pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Opt
     ))
 }
 
-/// Removes the next member of a deleted Etcd from its cluster. `waited` is the time since the deletion.
-pub(crate) async fn leave(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    waited: Duration,
-) -> Result<Progress, RequestError> {
+/// Removes the next member of a deleted Etcd from its cluster.
+pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let members = ctx.caches.formed_members(etcd);
     if members.is_empty() || !may_have_any(etcd, &members) {
         return Ok(Progress::Done);
@@ -86,12 +105,7 @@ pub(crate) async fn leave(
         .and_then(|listed| leavers(etcd, listed, has_begun))
         .as_deref()
     {
-        None if waited < PATIENCE => {
-            return Ok(blocked(
-                etcd,
-                "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute",
-            ));
-        }
+        None if awaits_answer(etcd, Timestamp::now()) => return Ok(blocked(etcd, SILENT)),
         None | Some([]) => return Ok(Progress::Done),
         Some([next, rest @ ..]) => (next.name.clone(), rest.is_empty()),
     };
@@ -144,8 +158,30 @@ fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<
 #[cfg(test)]
 mod tests {
     use api::v1alpha1::EtcdSpec;
+    use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn each_silence_during_a_deletion_is_awaited_for_a_minute() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut etcd = Etcd::new("a", EtcdSpec::default());
+        etcd.metadata.deletion_timestamp = from_value(json!(at(0))).unwrap();
+        for (operation, cause, reported, now, expected) in [
+            ("Reconcile", "b-0 votes", 0, 59, true),
+            ("Reconcile", "b-0 votes", 0, 60, false),
+            ("Delete", "a-0 can't leave", 0, 600, true),
+            ("Delete", SILENT, 600, 659, true),
+            ("Delete", SILENT, 600, 660, false),
+        ] {
+            let status = json!({
+                "lastOperation": {"type": operation, "state": "Error"},
+                "lastErrors": [{"description": with_advice(&etcd, cause), "observedAt": at(reported)}],
+            });
+            etcd.status = from_value(status).unwrap();
+            assert_eq!(awaits_answer(&etcd, at(now)), expected, "{cause} at {now}");
+        }
+    }
 
     /// Members with a `?` don't answer.
     #[test]
