@@ -141,6 +141,8 @@ fn newest_backups(
         kept.or_else(|| known.map(BackupAccess::any_chain))
     };
     let up_to_date = hibernates.then(|| match before {
+        // Backups that were on schedule may still lack the last writes if the final snapshot was skipped.
+        _ if reported.lacks_writes() => False,
         // The watch of the StatefulSet may be ahead of that of the members.
         Some(before) if reported.is_final() && before.full_snapshot != full_snapshot => True,
         Some(NewestBackups {

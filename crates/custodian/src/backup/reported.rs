@@ -71,6 +71,12 @@ impl<'a> ReportedBackups<'a> {
         }
     }
 
+    /// Whether the cluster had revisions beyond the chain at the last report.
+    pub(super) fn lacks_writes(&self) -> bool {
+        self.record
+            .is_some_and(|record| record.uncovered_revisions > Some(0))
+    }
+
     /// Whether the chain ends with a final snapshot.
     pub(super) fn is_final(&self) -> bool {
         self.delta.is_none() && self.full.is_some_and(|(_, full)| full.is_final())

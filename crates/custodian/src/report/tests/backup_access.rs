@@ -106,6 +106,24 @@ fn an_old_final_snapshot_does_not_count_after_a_time_without_a_store() {
 }
 
 #[test]
+fn a_hibernation_that_leaves_writes_only_on_the_volumes_is_not_ready() {
+    let written =
+        |cluster: TestCluster| cluster.set(0, "/etcdMember/status/snapshots/uncoveredRevisions", json!(3));
+    let mut status = EtcdStatus::default();
+    for (cluster, expected) in [
+        (running(), ("True", "BackupSucceeded")),
+        (stopped(running()), ("False", "NotChecked")),
+        // The report of a final snapshot arrives late.
+        (hibernated(&Value::Null), ("True", "NotChecked")),
+    ] {
+        status = status_with(&written(cluster), ["main", "", "a"], &status);
+        for type_ in OF_FIRST_STORE {
+            assert_condition(&status, type_, expected);
+        }
+    }
+}
+
+#[test]
 fn the_second_store_is_compared_in_hibernation() {
     for (copy, today, expected) in [
         (chain("copy"), ["main", "copy", "a"], ("True", "NotChecked")),
