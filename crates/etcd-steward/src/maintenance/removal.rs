@@ -1,11 +1,13 @@
 //! Removes a member on request, for an Etcd that is scaled in, or leaves a cluster with foreign voters.
 
-use etcd_client::Member;
+use std::collections::BTreeMap;
+
+use etcd_client::{Client, Member};
 use tracing::info;
 
 use super::{Maintenance, MaintenanceError, members::ConnectedMember};
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
+    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members},
     member::quorum::Voters,
 };
 
@@ -24,18 +26,24 @@ impl Maintenance {
             return Ok(false);
         };
         let id = member.id();
+        let mut leaving = None;
         if !member.is_learner() {
             let mut serving = self.serving_voters(listed.members()).await;
             let removed = serving.iter().position(|voter| voter.id == id);
-            let removed = removed.map(|index| serving.swap_remove(index));
+            let mut removed = removed.map(|index| serving.swap_remove(index));
             require_quorum_without(name, listed.members(), &serving)?;
-            if let Some(mut leader) = removed.filter(ConnectedMember::is_leader)
+            if let Some(leader) = removed.as_mut().filter(|voter| voter.is_leader())
                 && let Some(successor) = serving
                     .iter()
                     .max_by_key(|voter| voter.status.raft_applied_index())
             {
                 leader.move_leader(successor.id).await?;
             }
+            let leaders = serving
+                .iter()
+                .map(|voter| (voter.id, voter.status.leader()))
+                .collect();
+            leaving = removed.filter(|_| follow_one_of_them(&leaders));
             // An etcd that removes itself may stop before it answers.
             if listed.header().is_some_and(|header| header.member_id() == id)
                 && let Some(other) = serving.pop()
@@ -44,9 +52,35 @@ impl Maintenance {
             }
         }
         info!(member = name, id = hex_id(id), "removing a member as requested");
-        call("remove the member", CALL_TIMEOUT, client.member_remove(id)).await?;
+        match (remove(&mut client, id).await, leaving) {
+            // A message that fails late, as when members start together, makes etcd take a connected peer for inactive until
+            // they connect again (etcd-io/etcd#14523). All that stay may be affected, so the member that leaves is asked too.
+            (Err(refusal), Some(mut leaving)) if refusal.message().contains("unhealthy cluster") => {
+                if let Err(error) = remove(&mut leaving.client, id).await {
+                    let listed = list_members(&mut client, Consistency::Quorum).await?;
+                    if listed.members().iter().any(|member| member.id() == id) {
+                        return Err(error.into());
+                    }
+                }
+            }
+            (removed, _) => removed?,
+        }
         Ok(true)
     }
+}
+
+async fn remove(client: &mut Client, id: u64) -> Result<(), EtcdError> {
+    call("remove the member", CALL_TIMEOUT, client.member_remove(id))
+        .await
+        .map(drop)
+}
+
+/// Whether all voters have the same leader, which is one of them. Only that shows that they reach each other without the
+/// member that leaves. `leaders` has the leader of each voter.
+fn follow_one_of_them(leaders: &BTreeMap<u64, u64>) -> bool {
+    leaders
+        .keys()
+        .any(|voter| leaders.values().all(|leader| leader == voter))
 }
 
 /// `others` are the voters that serve, without the one that is to be removed.
@@ -67,4 +101,16 @@ fn require_quorum_without(
         member: member.to_owned(),
         others,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voters_that_follow_the_leaving_member_may_not_reach_each_other() {
+        assert!(follow_one_of_them(&[(1, 2), (2, 2)].into()));
+        assert!(!follow_one_of_them(&[(1, 3), (2, 3)].into()));
+        assert!(!follow_one_of_them(&[(1, 1), (2, 3)].into()));
+    }
 }
