@@ -48,22 +48,34 @@ pub fn load(overrides: &Overrides) -> Result<Config, ConfigError> {
     let list = env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
     let kubeconfig = match (given(overrides.kubeconfig.as_ref()), list) {
         (Some(file), _) => read(file.into())?,
-        (None, Some(list)) => merge(env::split_paths(&list))?,
+        (None, Some(list)) => merge(env::split_paths(&list), is_in_pod())?,
         // The user of a container may have a home that it can't enter.
         (None, None) => merge(
             env::home_dir()
                 .map(|home| home.join(".kube/config"))
                 .filter(|file| file.exists()),
+            is_in_pod(),
         )?,
     };
     resolve(&kubeconfig, overrides, &Proxies::new(|name| env::var(name).ok()))
 }
 
-/// Skips missing files. The first file that has a name, or a current context, wins.
-fn merge(files: impl IntoIterator<Item = PathBuf>) -> Result<Kubeconfig, ConfigError> {
+fn is_in_pod() -> bool {
+    env::var_os("KUBERNETES_SERVICE_HOST").is_some()
+}
+
+/// Skips missing files. The first file that has a name, or a current context, wins. In a pod, folders and paths that can't
+/// be entered count as missing: an image or an optional volume may leave them, and the pod has its own cluster.
+fn merge(files: impl IntoIterator<Item = PathBuf>, is_in_pod: bool) -> Result<Kubeconfig, ConfigError> {
     files
         .into_iter()
-        .filter(|file| file.try_exists().unwrap_or(true))
+        .filter(|file| {
+            if is_in_pod {
+                file.exists() && !file.is_dir()
+            } else {
+                file.try_exists().unwrap_or(true)
+            }
+        })
         .try_fold(Kubeconfig::default(), |merged, file| {
             Ok(merged.merge(read(file)?)?)
         })
@@ -128,7 +140,7 @@ fn resolve(all: &Kubeconfig, overrides: &Overrides, proxies: &Proxies) -> Result
             .transpose()
             .map_err(KubeconfigError::ParseProxyUrl)?;
         config
-    } else if auth_info.is_none() && env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+    } else if auth_info.is_none() && is_in_pod() {
         Config::incluster().map_err(ConfigError::InCluster)?
     } else {
         return Err(ConfigError::NoServer);

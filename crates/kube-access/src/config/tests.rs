@@ -46,7 +46,7 @@ fn the_first_file_that_sets_a_value_wins() {
     ] {
         fs::write(folder.path().join(name), text).unwrap();
     }
-    let merged = |list: &str| merge(list.split(':').map(|name| folder.path().join(name)));
+    let merged = |list: &str| merge(list.split(':').map(|name| folder.path().join(name)), false);
     for (list, namespace) in [
         ("missing:empty:cleared:real:real", "default"),
         ("cleared:choice:real", "shop"),
@@ -61,6 +61,18 @@ fn the_first_file_that_sets_a_value_wins() {
         assert_eq!(config.unwrap().default_namespace, namespace, "{list}");
     }
     assert!(matches!(merged("real:broken"), Err(ConfigError::File { path, .. }) if path.ends_with("broken")));
+}
+
+#[test]
+fn only_a_pod_skips_paths_that_lead_to_no_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let broken = folder.path().join("broken");
+    fs::write(&broken, "contexts: 1").unwrap();
+    for odd in [folder.path().to_owned(), broken.join("config")] {
+        assert_eq!(merge([odd.clone()], true).unwrap().current_context, None);
+        assert!(matches!(merge([odd], false), Err(ConfigError::File { .. })));
+    }
+    assert!(matches!(merge([broken], true), Err(ConfigError::File { .. })));
 }
 
 #[test]
