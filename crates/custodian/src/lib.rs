@@ -7,6 +7,7 @@
 pub mod backup;
 pub mod client_tls;
 pub mod cluster;
+mod compat;
 pub mod config;
 mod data_volumes;
 mod etcd_druid;

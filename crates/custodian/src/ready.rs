@@ -10,6 +10,7 @@ use api::{
 use crate::{
     client_tls,
     cluster::{ObservedCluster, ObservedMember},
+    compat,
     health::{has_formed, not_serving, voters, why_not_formed},
     member::AssessedMember,
 };
@@ -150,11 +151,10 @@ fn last_ready(previous: &EtcdStatus) -> Option<&Condition> {
     find_condition(&previous.conditions, ready::TYPE)
 }
 
-/// The status of an earlier release lacks `hadQuorum`.
 fn had_quorum(previous: &EtcdStatus) -> bool {
     previous
         .had_quorum
-        .unwrap_or_else(|| last_ready(previous).is_none_or(follows_quorum))
+        .unwrap_or_else(|| compat::had_quorum(previous, &AFTER_QUORUM))
 }
 
 /// `status.hadQuorum`: whether a majority has served since the cluster was created or woke up.

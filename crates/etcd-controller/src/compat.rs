@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::{
     cluster::{EtcdOptions, ValidatedCluster},
     operation::is_observed,
+    pki::cert_manager::Certificate,
 };
 
 /// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these options
@@ -49,6 +50,18 @@ pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: Option<ConfigMa
         && meaning(&applied) == meaning(wanted)
     {
         *wanted = applied;
+    }
+}
+
+/// Keeps the common name that an earlier release has requested, which may be a user in etcd. It changes only with the
+/// issuer, or if that has refused the certificate from the start.
+pub(crate) fn keep_common_name(wanted: &mut Certificate, existing: &Certificate) {
+    let status = existing.status.as_ref();
+    let is_refused =
+        status.is_some_and(|status| status.revision.is_none() && status.last_failure_time.is_some());
+    // cert-manager may have filled in the kind and the group of the issuer.
+    if existing.spec.issuer_ref.name == wanted.spec.issuer_ref.name && !is_refused {
+        wanted.spec.common_name.clone_from(&existing.spec.common_name);
     }
 }
 

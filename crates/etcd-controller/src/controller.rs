@@ -17,7 +17,6 @@ use crate::{
 };
 
 /// The reconciler of Etcds.
-#[derive(Debug)]
 pub(crate) struct EtcdController {
     pub(crate) context: Context,
     pub(crate) config: Config,

@@ -35,7 +35,6 @@ use crate::{
 };
 
 /// Executes plans, and has what their actions remember between reconciles.
-#[derive(Debug)]
 pub(crate) struct Executor {
     pub(crate) druid_ca: DruidCa,
     pub(crate) rollouts: Rollouts,

@@ -2,7 +2,6 @@
 
 use std::{
     collections::HashMap,
-    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -41,12 +40,5 @@ impl<T> Default for PerEtcd<T> {
 impl<T> Clone for PerEtcd<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
-    }
-}
-
-/// Omits the values, which may contain private keys.
-impl<T> fmt::Debug for PerEtcd<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PerEtcd").finish_non_exhaustive()
     }
 }

@@ -5,6 +5,7 @@
 //! stewards of each Etcd, a client certificate for the users of each Etcd, and one for each controller that calls stewards.
 
 pub mod ca_set;
+pub(crate) mod cert_manager;
 pub(crate) mod check;
 
 use std::{net::IpAddr, ops::Range, time::Duration};

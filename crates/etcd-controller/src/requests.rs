@@ -25,6 +25,12 @@ pub(crate) async fn get<K: Applicable>(
     found.map_err(request_error(format!("read {} {name}", K::kind(&()))))
 }
 
+/// Reads an object again, past the caches. Fails if it is gone.
+pub(crate) async fn reread<K: Applicable>(client: &Client, object: &K) -> Result<K, RequestError> {
+    let live = beside::<K>(client, object).get(&object.name_any()).await;
+    live.map_err(request_error(format!("read the {}", K::kind(&()))))
+}
+
 /// Lists the objects with these labels in the namespace of `neighbor`, past the caches.
 pub(crate) async fn list<K: Applicable>(
     client: &Client,

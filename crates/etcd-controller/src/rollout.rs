@@ -88,7 +88,7 @@ enum Attempt {
     HeldUp(Obstacle, Duration),
 }
 
-/// The result of [`roll_out`].
+/// The result of [`Rollouts::proceed`].
 pub(crate) struct Rollout {
     pub(crate) blockage: Option<Blockage>,
     /// When to continue if no watch may report what the replacements wait for.
@@ -96,7 +96,6 @@ pub(crate) struct Rollout {
 }
 
 /// What the rollouts of all Etcds keep between reconciles.
-#[derive(Debug)]
 pub(crate) struct Rollouts {
     pub(crate) limit: RolloutLimit,
     obstacles: Obstacles,
@@ -110,13 +109,37 @@ impl Rollouts {
         }
     }
 
-    /// Takes the next step of an Etcd's rollout, if the Etcd allows that. `progress` is that of the spec.
+    /// Replaces the next outdated pod and the next lost volume, if the Etcd allows that. `progress` is that of the spec.
     pub(crate) async fn proceed(&self, ctx: StepContext<'_>, etcd: &Etcd, progress: &Progress) -> Rollout {
-        if may_roll_out(etcd) {
-            roll_out(ctx, &self.limit, &self.obstacles, etcd, progress).await
-        } else {
-            self.hold(ctx, etcd)
+        if !may_roll_out(etcd) {
+            return self.hold(ctx, etcd);
         }
+        let began = Instant::now();
+        let replaces_serving = !matches!(progress, Progress::Preparing(_));
+        let failure =
+            |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
+        let (obstacle, pod) = match take_step(ctx, &self.limit, etcd, replaces_serving).await {
+            Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
+            Ok(Attempt::HeldUp(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
+            Err(error @ ReconcileError::Steward(_)) => {
+                info!(error = error_chain(&error), "a rollout waits for a steward");
+                pause_rollout(ctx.caches, &self.limit, etcd);
+                (failure(&error), Ok(Some(SILENT_MEMBER_INTERVAL)))
+            }
+            Err(error) => (failure(&error), Err(error)),
+        };
+        // Also after an error: the rollout may wait for a member that has lost its volume.
+        let volume = replace_lost_volume(ctx, etcd).await;
+        let obstacle = match &volume {
+            Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
+            Ok(_) => obstacle,
+        };
+        let blockage = self.obstacles.record(etcd, obstacle, began);
+        let next_step = pod.and_then(|pause| {
+            let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
+            Ok(pause.into_iter().chain(volume?).min())
+        });
+        Rollout { blockage, next_step }
     }
 
     /// Replaces nothing in this reconcile.
@@ -138,41 +161,6 @@ impl Rollouts {
 /// Whether pods and volumes may be replaced: not while the Etcd is suspended or being recovered.
 pub(crate) fn may_roll_out(etcd: &Etcd) -> bool {
     !is_suspended(etcd) && etcd.recovery().is_none()
-}
-
-/// Replaces the next outdated pod and the next lost volume, if there are any.
-async fn roll_out(
-    ctx: StepContext<'_>,
-    limit: &RolloutLimit,
-    obstacles: &Obstacles,
-    etcd: &Etcd,
-    progress: &Progress,
-) -> Rollout {
-    let began = Instant::now();
-    let replaces_serving = !matches!(progress, Progress::Preparing(_));
-    let failure = |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
-    let (obstacle, pod) = match take_step(ctx, limit, etcd, replaces_serving).await {
-        Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
-        Ok(Attempt::HeldUp(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
-        Err(error @ ReconcileError::Steward(_)) => {
-            info!(error = error_chain(&error), "a rollout waits for a steward");
-            pause_rollout(ctx.caches, limit, etcd);
-            (failure(&error), Ok(Some(SILENT_MEMBER_INTERVAL)))
-        }
-        Err(error) => (failure(&error), Err(error)),
-    };
-    // Also after an error: the rollout may wait for a member that has lost its volume.
-    let volume = replace_lost_volume(ctx, etcd).await;
-    let obstacle = match &volume {
-        Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
-        Ok(_) => obstacle,
-    };
-    let blockage = obstacles.record(etcd, obstacle, began);
-    let next_step = pod.and_then(|pause| {
-        let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
-        Ok(pause.into_iter().chain(volume?).min())
-    });
-    Rollout { blockage, next_step }
 }
 
 /// Takes the next step of a rollout, if there is one. Without `replaces_serving`, it only replaces broken pods: the

@@ -8,7 +8,7 @@ use crate::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
 /// The attempts at a required snapshot, by the UID of the Etcd. After a restart of this controller, the steward
 /// returns the running snapshot.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct SnapshotAttempts(PerEtcd<Attempts>);
 
 #[derive(Debug, Default)]

@@ -30,7 +30,7 @@ use crate::{
 const FIRST_RETRY: Duration = Duration::from_secs(4);
 
 /// The last comparison of each Etcd. No watch reports changes within etcd, so it is repeated with each resync.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct MembershipChecks(PerEtcd<Check>);
 
 #[derive(Clone)]

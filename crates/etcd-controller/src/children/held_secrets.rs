@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use api::{Namespaced, labels::finalizer, v1alpha1::Etcd};
+use api::{labels::finalizer, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
-    Api, ResourceExt as _,
+    ResourceExt as _,
     api::{Patch, PatchParams},
     core::PartialObjectMetaExt as _,
 };
@@ -19,6 +19,7 @@ use crate::{
     context::StepContext,
     error::DereferenceError,
     observe::dereference::{Referenced, dereference, secrets_of_user},
+    requests::{beside, reread},
 };
 
 /// Releases the Secrets that the Etcd has ceased to name. If `protects`, those that it names get the finalizer.
@@ -68,18 +69,14 @@ async fn replace_record(
     etcd: &Etcd,
     names: &BTreeSet<String>,
 ) -> Result<(), RequestError> {
-    let api = Api::<Etcd>::namespaced(ctx.client().clone(), &etcd.namespace_any());
     // The cache may lack the names that were recorded last.
-    let live = api
-        .get(&etcd.name_any())
-        .await
-        .map_err(request_error("read the Etcd"))?;
+    let live = reread(ctx.client(), etcd).await?;
     // Without a finalizer of its own, the Etcd could vanish with the record.
     let added = finalizers::add(ctx.client(), &live, finalizer::DRUID).await;
     added.map_err(request_error("add the finalizer"))?;
     release(ctx, etcd, &recorded(&live) - names).await?;
     let patch = Patch::Merge(json!({"status": {"protectedSecrets": names}}));
-    let written = api
+    let written = beside::<Etcd>(ctx.client(), etcd)
         .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)
         .await;
     written
@@ -89,7 +86,7 @@ async fn replace_record(
 
 /// Removes the finalizer from those of the Secrets that no Etcd of any class names.
 async fn release(ctx: StepContext<'_>, etcd: &Etcd, names: BTreeSet<String>) -> Result<(), RequestError> {
-    let api = Api::<Secret>::namespaced(ctx.client().clone(), &etcd.namespace_any());
+    let api = beside::<Secret>(ctx.client(), etcd);
     for name in names {
         let secret = api.get_metadata_opt(&name).await;
         let secret = secret.map_err(request_error(format!("read Secret {name}")))?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::{
     conditions::{member as reason, member_fault},
     takeover::is_pod_of_etcd_druid,
-    v1alpha1::{Alarm, Condition, EtcdMemberStatus, RestorationStatus, RestorationType, find_condition},
+    v1alpha1::{Alarm, Condition, EtcdMemberStatus, find_condition},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +13,10 @@ use kube::ResourceExt as _;
 
 use super::{Finding, excerpt, has_lasted, readiness};
 use crate::{
-    observe::pods::{is_ready, pod_condition, running_container},
+    observe::{
+        member_objects::is_restoring,
+        pods::{is_ready, pod_condition, running_container},
+    },
     progress::Blockage,
 };
 
@@ -41,7 +44,6 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
     if running_container(pod, "etcd").is_none() {
         return Some(Finding::Delay(format!("pod {name} is starting")));
     }
-    let restoration = report.and_then(|report| report.last_restoration.as_ref());
     let initialized = report.and_then(|report| find_condition(&report.conditions, reason::INITIALIZED));
     let cause = initialized
         .into_iter()
@@ -53,11 +55,7 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
             reason::NOT_SERVING | reason::RESTORATION_FAILED
         )
     });
-    if !is_failing
-        && restoration.is_some_and(|last| {
-            last.status == RestorationStatus::InProgress && last.type_ != RestorationType::FromLeader
-        })
-    {
+    if !is_failing && report.is_some_and(is_restoring) {
         return Some(Finding::Delay(format!("the data of {name} is being restored")));
     }
     if report.is_some_and(|report| report.alarms.contains(&Alarm::Corrupt)) {

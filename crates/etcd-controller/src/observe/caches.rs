@@ -41,12 +41,6 @@ pub(crate) struct Caches {
     pub(crate) recent_secrets: RecentSecrets,
 }
 
-impl std::fmt::Debug for Caches {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Caches").finish_non_exhaustive()
-    }
-}
-
 impl Caches {
     /// The records of an Etcd's members, from EtcdMembers or Leases: see [`member_record`]. Includes records that
     /// can't be decoded.

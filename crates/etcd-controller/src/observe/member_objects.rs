@@ -9,7 +9,7 @@ use api::{
     conditions::member,
     labels::{self, component},
     member_record::{self, Record},
-    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus, RestorationStatus, RestorationType},
 };
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
@@ -67,6 +67,13 @@ pub(crate) async fn read_records(
     }
     let members = members.into_iter().map(Arc::new).collect();
     Ok(member_record::merge(members, &leases))
+}
+
+pub(crate) fn is_restoring(status: &EtcdMemberStatus) -> bool {
+    let last = status.last_restoration.as_ref();
+    last.is_some_and(|last| {
+        last.status == RestorationStatus::InProgress && last.type_ != RestorationType::FromLeader
+    })
 }
 
 /// The condition with which a member reports that it can't run with its new configuration.

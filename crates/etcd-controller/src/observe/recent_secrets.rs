@@ -12,7 +12,7 @@ use crate::per_etcd::PerEtcd;
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
 /// The Secrets that were read a moment ago, by the UID of the Etcd that refers to them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct RecentSecrets(PerEtcd<HashMap<Key, Secret>>);
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]

@@ -21,7 +21,6 @@ pub(crate) enum Cause {
 }
 
 /// The clusters whose pods are being replaced, by the UID of their Etcd.
-#[derive(Debug)]
 pub(crate) struct RolloutLimit {
     limit: usize,
     rollouts: PerEtcd<Rollout>,

@@ -9,10 +9,7 @@ use api::{
     capability::Capability,
     conditions::member as condition,
     labels, names,
-    v1alpha1::{
-        Condition, Etcd, EtcdMember, EtcdMemberStatus, MemberRole, RestorationStatus, RestorationType,
-        find_condition,
-    },
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus, MemberRole, find_condition},
 };
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -24,9 +21,12 @@ use operator::children::is_controlled_by;
 use steward_proto::v1 as proto;
 
 use crate::{
-    observe::pods::{
-        container_statuses, is_node_reporting, is_ready, pod_condition, pod_of, running_container,
-        runs_steward, waiting_reason,
+    observe::{
+        member_objects::is_restoring,
+        pods::{
+            container_statuses, is_node_reporting, is_ready, pod_condition, pod_of, running_container,
+            runs_steward, waiting_reason,
+        },
     },
     pending_update::is_marked,
 };
@@ -211,13 +211,6 @@ fn is_starting(pod: &Pod, now: Timestamp) -> bool {
 
 fn has_passed(Time(since): &Time, duration: Duration, now: Timestamp) -> bool {
     since.checked_add(duration).is_ok_and(|end| end <= now)
-}
-
-fn is_restoring(status: &EtcdMemberStatus) -> bool {
-    let last = status.last_restoration.as_ref();
-    last.is_some_and(|last| {
-        last.status == RestorationStatus::InProgress && last.type_ != RestorationType::FromLeader
-    })
 }
 
 /// Whether the steward restarts etcd for a new configuration, or is about to.

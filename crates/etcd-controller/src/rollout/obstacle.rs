@@ -108,7 +108,7 @@ fn fault_of(pod: &Pod) -> Option<&str> {
 }
 
 /// The key of each rollout's obstacle, and from when it is reported.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Obstacles(PerEtcd<Option<(String, Instant)>>);
 
 impl Obstacles {

@@ -12,10 +12,7 @@ use k8s_openapi::ByteString;
 use service::Retry;
 
 use super::*;
-use crate::{
-    pki::{Authority, CertificateSpec, CertifiedKey, Usage},
-    tls::cert_manager::Certificate,
-};
+use crate::pki::{Authority, CertificateSpec, CertifiedKey, Usage, cert_manager::Certificate};
 
 const PORTS: [&str; 2] = ["clientUrlTls", "peerUrlTls"];
 

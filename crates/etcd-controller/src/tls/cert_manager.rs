@@ -4,30 +4,29 @@
 use std::net::IpAddr;
 
 use api::{
-    Namespaced,
     labels::{self, component},
     names,
-    v1alpha1::{Condition, Etcd, IssuerReference, find_condition},
+    v1alpha1::{Etcd, IssuerReference, find_condition},
 };
 use k8s_openapi::api::core::v1::Secret;
-use kube::{
-    Api, Client, CustomResource, Resource as _, ResourceExt as _,
-    api::{ListParams, Patch, PatchParams},
-};
+use kube::{Api, Client, Resource as _, ResourceExt as _, api::ListParams};
 use operator::{Context, RequestError, apply::Change, children, request_error};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::managed::{client_certificate, peer_certificate, server_certificate};
 use crate::{
     children::child_meta,
+    compat,
     context::StepContext,
     error::CertificateError,
     observe::dereference::Referenced,
     operation::is_observed,
     ownership::ownership,
-    pki::{self, Usage},
-    requests::get,
+    pki::{
+        self, Usage,
+        cert_manager::{Certificate, CertificateRequest, PrivateKey},
+    },
+    requests::{beside, get, patch},
 };
 
 /// How long before the end of its 90 days a certificate is renewed: every 25 days. cert-manager doesn't issue
@@ -36,57 +35,10 @@ const RENEW_BEFORE: &str = "1560h";
 /// On a Secret: the Certificate for which cert-manager has written it.
 const CERTIFICATE_NAME: &str = "cert-manager.io/certificate-name";
 
-/// The part of cert-manager's API that is used here: <https://cert-manager.io/docs/reference/api-docs/>.
-#[derive(Clone, CustomResource, Debug, Deserialize, PartialEq, Serialize)]
-#[kube(
-    group = "cert-manager.io",
-    version = "v1",
-    kind = "Certificate",
-    namespaced,
-    status = "CertificateStatus",
-    schema = "disabled"
-)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct CertificateRequest {
-    secret_name: String,
-    issuer_ref: IssuerReference,
-    #[serde(default)]
-    common_name: String,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    dns_names: Vec<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    ip_addresses: Vec<String>,
-    #[serde(default)]
-    usages: Vec<String>,
-    #[serde(default)]
-    renew_before: String,
-    #[serde(default)]
-    private_key: PrivateKey,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct CertificateStatus {
-    /// How often the certificate was issued.
-    revision: Option<i64>,
-    last_failure_time: Option<String>,
-    #[serde(default)]
-    conditions: Vec<Condition>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
-#[serde(default, rename_all = "camelCase")]
-struct PrivateKey {
-    algorithm: String,
-    encoding: String,
-    rotation_policy: String,
-}
-
 /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
 pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Result<(), CertificateError> {
     let (mut wanted, mut pending) = (certificates(etcd, &context.platform.cluster_domain), None);
-    let namespace = etcd.namespace_any();
-    let api = Api::<Certificate>::namespaced(context.client.clone(), &namespace);
+    let api = beside::<Certificate>(&context.client, etcd);
     for certificate in &mut wanted {
         let name = certificate.name_any();
         let existing = match api.get(&name).await {
@@ -96,7 +48,7 @@ pub(crate) async fn request_certificates(context: &Context, etcd: &Etcd) -> Resu
         };
         if let Some(existing) = &existing {
             ownership(existing, &*certificate)?;
-            keep_common_name(certificate, existing);
+            compat::keep_common_name(certificate, existing);
         } else {
             check_secret(&context.client, etcd, certificate).await?;
         }
@@ -152,19 +104,19 @@ pub(crate) async fn own_issued_secrets(
     let Some(owner) = etcd.owner_ref(&()) else {
         return Ok(());
     };
-    let api = Api::<Secret>::namespaced(ctx.client().clone(), &referenced.namespace);
     let certificates = certificates(etcd, &ctx.operator.platform.cluster_domain);
     for name in certificates.iter().map(kube::ResourceExt::name_any) {
-        let secret = referenced.secrets.get(&name);
-        let owners = secret.map(kube::ResourceExt::owner_references);
-        let Some(owners) = owners.filter(|owners| owners.iter().all(|other| other.uid != owner.uid)) else {
-            continue;
-        };
-        let owners = [owners, std::slice::from_ref(&owner)].concat();
-        let patch = Patch::Merge(json!({"metadata": {"ownerReferences": owners}}));
-        let patched = api.patch(&name, &PatchParams::default(), &patch).await;
-        patched.map_err(request_error(format!("own Secret {name}")))?;
-        ctx.caches.recent_secrets.forget(etcd);
+        if let Some(secret) = referenced.secrets.get(&name)
+            && secret
+                .owner_references()
+                .iter()
+                .all(|other| other.uid != owner.uid)
+        {
+            let owners = [secret.owner_references(), std::slice::from_ref(&owner)].concat();
+            let fields = json!({"metadata": {"ownerReferences": owners}});
+            patch(ctx.client(), secret, &fields, &format!("own Secret {name}")).await?;
+            ctx.caches.recent_secrets.forget(etcd);
+        }
     }
     Ok(())
 }
@@ -192,18 +144,6 @@ async fn delete_unwanted(
     Ok(())
 }
 
-/// Keeps the common name that an earlier version has requested, which may be a user in etcd. It changes only with the
-/// issuer, or if that has refused the certificate from the start.
-fn keep_common_name(wanted: &mut Certificate, existing: &Certificate) {
-    let status = existing.status.as_ref();
-    let is_refused =
-        status.is_some_and(|status| status.revision.is_none() && status.last_failure_time.is_some());
-    // cert-manager may have filled in the kind and the group of the issuer.
-    if existing.spec.issuer_ref.name == wanted.spec.issuer_ref.name && !is_refused {
-        wanted.spec.common_name.clone_from(&existing.spec.common_name);
-    }
-}
-
 /// Whether the Secret has what the Certificate wants now.
 fn is_issued(certificate: &Certificate) -> bool {
     let conditions = certificate.status.as_ref().map(|status| &status.conditions[..]);
@@ -215,39 +155,20 @@ fn is_issued(certificate: &Certificate) -> bool {
 fn certificates(etcd: &Etcd, cluster_domain: &str) -> Vec<Certificate> {
     let (name, tls) = (etcd.name_any(), &etcd.spec.etcd);
     let mut certificates = Vec::new();
+    let mut add =
+        |secret, role, issuer, spec| certificates.push(certificate(etcd, secret, role, issuer, spec));
     if let Some(issuer) = tls
         .client_url_tls
         .as_ref()
         .and_then(|tls| tls.issuer_ref.as_ref())
     {
-        let (server, client) = (
-            names::issued_server_secret(&name),
-            names::issued_client_secret(&name),
-        );
-        certificates.push(certificate(
-            etcd,
-            server,
-            "server",
-            issuer,
-            server_certificate(etcd, cluster_domain),
-        ));
-        certificates.push(certificate(
-            etcd,
-            client,
-            "client",
-            issuer,
-            client_certificate(etcd),
-        ));
+        let (server, client) = (server_certificate(etcd, cluster_domain), client_certificate(etcd));
+        add(names::issued_server_secret(&name), "server", issuer, server);
+        add(names::issued_client_secret(&name), "client", issuer, client);
     }
     if let Some(issuer) = tls.peer_url_tls.as_ref().and_then(|tls| tls.issuer_ref.as_ref()) {
-        let peer = names::issued_peer_secret(&name);
-        certificates.push(certificate(
-            etcd,
-            peer,
-            "peer",
-            issuer,
-            peer_certificate(etcd, cluster_domain),
-        ));
+        let peer = peer_certificate(etcd, cluster_domain);
+        add(names::issued_peer_secret(&name), "peer", issuer, peer);
     }
     certificates
 }

@@ -54,12 +54,6 @@ struct LastCheck {
     trusted: String,
 }
 
-impl std::fmt::Debug for DruidCa {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DruidCa").finish_non_exhaustive()
-    }
-}
-
 impl DruidCa {
     /// Loads the CA of this installation, or creates it, and applies the certificates of the
     /// controllers.

@@ -12,8 +12,8 @@ use api::{
 };
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kube::{Api, ResourceExt as _};
-use operator::{Context, RequestError, request_error};
+use kube::ResourceExt as _;
+use operator::{Context, RequestError};
 use tracing::info;
 
 use super::ca_request::{Handling, recorded};
@@ -30,6 +30,7 @@ use crate::{
         check::Bundle,
         first_two_thirds, pod_hosts, server_hosts,
     },
+    requests::reread,
 };
 
 /// The most members that an Etcd can have.
@@ -86,11 +87,7 @@ async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Re
     if !has_ca_request(etcd) && secret.and_then(recorded).is_none() {
         return Ok(Handling::default());
     }
-    let api = Api::<Etcd>::namespaced(context.client.clone(), &etcd.namespace_any());
-    let live = api
-        .get(&etcd.name_any())
-        .await
-        .map_err(request_error("read the Etcd"))?;
+    let live = reread(&context.client, etcd).await?;
     Ok(Handling::of(&live.metadata, secret))
 }
 

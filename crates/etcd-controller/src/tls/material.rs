@@ -73,7 +73,7 @@ fn etcd_tls(etcd: &Etcd, referenced: &Referenced, peer_tls: PeerTls) -> Result<S
         data.extend(applied.into_iter().filter(of_port));
     }
     if let Some(port) = of_peer_port(etcd) {
-        let copied = referenced.copy_peer_port(&port);
+        let copied = referenced.copy_port(&port, tls::PEER_CA, (tls::PEER_CERT, tls::PEER_KEY));
         data.extend(copied.or_else(|error| referenced.kept(etcd, &PEER_PORT).ok_or(error))?);
     } else if peer_tls != PeerTls::Off {
         let applied = names::etcd_tls_secret(&etcd.name_any());
@@ -89,13 +89,7 @@ fn etcd_tls(etcd: &Etcd, referenced: &Referenced, peer_tls: PeerTls) -> Result<S
 fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, ValidateError> {
     let mut data = SecretData::new();
     if let Some(port) = of_steward_port(etcd) {
-        referenced.copy_cas(&mut data, &port, custom_tls::CA)?;
-        referenced.copy_certificate(
-            &mut data,
-            port.field,
-            &port.server,
-            (custom_tls::CERT, custom_tls::KEY),
-        )?;
+        data = referenced.copy_port(&port, custom_tls::CA, (custom_tls::CERT, custom_tls::KEY))?;
     }
     if let Some(config) = &etcd.spec.backup.tls
         && !config.allowed_client_names.is_empty()
@@ -117,22 +111,26 @@ fn steward_tls(etcd: &Etcd, referenced: &Referenced) -> Result<SecretData, Valid
 }
 
 impl Referenced {
-    fn copy_client_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
-        let mut data = SecretData::new();
-        self.copy_cas(&mut data, port, tls::CLIENT_CA)?;
-        let keys = (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY);
-        self.copy_certificate(&mut data, port.field, &port.server, keys)?;
-        // The steward is a client of etcd; without a certificate of its own it uses the server's.
-        let client = port.client.as_ref().unwrap_or(&port.server);
-        self.copy_certificate(&mut data, port.field, client, (tls::CLIENT_CERT, tls::CLIENT_KEY))?;
+    /// Copies the CAs and the server's certificate of a port to these keys.
+    fn copy_port(
+        &self,
+        port: &PortSources,
+        ca: &str,
+        server: (&str, &str),
+    ) -> Result<SecretData, ValidateError> {
+        let ValueSource { secret, key } = &port.cas;
+        let name = secret.as_deref().ok_or(ValidateError::NoName(port.field))?;
+        let mut data = SecretData::from([(ca.to_owned(), self.value(port.field, name, key)?)]);
+        self.copy_certificate(&mut data, port.field, &port.server, server)?;
         Ok(data)
     }
 
-    fn copy_peer_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
-        let mut data = SecretData::new();
-        self.copy_cas(&mut data, port, tls::PEER_CA)?;
-        let keys = (tls::PEER_CERT, tls::PEER_KEY);
-        self.copy_certificate(&mut data, port.field, &port.server, keys)?;
+    fn copy_client_port(&self, port: &PortSources) -> Result<SecretData, ValidateError> {
+        let server = (tls::CLIENT_SERVER_CERT, tls::CLIENT_SERVER_KEY);
+        let mut data = self.copy_port(port, tls::CLIENT_CA, server)?;
+        // The steward is a client of etcd; without a certificate of its own it uses the server's.
+        let client = port.client.as_ref().unwrap_or(&port.server);
+        self.copy_certificate(&mut data, port.field, client, (tls::CLIENT_CERT, tls::CLIENT_KEY))?;
         Ok(data)
     }
 
@@ -146,13 +144,6 @@ impl Referenced {
         let data = applied.data.as_ref()?;
         let copy = |key: &'static str| Some((key.to_owned(), data.get(key)?.clone()));
         port.keys().map(copy).collect()
-    }
-
-    fn copy_cas(&self, data: &mut SecretData, port: &PortSources, key: &str) -> Result<(), ValidateError> {
-        let ValueSource { secret, key: source } = &port.cas;
-        let name = secret.as_deref().ok_or(ValidateError::NoName(port.field))?;
-        data.insert(key.to_owned(), self.value(port.field, name, source)?);
-        Ok(())
     }
 
     fn copy_certificate(

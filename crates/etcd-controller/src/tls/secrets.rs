@@ -13,10 +13,13 @@ use crate::{
 
 /// etcd's certificates, copied from the Secrets that the Etcd names; `None` if it has none, and had none before.
 pub(crate) fn etcd_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
-    (!tls.etcd.is_empty() || tls.applied.is_some()).then(|| Secret {
-        metadata: child_meta(etcd, component::ETCD_TLS, names::etcd_tls_secret),
-        data: Some(tls.etcd.clone()),
-        ..Secret::default()
+    (!tls.etcd.is_empty() || tls.applied.is_some()).then(|| {
+        secret(
+            etcd,
+            component::ETCD_TLS,
+            names::etcd_tls_secret,
+            tls.etcd.clone(),
+        )
     })
 }
 
@@ -31,10 +34,13 @@ pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     let copies = keys
         .into_iter()
         .filter_map(|(key, source)| Some((key.to_owned(), tls.etcd.get(source)?.clone())));
-    tls.has_client_secret.then(|| Secret {
-        metadata: child_meta(etcd, component::ETCD_TLS, names::client_tls_secret),
-        data: Some(copies.collect()),
-        ..Secret::default()
+    tls.has_client_secret.then(|| {
+        secret(
+            etcd,
+            component::ETCD_TLS,
+            names::client_tls_secret,
+            copies.collect(),
+        )
     })
 }
 
@@ -42,18 +48,19 @@ pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
 pub(crate) fn steward_tls(etcd: &Etcd, tls: &Tls, ca: &str, certified: &CertifiedKey) -> Secret {
     let mut data = tls_data(ca, certified);
     data.extend(tls.steward.clone());
-    Secret {
-        metadata: child_meta(etcd, component::STEWARD_TLS, names::steward_tls_secret),
-        data: Some(data),
-        ..Secret::default()
-    }
+    secret(etcd, component::STEWARD_TLS, names::steward_tls_secret, data)
 }
 
 /// The client certificate with which users call the stewards.
 pub(crate) fn steward_client(etcd: &Etcd, ca: &str, certified: &CertifiedKey) -> Secret {
+    let data = tls_data(ca, certified);
+    secret(etcd, component::STEWARD_TLS, names::steward_client_secret, data)
+}
+
+fn secret(etcd: &Etcd, component: &str, name: fn(&str) -> String, data: SecretData) -> Secret {
     Secret {
-        metadata: child_meta(etcd, component::STEWARD_TLS, names::steward_client_secret),
-        data: Some(tls_data(ca, certified)),
+        metadata: child_meta(etcd, component, name),
+        data: Some(data),
         ..Secret::default()
     }
 }

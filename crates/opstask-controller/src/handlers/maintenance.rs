@@ -17,6 +17,7 @@ use steward_proto::v1::{
 };
 
 use crate::{
+    compat,
     defragmentation::is_outdated,
     preconditions,
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
@@ -299,9 +300,8 @@ fn add_result(result: &mut MaintenanceResult, done: Option<operation::Result>) -
     }
 }
 
-/// The first result of a member counts: stewards before 0.2.0 exclude no members from a later attempt.
 fn add_member(result: &mut MaintenanceResult, member: MemberDefragmentation) {
-    if result.members.iter().any(|known| known.name == member.member) {
+    if compat::is_defragmented_again(result, &member.member) {
         return;
     }
     let before = result

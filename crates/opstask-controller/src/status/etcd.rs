@@ -16,6 +16,8 @@ use kube::{
 use operator::{RequestError, request_error};
 use serde_json::{Value, json};
 
+use crate::compat;
+
 /// Locks the Etcd for a recovery, or unlocks it. Fails if its lock has changed since `etcd` was read: a write that
 /// arrives late must neither bring back a lock that was removed, nor remove that of another task.
 pub(crate) async fn set_recovery(
@@ -98,11 +100,7 @@ pub(crate) fn is_outdated(proof: &BackupProof, etcd: &Etcd) -> bool {
     else {
         return true;
     };
-    // Earlier releases have recorded no chain.
-    let chain = proof
-        .chain
-        .clone()
-        .or_else(|| proof.restore_seconds.and_then(|_| chain_in_store(etcd)));
+    let chain = compat::proven_chain(proof, chain_in_store(etcd));
     let mismatch = chain.and_then(|chain| access.opens(&chain).err());
     !proof.verdict.is_failure() && mismatch.is_some_and(|mismatch| mismatch.prevents_restore())
 }

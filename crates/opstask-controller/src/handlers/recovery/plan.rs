@@ -17,7 +17,7 @@ use super::{
     offer::{ERROR_CODE, Offer, SOURCE_MISSING, checked_plan},
     survey::{Member, describe},
 };
-use crate::task::TaskError;
+use crate::{compat, task::TaskError};
 
 pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";
 pub(crate) const CONSENT_MISMATCH: &str = "ConsentMismatch";
@@ -386,11 +386,11 @@ impl<'a> Remains<'a> {
     }
 }
 
-/// Fails if a member serves another cluster than the recovered one. Older stewards don't name theirs.
+/// Fails if a member serves another cluster than the recovered one.
 pub(crate) fn check_one_cluster(members: &[Member], recovered: &str) -> Result<(), TaskError> {
     let mut serving = members.iter().filter(|member| member.is(Availability::Serving));
     let Some(Member { name, state, .. }) =
-        serving.find(|member| !["", recovered].contains(&&*member.state.cluster_id))
+        serving.find(|member| !compat::may_be_cluster(&member.state.cluster_id, recovered))
     else {
         return Ok(());
     };

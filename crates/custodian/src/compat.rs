@@ -1,0 +1,12 @@
+//! Special cases for the status that earlier releases have written. Pure.
+
+use api::{
+    conditions::ready,
+    v1alpha1::{EtcdStatus, find_condition},
+};
+
+/// Releases up to 0.2.0 don't write `hadQuorum`. It is true if their last reason of `Ready` is one of `after_quorum`.
+pub(crate) fn had_quorum(previous: &EtcdStatus, after_quorum: &[&str]) -> bool {
+    find_condition(&previous.conditions, ready::TYPE)
+        .is_none_or(|last| after_quorum.contains(&last.reason.as_str()))
+}
