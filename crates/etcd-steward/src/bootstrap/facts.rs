@@ -156,6 +156,8 @@ pub struct PeerVolume {
     pub applied_index: u64,
     /// The last revision of its database; 0 unless that is intact and not in use.
     pub revision: i64,
+    /// Its [`Data::reachable_revision`]; 0 while it is in use.
+    pub reachable_revision: i64,
     pub lineage: Lineage,
 }
 

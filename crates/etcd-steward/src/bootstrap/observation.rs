@@ -284,6 +284,7 @@ fn publish_contents(context: &MemberContext, facts: &Facts) {
             DataPosition {
                 applied_index,
                 revision,
+                reachable_revision: facts.volume.data.reachable_revision().unwrap_or(0),
                 lineage,
             },
         );

@@ -106,6 +106,7 @@ impl Api {
             cluster_id,
             raft_applied_index,
             revision: position.revision,
+            reachable_revision: position.reachable_revision,
             lineage: lineage.into(),
         }
     }

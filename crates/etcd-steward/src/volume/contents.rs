@@ -60,6 +60,8 @@ pub struct DataPosition {
     pub applied_index: u64,
     /// The last revision of the database, if that is intact.
     pub revision: i64,
+    /// The highest revision that intact data can have once its log is applied.
+    pub reachable_revision: i64,
     /// That of the cluster which the volume was last used for.
     pub lineage: Lineage,
 }

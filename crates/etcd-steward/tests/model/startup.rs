@@ -228,6 +228,7 @@ impl World {
                 Some(database) => PeerVolume {
                     applied_index: database.index,
                     revision: database.state.revision,
+                    reachable_revision: database.state.revision,
                     lineage: member.volume.lineage.clone(),
                     ..report
                 },

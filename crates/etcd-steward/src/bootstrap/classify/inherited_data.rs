@@ -8,7 +8,10 @@ use etcd_storage::validate::DataDir;
 use snapstore::lineage::{Lineage, Origin};
 
 use super::clusters::accept_foreign;
-use crate::bootstrap::facts::{Asking, Facts, PeerVolume, StoredHistory};
+use crate::{
+    bootstrap::facts::{Asking, Facts, PeerVolume, StoredHistory},
+    volume::contents::VolumeContents,
+};
 
 /// How inherited data compares with the backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +44,6 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
         .as_ref()
         .ok()
         .and_then(|history| later_cluster(facts, history, &id));
-    let can_catch_up = later.is_none();
     let behind = || {
         let note = format!(
             "the data ends at revision {}, and the backups of its cluster are newer",
@@ -69,13 +71,28 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
         // A volume that another operator has used, or whose records were deleted, is most likely current.
         (None, _) => return usable,
     };
-    let has_peer_data = facts.members()?.have_data_of(&id);
+    let stored = history.as_ref().ok().and_then(|history| history.newest.as_ref());
+    let has_all = |peer| has_all_of(peer, &id, stored.map(|(_, end)| *end));
+    let can_catch_up = later.is_none() && facts.members()?.volumes.iter().any(has_all);
     // During a takeover, the other members run the cluster without stewards.
-    if (can_catch_up && has_peer_data) || facts.running(true)?.iter().any(|view| view.id == id) {
+    if can_catch_up || facts.running(true)?.iter().any(|view| view.id == id) {
         return usable;
     }
     notes.push(note);
     Ok(Some(found))
+}
+
+/// Whether a member has the revisions of the cluster `id` up to the end of the backups. That it counts its own data as intact
+/// doesn't show this: it may have relied on a third member, whose volume is gone since.
+fn has_all_of(peer: &PeerVolume, id: &str, stored: Option<i64>) -> bool {
+    match &peer.contents {
+        // An etcd answers only once it has been part of a quorum.
+        VolumeContents::Running(cluster) => cluster == id,
+        VolumeContents::Intact(cluster) => {
+            cluster == id && stored.is_some_and(|end| peer.reachable_revision >= end)
+        }
+        _ => false,
+    }
 }
 
 /// The cluster of the newest backups, if they have revisions beyond the data.
@@ -163,7 +180,6 @@ pub(super) fn yields_election(data_dir: &DataDir, peers: &[PeerVolume]) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume::contents::VolumeContents;
 
     /// The log ends at 20. The others have applied these indexes, or don't answer.
     #[test]

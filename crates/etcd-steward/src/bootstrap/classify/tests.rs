@@ -243,10 +243,8 @@ fn an_abandoned_history_never_starts_by_itself() {
             "{world:?}"
         );
         if world.recorded == '-' {
-            // Another member reports inherited data only after it has compared that with the store.
-            let is_compared = world.stored != '?' || world.peers.contains(world.own);
             assert!(
-                world.stored <= world.own && is_compared && !world.peers.contains('?'),
+                world.stored <= world.own && world.stored != '?' && !world.peers.contains('?'),
                 "{world:?}"
             );
         }
@@ -396,5 +394,27 @@ fn a_majority_without_a_lineage_waits_beside_higher_revisions() {
         (members.volumes[1].lineage, members.volumes[1].revision) = (Lineage::default(), revision);
         facts.members = Some(members);
         assert_eq!(world.complete(&mut facts) == StartOnData, starts, "{revision}");
+    }
+}
+
+/// The data ends at revision 10, and the backups at 20.
+#[test]
+fn older_data_starts_only_beside_a_member_that_has_all_of_the_backups() {
+    for (reachable, starts) in [(10, false), (19, false), (20, true)] {
+        let world = World {
+            own: 'a',
+            peers: "a-",
+            stored: 'a',
+            ..NEW_ETCD
+        };
+        let (mut facts, mut members) = (world.own_facts(), world.members());
+        members.volumes[0].reachable_revision = reachable;
+        facts.members = Some(members);
+        facts.history = Some(Ok(StoredHistory {
+            clusters: origin('a').into_iter().collect(),
+            last_revision: 20,
+            newest: Some(("a".to_owned(), 20)),
+        }));
+        assert_eq!(world.complete(&mut facts) == StartOnData, starts, "{reachable}");
     }
 }
