@@ -104,14 +104,31 @@ impl Catalog {
             .entries
             .iter()
             .filter(|entry| entry.link.last > chain.end && self.fits_pin(entry));
+        // Retention deletes the last deltas of a chain only with the others.
+        let may_have_gone_on = chain.deltas.is_empty() || self.is_followed_by_lost_cluster(chain);
         let signs = later.filter(|entry| {
             if entry.link.last - chain.end < MIN_REVISION_BUMP {
                 return !entry.is_other_cluster;
             }
-            // A restore has ended this history. Retention deletes the last deltas of a chain only with the others.
-            chain.deltas.is_empty() && entry.link.created_on >= chain.base.created_on
+            // A restore has ended this history.
+            entry.link.created_on >= chain.base.created_on && may_have_gone_on
         });
         signs.min_by_key(|entry| entry.link.last)
+    }
+
+    /// Whether the next cluster in the store has replaced one that has run after the chain's, and has no snapshots here.
+    fn is_followed_by_lost_cluster(&self, chain: &ChainPlan) -> bool {
+        let origins = self.origins();
+        let origin = |cluster: &str| origins.iter().find(|origin| origin.cluster == cluster);
+        let cluster = self.metadata(chain.base.index);
+        let Some(own) = cluster.and_then(|metadata| origin(metadata.cluster_id.as_ref()?)) else {
+            return false;
+        };
+        let successors = origins.iter().filter(|other| other.replaces(own));
+        successors.min_by_key(|other| other.since).is_some_and(|next| {
+            let mut replaced = next.lineage.replaced().iter();
+            replaced.any(|cluster| origin(cluster).is_none() && !own.lineage.replaces(cluster))
+        })
     }
 
     fn fits_pin(&self, entry: &Entry) -> bool {

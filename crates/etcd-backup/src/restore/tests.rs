@@ -123,6 +123,33 @@ fn a_recreated_etcd_goes_back_into_an_abandoned_history() {
     }
 }
 
+/// Cluster c has replaced a, either directly or by way of b, whose snapshots are gone.
+#[test]
+fn a_time_of_a_cluster_without_snapshots_is_refused() {
+    let names = [F8, D14, "Full-00000000-2000000020-140.gz"];
+    let planned = |lineage: &[&str]| {
+        let rules = Rules {
+            point: time(130),
+            ..Rules::newest(Purpose::Check, Some("uid"))
+        };
+        plan(listing(&names), &rules, &[], |stored| {
+            let lineage = if stored.name.last_revision > 14 {
+                lineage
+            } else {
+                &["a"]
+            };
+            let manifest = json!({
+                "snapshot": stored.name.to_string(), "size": 1000, "sha256": "a",
+                "clusterID": lineage[0], "lineage": lineage, "etcdUID": "uid",
+            });
+            ReadManifest::Signed(serde_json::from_value(manifest).unwrap())
+        })
+    };
+    assert_eq!(planned(&["c", "a"]).unwrap().names(), [F8, D14]);
+    let refusal = planned(&["c", "b", "a"]).unwrap_err().to_string();
+    assert!(refusal.contains("no delta snapshot says"), "{refusal}");
+}
+
 #[test]
 fn later_snapshots_stay_out_of_the_plan() {
     for (names, point, expected) in [
