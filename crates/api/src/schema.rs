@@ -1,6 +1,6 @@
 //! Schemas for types of Kubernetes itself, reduced to what a CRD needs, and for texts with a form of their own.
 
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, Volume, VolumeMount};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema, transform::transform_subschemas};
 use serde_json::{Value, json};
 
@@ -17,6 +17,36 @@ pub(crate) fn embedded<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema
 fn strip_descriptions(schema: &mut Schema) {
     schema.remove("description");
     transform_subschemas(&mut strip_descriptions, schema);
+}
+
+/// Environment variables of a container.
+pub(crate) fn env(generator: &mut SchemaGenerator) -> Schema {
+    list_by::<EnvVar>(generator, "name", 253)
+}
+
+/// Volumes of a pod.
+pub(crate) fn volumes(generator: &mut SchemaGenerator) -> Schema {
+    list_by::<Volume>(generator, "name", 63)
+}
+
+/// Where a container has volumes.
+pub(crate) fn volume_mounts(generator: &mut SchemaGenerator) -> Schema {
+    list_by::<VolumeMount>(generator, "mountPath", 63)
+}
+
+/// A list with one entry for each value of `key`. Rules that compare the entries' names need a bound for them.
+fn list_by<T: JsonSchema>(generator: &mut SchemaGenerator, key: &str, max_name: u8) -> Schema {
+    let mut entry = embedded::<T>(generator);
+    if let Some(name) = entry.pointer_mut("/properties/name") {
+        *name = json!({"type": "string", "minLength": 1, "maxLength": max_name});
+    }
+    json_schema!({
+        "type": "array",
+        "maxItems": 16,
+        "items": entry,
+        "x-kubernetes-list-type": "map",
+        "x-kubernetes-list-map-keys": [key],
+    })
 }
 
 /// A quantity that isn't negative, as a string or a whole number.

@@ -1,5 +1,6 @@
 //! `Etcd`: an etcd cluster with its backups.
 
+mod advertised_urls;
 mod backup;
 mod bootstrap;
 mod config;
@@ -16,6 +17,9 @@ mod volumes;
 
 use std::collections::BTreeMap;
 
+pub use advertised_urls::{
+    AdditionalAdvertisePeerUrls, AdditionalAdvertisedUrls, AdditionalUrls, MemberUrls,
+};
 pub use backup::{
     BackupSpec, CompressionPolicy, CompressionSpec, EncryptionSpec, GarbageCollectionPolicy,
     LeaderElectionSpec, RevisionAfterRestore, ScratchVolumeSpec, SecondarySpec, SignaturePolicy, SigningSpec,
@@ -23,12 +27,11 @@ pub use backup::{
 };
 pub use bootstrap::{BootstrapMember, BootstrapWithExistingClusterSpec, BootstrapWithExistingClusterStatus};
 pub use config::{
-    AdditionalAdvertisePeerUrls, ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel,
-    TrafficDistribution,
+    ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel, TrafficDistribution,
 };
 pub use jobs::JobsSpec;
 use k8s_openapi::{
-    api::core::v1::{Affinity, Toleration, TopologySpreadConstraint},
+    api::core::v1::{Affinity, Toleration, TopologySpreadConstraint, Volume},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
 };
 use kube::{CustomResource, KubeSchema};
@@ -48,7 +51,7 @@ pub use volumes::{VolumeClaimRetention, VolumeClaimRetentionPolicy};
 
 use crate::{
     open_enum::open_enum,
-    schema::{annotations, embedded, labels, object_name, quantity},
+    schema::{annotations, embedded, labels, object_name, quantity, volumes},
     tolerant::null_as_default,
 };
 
@@ -66,7 +69,9 @@ use crate::{
     doc = "An etcd cluster with its backups.",
     validation = rules::name_form(),
     validation = rules::name_length(),
-    validation = rules::additional_urls_are_of_members(),
+    validation = rules::CLIENT_URLS.are_of_members(),
+    validation = rules::PEER_URLS.are_of_members(),
+    validation = rules::EARLIER_PEER_URLS.are_of_members(),
     validation = rules::existing_members_have_other_names(),
     validation = edits::restore_source_only_for_new_clusters(),
     validation = edits::bootstrap_fixed_while_joining(),
@@ -162,7 +167,15 @@ use crate::{
     validation = edits::peer_port_is_fixed(),
     validation = rules::ports_differ(),
     validation = rules::quota_fits_volume(),
-    validation = rules::additional_urls_within_replicas(),
+    validation = rules::replicas_odd_at_creation(),
+    validation = rules::replicas_odd_at_change(),
+    validation = rules::CLIENT_URLS.are_within_replicas(),
+    validation = rules::PEER_URLS.are_within_replicas(),
+    validation = rules::EARLIER_PEER_URLS.are_within_replicas(),
+    validation = rules::mounts_have_volumes("etcd"),
+    validation = rules::mounts_have_volumes("backup"),
+    validation = rules::external_members_are_the_replicas(),
+    validation = edits::members_stay_external_or_not(),
     validation = rules::data_has_one_origin(),
     validation = edits::bootstrap_only_at_creation()
 )]
@@ -206,7 +219,6 @@ pub struct EtcdSpec {
     pub scheduling_constraints: Option<SchedulingConstraints>,
     /// Number of members: 0 to hibernate, else an odd number up to 9. Members are added and removed without an
     /// outage, the last one first.
-    #[x_kube(validation = rules::replicas_odd())]
     pub replicas: i32,
     /// Priority class of the pods. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,6 +250,16 @@ pub struct EtcdSpec {
     /// Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_as_root: Option<bool>,
+    /// Further volumes of the pods, for `etcd.volumeMounts` and `backup.volumeMounts`. The installation's policy says which
+    /// kinds are allowed.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "volumes")]
+    pub volumes: Vec<Volume>,
+    /// Addresses of members that something else runs, one for each replica. Druid leaves such an Etcd alone. Can't be set
+    /// or removed later.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 253)), extend("x-kubernetes-list-type" = "set"))]
+    pub externally_managed_member_addresses: Vec<String>,
 }
 
 /// Settings that etcd and its backup share.

@@ -1,6 +1,9 @@
 //! `spec.backup`: how the cluster is backed up.
 
-use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::api::resource::Quantity};
+use k8s_openapi::{
+    api::core::v1::{EnvVar, ResourceRequirements, VolumeMount},
+    apimachinery::pkg::api::resource::Quantity,
+};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +13,8 @@ use crate::{
     duration::GoDuration,
     open_enum::open_enum,
     schedule::CronSchedule,
-    schema::{image, object_name, quantity, resources},
+    schema::{env, image, object_name, quantity, resources, volume_mounts},
+    tolerant::null_as_default,
     v1alpha1::{ProofSpec, SecretReference, StoreSpec},
 };
 
@@ -120,6 +124,14 @@ pub struct BackupSpec {
     /// Ignored: the steward beside etcd's leader takes the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_election: Option<LeaderElectionSpec>,
+    /// Further environment variables of the steward, and of the Jobs that work on the backups.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "env")]
+    pub env: Vec<EnvVar>,
+    /// Where the steward and those Jobs have volumes of `spec.volumes`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "volume_mounts")]
+    pub volume_mounts: Vec<VolumeMount>,
 }
 
 /// A generic ephemeral volume: its claim is created and deleted with the pod.

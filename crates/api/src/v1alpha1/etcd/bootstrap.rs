@@ -15,7 +15,7 @@ use crate::{tolerant::null_as_default, v1alpha1::HttpUrl};
 pub struct BootstrapWithExistingClusterSpec {
     /// The members of the running cluster.
     #[schemars(length(min = 1, max = 10))]
-    #[x_kube(validation = rules::existing_members_unique())]
+    #[x_kube(validation = rules::members_unique())]
     pub members: Vec<BootstrapMember>,
     /// Client URLs of the running cluster.
     #[schemars(length(min = 1, max = 10), extend("x-kubernetes-list-type" = "set"))]
@@ -41,7 +41,7 @@ pub struct BootstrapMember {
     pub name: String,
     /// Its peer URLs, each with a port and without a path.
     #[schemars(length(min = 1, max = 5), extend("x-kubernetes-list-type" = "set"))]
-    #[x_kube(validation = rules::peer_urls())]
+    #[x_kube(validation = rules::member_urls())]
     pub peer_urls: Vec<HttpUrl>,
 }
 

@@ -2,26 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::api::resource::Quantity};
+use k8s_openapi::{
+    api::core::v1::{EnvVar, ResourceRequirements, VolumeMount},
+    apimachinery::pkg::api::resource::Quantity,
+};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BootstrapWithExistingClusterSpec, PeerTlsConfig, TlsConfig, rules};
+use super::{
+    AdditionalAdvertisePeerUrls, AdditionalAdvertisedUrls, BootstrapWithExistingClusterSpec, PeerTlsConfig,
+    TlsConfig, rules,
+};
 use crate::{
     duration::GoDuration,
     open_enum::open_enum,
     schedule::CronSchedule,
-    schema::{annotations, image, labels, options, quantity, resources},
+    schema::{annotations, env, image, labels, options, quantity, resources, volume_mounts},
     tolerant::null_as_default,
-    v1alpha1::{HttpUrl, SecretReference},
+    v1alpha1::SecretReference,
 };
 
 /// How etcd runs.
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = rules::additional_urls_have_scheme(),
+    validation = rules::CLIENT_URLS.have_scheme(),
+    validation = rules::PEER_URLS.have_scheme(),
+    validation = rules::EARLIER_PEER_URLS.have_scheme(),
+    validation = rules::peer_urls_have_one_field(),
     validation = rules::existing_peers_have_scheme(),
     validation = rules::existing_clients_have_scheme(),
     validation = rules::existing_cluster_knows_the_ca()
@@ -89,7 +98,10 @@ pub struct EtcdConfig {
     /// Certificates of the peer port. Unset serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_url_tls: Option<PeerTlsConfig>,
-    /// Further URLs under which peers reach a member, for example through a load balancer.
+    /// Further URLs under which clients and peers reach a member, for example through a load balancer.
+    #[serde(rename = "additionalAdvertisedURLs", default, skip_serializing_if = "Option::is_none")]
+    pub additional_advertised_urls: Option<AdditionalAdvertisedUrls>,
+    /// The earlier form of `additionalAdvertisedURLs.peerURLs.members`.
     #[serde(
         rename = "additionalAdvertisePeerURLs",
         default,
@@ -126,21 +138,15 @@ pub struct EtcdConfig {
     /// later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<BootstrapWithExistingClusterSpec>,
-}
-
-/// Further peer URLs of one member.
-#[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AdditionalAdvertisePeerUrls {
-    /// Name of the member in etcd: `<etcd>-<ordinal>`, after the member name prefix and a dash where there is
-    /// one.
-    #[schemars(length(min = 1, max = 253))]
-    #[x_kube(validation = rules::member_ordinal())]
-    pub member_name: String,
-    /// The URLs, each with a port and without a path.
-    #[schemars(length(min = 1, max = 5), extend("x-kubernetes-list-type" = "set"))]
-    #[x_kube(validation = rules::peer_urls())]
-    pub urls: Vec<HttpUrl>,
+    /// Further environment variables of etcd, like `GOMEMLIMIT`. Options of etcd belong in `extraOptions`: it ignores
+    /// `ETCD_*` variables beside its configuration file.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "env")]
+    pub env: Vec<EnvVar>,
+    /// Where etcd's container has volumes of `spec.volumes`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "volume_mounts")]
+    pub volume_mounts: Vec<VolumeMount>,
 }
 
 /// The client Service.

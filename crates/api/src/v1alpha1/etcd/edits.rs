@@ -44,6 +44,12 @@ fn same_port(field: &str, default: u16) -> String {
     format!("{} == {}", port("self"), port("oldSelf"))
 }
 
+pub(super) fn members_stay_external_or_not() -> Rule {
+    Rule::new("has(self.externallyManagedMemberAddresses) == has(oldSelf.externallyManagedMemberAddresses)")
+        .field_path(".externallyManagedMemberAddresses")
+        .message("can't be set or removed later, since two clusters would use one store: create a new Etcd instead")
+}
+
 pub(super) fn bootstrap_only_at_creation() -> Rule {
     Rule::new(
         "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)",

@@ -35,16 +35,101 @@ fn with_member_prefix(condition: &str) -> String {
     )
 }
 
-pub(super) fn additional_urls_are_of_members() -> Rule {
-    Rule::new(with_member_prefix(
-        "!has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs\
-         .all(m, m.memberName.startsWith(prefix))",
-    ))
-    .field_path(".spec.etcd.additionalAdvertisePeerURLs")
-    .message(
-        "memberName must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there \
-         is one",
+/// A list in `spec.etcd` with further URLs for each member.
+pub(super) struct UrlList {
+    /// The fields that lead to it, each of which may be unset.
+    fields: &'static [&'static str],
+    /// The field of an entry that names the member.
+    name: &'static str,
+    /// The field with the certificates of the port.
+    tls: &'static str,
+}
+
+pub(super) const CLIENT_URLS: UrlList = UrlList {
+    fields: &["additionalAdvertisedURLs", "clientURLs", "members"],
+    name: "name",
+    tls: "clientUrlTls",
+};
+pub(super) const PEER_URLS: UrlList = UrlList {
+    fields: &["additionalAdvertisedURLs", "peerURLs", "members"],
+    name: "name",
+    tls: "peerUrlTls",
+};
+pub(super) const EARLIER_PEER_URLS: UrlList = UrlList {
+    fields: &["additionalAdvertisePeerURLs"],
+    name: "memberName",
+    tls: "peerUrlTls",
+};
+
+impl UrlList {
+    /// The rule that `condition` holds for each entry `m`. `etcd` is the path from the rule's object to `spec.etcd`.
+    fn each(&self, etcd: &str, condition: &str) -> Rule {
+        let path = |depth| format!("{etcd}.{}", self.fields[..depth].join("."));
+        let unset: Vec<_> = (1..=self.fields.len())
+            .map(|depth| format!("!has(self{})", path(depth)))
+            .collect();
+        let list = path(self.fields.len());
+        Rule::new(format!(
+            "{} || self{list}.all(m, {condition})",
+            unset.join(" || ")
+        ))
+        .field_path(list)
+    }
+
+    pub(super) fn are_of_members(&self) -> Rule {
+        let name = self.name;
+        self.each(".spec.etcd", &with_member_prefix(&format!("m.{name}.startsWith(prefix)")))
+            .message(Message::Message(format!(
+                "{name} must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there \
+                 is one"
+            )))
+    }
+
+    /// Doesn't apply with 0 replicas, so that the entries can stay until the Etcd is scaled up again.
+    pub(super) fn are_within_replicas(&self) -> Rule {
+        let name = self.name;
+        let condition = format!(
+            "self.replicas == 0 || !m.{name}.matches('-[0-9]{{1,3}}$') \
+             || int(m.{name}.substring(m.{name}.lastIndexOf('-') + 1)) < self.replicas"
+        );
+        self.each(".etcd", &condition).message(Message::Message(format!(
+            "the ordinal at the end of {name} must be less than replicas: remove the entry or raise replicas"
+        )))
+    }
+
+    pub(super) fn have_scheme(&self) -> Rule {
+        let tls = self.tls;
+        self.each("", &format!("m.urls.all(u, {})", scheme_follows(tls)))
+            .message(Message::Message(format!(
+                "urls must all start with https:// if {tls} is set, and with http:// if it isn't"
+            )))
+    }
+}
+
+pub(super) fn peer_urls_have_one_field() -> Rule {
+    Rule::new(
+        "!has(self.additionalAdvertisePeerURLs) || !has(self.additionalAdvertisedURLs) \
+         || !has(self.additionalAdvertisedURLs.peerURLs)",
     )
+    .field_path(".additionalAdvertisePeerURLs")
+    .message("can't be combined with additionalAdvertisedURLs.peerURLs: move the entries there")
+}
+
+pub(super) fn mounts_have_volumes(container: &str) -> Rule {
+    Rule::new(format!(
+        "!has(self.{container}.volumeMounts) \
+         || self.{container}.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name))"
+    ))
+    .field_path(format!(".{container}.volumeMounts"))
+    .message("each name must be that of a volume in spec.volumes: add the volume, or remove the mount")
+}
+
+pub(super) fn external_members_are_the_replicas() -> Rule {
+    Rule::new(
+        "!has(self.externallyManagedMemberAddresses) || size(self.externallyManagedMemberAddresses) == self.replicas",
+    )
+    .field_path(".externallyManagedMemberAddresses")
+    .message("must have one address for each of the replicas")
 }
 
 pub(super) fn existing_members_have_other_names() -> Rule {
@@ -113,22 +198,22 @@ pub(super) fn at_least(least: &str, why: &str) -> Rule {
     )))
 }
 
-/// Doesn't apply with 0 replicas, so that the entries can stay until the Etcd is scaled up again.
-pub(super) fn additional_urls_within_replicas() -> Rule {
-    Rule::new(
-        "self.replicas == 0 || !has(self.etcd.additionalAdvertisePeerURLs) \
-         || self.etcd.additionalAdvertisePeerURLs.all(m, !m.memberName.matches('-[0-9]{1,3}$') \
-           || int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1)) < self.replicas)",
-    )
-    .field_path(".etcd.additionalAdvertisePeerURLs")
-    .message(
-        "the ordinal at the end of memberName must be less than replicas: remove the entry or raise replicas",
-    )
+pub(super) fn replicas_odd_at_creation() -> Rule {
+    replicas_odd("oldSelf.hasValue()").optional_old_self(true)
 }
 
-/// Less than 0 is refused by the server itself, since the field can be scaled.
-pub(super) fn replicas_odd() -> Rule {
-    Rule::new("self <= 0 || (self < 10 && self % 2 == 1)").message(
+pub(super) fn replicas_odd_at_change() -> Rule {
+    replicas_odd("self.replicas == oldSelf.replicas")
+}
+
+/// Less than 0 is refused by the server itself, since the field can be scaled. External members are added one by one.
+fn replicas_odd(unless: &str) -> Rule {
+    Rule::new(format!(
+        "{unless} || self.replicas <= 0 || (self.replicas < 10 && self.replicas % 2 == 1) \
+         || has(self.externallyManagedMemberAddresses)"
+    ))
+    .field_path(".replicas")
+    .message(
         "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower \
          and survives no more failures",
     )
@@ -174,15 +259,6 @@ pub(super) fn retention_of_time() -> Rule {
 /// URLs follow the TLS setting of their port.
 fn scheme_follows(tls: &str) -> String {
     format!("u.startsWith(has(self.{tls}) ? 'https://' : 'http://')")
-}
-
-pub(super) fn additional_urls_have_scheme() -> Rule {
-    Rule::new(format!(
-        "!has(self.additionalAdvertisePeerURLs) || self.additionalAdvertisePeerURLs.all(m, m.urls.all(u, {}))",
-        scheme_follows("peerUrlTls")
-    ))
-    .field_path(".additionalAdvertisePeerURLs")
-    .message("urls must all start with https:// if peerUrlTls is set, and with http:// if it isn't")
 }
 
 pub(super) fn existing_peers_have_scheme() -> Rule {
@@ -260,10 +336,10 @@ pub(super) fn existing_cluster_knows_the_ca() -> Rule {
     )
 }
 
-/// What etcd requires of a peer's URL. A text that isn't a URL is left to another rule, with its own message.
-pub(super) fn peer_urls() -> Rule {
+/// What etcd requires of a member's URL. A text that isn't a URL is left to another rule, with its own message.
+pub(super) fn member_urls() -> Rule {
     Rule::new("self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() == ''))")
-        .message("peer URLs need a port and no path, like https://10.0.0.1:2380")
+        .message("URLs need a port and no path, like https://10.0.0.1:2380")
 }
 
 pub(super) fn member_ordinal() -> Rule {
@@ -271,7 +347,7 @@ pub(super) fn member_ordinal() -> Rule {
         .message("must end in a dash and the member's ordinal, like etcd-main-0")
 }
 
-pub(super) fn existing_members_unique() -> Rule {
+pub(super) fn members_unique() -> Rule {
     Rule::new("self.all(m, self.exists_one(n, n.name == m.name))")
         .message("the name of each member must be there only once")
 }
