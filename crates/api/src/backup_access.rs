@@ -41,10 +41,12 @@ pub enum Mismatch {
     #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
     KeysUnknown,
     #[error(
-        "the newest backups need the key that was named {0:?}, and spec.backup.encryption doesn't have it"
+        "the newest backups need the key that was named {0:?}, and spec.backup.encryption doesn't have it, or has an entry that is no key"
     )]
     EncryptionKeyMissing(String),
-    #[error("the newest backups need the key that was named {0:?}, and spec.backup.signing doesn't have it")]
+    #[error(
+        "the newest backups need the key that was named {0:?}, and spec.backup.signing doesn't have it, or has an entry that is no key"
+    )]
     SigningKeyMissing(String),
     #[error("the newest backups aren't signed, and spec.backup.signing requires signatures")]
     NotSigned,

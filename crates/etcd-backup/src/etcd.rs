@@ -127,7 +127,7 @@ pub(crate) async fn connect_socket(socket: &Path) -> Result<Client, EtcdError> {
 pub async fn read_credential(path: &Path) -> Result<String, EtcdError> {
     let text = tokio::fs::read(path)
         .await
-        .and_then(|bytes| service::text::decode(&bytes));
+        .and_then(|bytes| saved_text::decode(&bytes));
     text.map_err(|source| EtcdError::Credentials {
         path: path.to_owned(),
         source,

@@ -173,7 +173,7 @@ impl Connector {
         if !user.exists() {
             return Ok(None);
         }
-        let user = service::text::trim(&read_credential(&user).await?).to_owned();
+        let user = saved_text::trim(&read_credential(&user).await?).to_owned();
         // Spaces may be part of a password.
         let password = read_credential(&folder.join(auth::PASSWORD)).await?;
         Ok(Some((user, password.trim_matches(['\r', '\n']).to_owned())))

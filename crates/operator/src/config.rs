@@ -152,7 +152,7 @@ fn merge<T: Serialize + DeserializeOwned + Default>(
 ) -> Result<Config<T>, ConfigError> {
     let mut root = match &flags.config {
         Some(path) => {
-            let text = service::text::read(path).map_err(|source| ConfigError::Read {
+            let text = saved_text::read(path).map_err(|source| ConfigError::Read {
                 path: path.clone(),
                 source,
             })?;

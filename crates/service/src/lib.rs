@@ -9,7 +9,6 @@ pub mod metrics;
 pub mod runtime;
 pub mod signal;
 pub mod telemetry;
-pub mod text;
 pub mod trace_context;
 
 pub use backoff::Backoff;

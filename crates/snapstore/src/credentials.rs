@@ -138,7 +138,7 @@ fn read_folder(folder: &Path) -> Result<Values, String> {
 /// Errors only have the position: serde's messages may quote the content.
 fn read_json(file: &Path) -> Result<Values, String> {
     let name = file.file_name().unwrap_or_default().display();
-    let text = service::text::read(file).map_err(|e| format!("{name}: {e}"))?;
+    let text = saved_text::read(file).map_err(|e| format!("{name}: {e}"))?;
     let json: serde_json::Map<String, Value> = serde_json::from_str(&text).map_err(|e| {
         format!(
             "{name} is not a JSON object, see line {} column {}",

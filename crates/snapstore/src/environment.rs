@@ -28,7 +28,7 @@ impl Environment {
 
     /// The value of a variable that goes into requests: one line, without the spaces around it.
     pub(crate) fn line(&self, name: &str) -> Result<Option<&str>> {
-        let value = service::text::trim(self.get(name).unwrap_or_default());
+        let value = saved_text::trim(self.get(name).unwrap_or_default());
         if value.contains(char::is_control) {
             return Err(invalid(format!(
                 "variable {name} has a line break or a control character in it"

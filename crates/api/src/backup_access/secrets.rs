@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use saved_text::keys::{SigningKey, age_identities};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
@@ -71,8 +72,8 @@ impl BackupSecrets {
         Self {
             names: spec.compared_secrets().map(str::to_owned).collect(),
             keys: BackupKeys {
-                encryption: encryption_keys(&read(SecretRole::Encryption)),
-                signing: signing_keys(&read(SecretRole::Signing)),
+                encryption: encryption_keys(&read(SecretRole::Encryption)).unwrap_or_default(),
+                signing: signing_keys(&read(SecretRole::Signing)).unwrap_or_default(),
             },
             address: address_in(SecretRole::Store),
             secondary_address: address_in(SecretRole::SecondaryStore),
@@ -89,57 +90,55 @@ impl BackupSecrets {
     }
 }
 
-/// An entry may have several keys of age, and each of them opens its snapshots under any name.
-fn encryption_keys(secret: &SecretData) -> Vec<BackupKey> {
+/// An entry may have several keys of age, and each of them opens its snapshots under any name. `None` if an entry has
+/// anything else: a restore uses no key then.
+fn encryption_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     let mut keys = Vec::new();
     for (name, content) in secret {
-        let text = ascii(content).to_ascii_uppercase();
-        let lines = text.lines().map(str::trim);
-        keys.extend(
-            lines
-                .filter(|line| line.starts_with("AGE-SECRET-KEY-"))
-                .map(|line| BackupKey {
-                    name: name.clone(),
-                    fingerprint: fingerprint([line]),
-                }),
-        );
+        let text = saved_text::decode(content).ok()?;
+        let mut lines = age_identities(&text).peekable();
+        lines.peek()?;
+        for (_, line) in lines {
+            let identity =
+                Some(line.to_ascii_uppercase()).filter(|line| line.starts_with("AGE-SECRET-KEY-"))?;
+            keys.push(BackupKey {
+                name: name.clone(),
+                fingerprint: fingerprint([identity]),
+            });
+        }
     }
-    keys
+    Some(keys)
 }
 
-/// A signature names its key, so the name is part of the fingerprint. What editors put around a key isn't.
-fn signing_keys(secret: &SecretData) -> Vec<BackupKey> {
+/// A signature names its key, so the name is part of the fingerprint. `None` if an entry is no key: a restore uses none then.
+fn signing_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     let key = |(name, content): (&String, &Vec<u8>)| {
-        let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-        BackupKey {
+        Some(BackupKey {
             name: name.clone(),
-            fingerprint: fingerprint([name.as_bytes(), content.trim_ascii()]),
-        }
+            fingerprint: fingerprint([name.as_bytes(), SigningKey::new(content)?.secret()]),
+        })
     };
     secret.iter().map(key).collect()
 }
 
 /// Credentials are left out: they change without moving the store. `None` if the Secret is missing.
 fn address(secret: &SecretData) -> Option<String> {
-    let mut fields = BTreeMap::new();
+    let (mut in_json, mut entries) = (Vec::new(), Vec::new());
     for (name, content) in secret {
-        let text = ascii(content);
-        let entries = serde_json::from_str::<BTreeMap<String, Value>>(&text);
-        for (name, value) in entries.unwrap_or_else(|_| BTreeMap::from([(name.clone(), Value::from(text))])) {
-            fields.insert(name.replace(['_', '-'], "").to_lowercase(), value);
+        let text = saved_text::decode(content).unwrap_or_default();
+        match serde_json::from_str::<BTreeMap<String, Value>>(&text) {
+            Ok(fields) => in_json.extend(fields),
+            Err(_) => entries.push((name.clone(), Value::from(text))),
         }
     }
-    let values = ADDRESS_FIELDS.map(|name| {
-        let value = fields.get(name).and_then(Value::as_str).unwrap_or_default();
-        value.trim().trim_end_matches('/')
+    let values = ADDRESS_FIELDS.map(|wanted| {
+        // A JSON file takes precedence over the entries beside it.
+        let mut fields = in_json.iter().chain(&entries);
+        let field = fields.find(|(name, _)| name.replace(['_', '-'], "").eq_ignore_ascii_case(wanted));
+        let value = field.and_then(|(_, value)| value.as_str()).unwrap_or_default();
+        saved_text::unquote(value).trim_end_matches('/')
     });
     (!secret.is_empty()).then(|| fingerprint(values))
-}
-
-/// ASCII text, whether it was saved as UTF-8 or as UTF-16, with or without a byte order mark.
-fn ascii(content: &[u8]) -> String {
-    let bytes = content.iter().filter(|byte| byte.is_ascii() && **byte != 0);
-    bytes.copied().map(char::from).collect()
 }
 
 /// The label keeps the result from being a part of the key's plain SHA-256, which HMAC uses in place of a long key.

@@ -4,6 +4,8 @@ use super::*;
 
 const A: &str = "AGE-SECRET-KEY-1A";
 const B: &str = "AGE-SECRET-KEY-1B";
+/// Two lines, as `openssl rand -base64 64` prints them.
+const HMAC: &str = "a key of at least\nthirty-two bytes";
 
 /// An encrypted and signed Etcd with its Secrets, after the values at these JSON pointers were replaced.
 fn access(changes: &[(&str, Value)]) -> BackupAccess {
@@ -15,7 +17,7 @@ fn access(changes: &[(&str, Value)]) -> BackupAccess {
         },
         "s3": {"endpoint": "https://one", "secretAccessKey": "old"},
         "age": {"a": A},
-        "hmac": {"k": "one"},
+        "hmac": {"k": HMAC},
     });
     for (pointer, value) in changes {
         *world.pointer_mut(pointer).unwrap() = value.clone();
@@ -43,6 +45,12 @@ fn only_changes_that_matter_to_a_restore_are_mismatches() {
             json!({"all.json": r#"{"endpoint": "https://one/"}"#}),
             None,
         ),
+        ("/s3/endpoint", json!("'https://one'\r\n"), None),
+        (
+            "/s3",
+            json!({"all.json": r#"{"endpoint": "https://two"}"#, "endpoint": "https://one"}),
+            Some("OtherStore"),
+        ),
         ("/s3/endpoint", json!("https://two"), Some("OtherStore")),
         ("/age", json!({"a": A, "b": B}), None),
         (
@@ -50,12 +58,23 @@ fn only_changes_that_matter_to_a_restore_are_mismatches() {
             json!({"renamed": format!("\u{feff}{A}\r\n# new\r\n{B}")}),
             None,
         ),
+        ("/age/a", json!(format!("\u{200b}{A}")), None),
+        (
+            "/age",
+            json!({"a": A, "b": "age1public"}),
+            Some("EncryptionKeyMissing"),
+        ),
         ("/age/a", json!(B), Some("EncryptionKeyMissing")),
         ("/age", json!(null), Some("EncryptionKeyMissing")),
         ("/spec/encryption", json!(null), Some("EncryptionKeyMissing")),
-        ("/hmac/k", json!("\u{feff}one\r\n"), None),
-        ("/hmac/k", json!("two"), Some("NotSigned")),
-        ("/hmac", json!({"renamed": "one"}), Some("NotSigned")),
+        (
+            "/hmac/k",
+            json!(format!("\u{feff}{HMAC}\n").replace('\n', "\r\n")),
+            None,
+        ),
+        ("/hmac", json!({"k": HMAC, "l": "short"}), Some("NotSigned")),
+        ("/hmac/k", json!(HMAC.to_uppercase()), Some("NotSigned")),
+        ("/hmac", json!({"renamed": HMAC}), Some("NotSigned")),
         ("/spec/signing", json!(null), Some("NotSigned")),
         ("/spec/signing", json!({"policy": "Ignore"}), None),
     ] {
@@ -97,11 +116,26 @@ fn a_chain_from_before_its_protection_is_a_mismatch() {
     );
 }
 
+#[test]
+fn signing_keys_are_the_same_if_they_verify_the_same_signatures() {
+    let keys = |file: &[u8]| {
+        let entries = SecretData::from([("k".to_owned(), file.to_vec())]);
+        BackupSecrets::new(&BackupSpec::default(), |_| entries.clone())
+            .keys
+            .signing
+    };
+    let utf16: Vec<u8> = HMAC.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(keys(&utf16), keys(HMAC.as_bytes()));
+    // A space is part of a binary key.
+    let binary = [0x80; 32];
+    assert_ne!(keys(&binary), keys(&[&binary[..], b" "].concat()));
+}
+
 /// Stewards and hibernated Etcds keep the fingerprints that an earlier release has made.
 #[test]
 fn fingerprints_stay_the_same() {
-    assert_eq!(
-        access(&[]).new_snapshot().keys.encryption[0].fingerprint,
-        "76906c10f91f19c4"
-    );
+    let chain = access(&[]).new_snapshot();
+    assert_eq!(chain.keys.encryption[0].fingerprint, "76906c10f91f19c4");
+    assert_eq!(chain.keys.signing[0].fingerprint, "9326605bede8464e");
+    assert_eq!(chain.address.unwrap(), "258c58f283ef1b71");
 }

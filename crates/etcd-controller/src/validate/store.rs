@@ -73,7 +73,5 @@ fn wakes_up_with(etcd: &Etcd, referenced: &Referenced, secret: &str) -> bool {
 
 pub(super) fn text(secret: &Secret, key: &str) -> Option<String> {
     let bytes = &secret.data.as_ref()?.get(key)?.0;
-    service::text::decode(bytes)
-        .ok()
-        .map(|text| text.trim().to_owned())
+    saved_text::decode(bytes).ok().map(|text| text.trim().to_owned())
 }

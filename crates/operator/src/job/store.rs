@@ -77,7 +77,7 @@ impl<'a> JobStore<'a> {
             format!("read Secret {name} of the store, with the right that the etcd-controller grants");
         let secret = secret.map_err(request_error(action))?;
         let path = secret.data.and_then(|mut data| data.remove("hostPath"));
-        let host_path = path.and_then(|bytes| Some(service::text::decode(&bytes.0).ok()?.trim().to_owned()));
+        let host_path = path.and_then(|bytes| Some(saved_text::decode(&bytes.0).ok()?.trim().to_owned()));
         Ok(Self { spec, host_path })
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use go_net::tls::Certificates;
-use service::text;
+use saved_text::unquote;
 use tracing::warn;
 
 use crate::{
@@ -75,13 +75,13 @@ impl CredentialFields {
     }
 
     fn text(&self, name: &str) -> Result<String> {
-        text::decode(self.bytes(name)).map_err(|error| self.error(name, format!("is no text: {error}")))
+        saved_text::decode(self.bytes(name)).map_err(|error| self.error(name, format!("is no text: {error}")))
     }
 
     /// A value of one line, unless it is empty. Words like `null` are taken literally.
     pub(crate) fn line(&self, name: &str) -> Result<Option<String>> {
         let text = self.text(name)?;
-        let line = unquoted(&text);
+        let line = unquote(&text);
         if line.contains(char::is_control) {
             return Err(self.error(name, "has a line break or a control character in it"));
         }
@@ -127,7 +127,7 @@ impl CredentialFields {
     pub(crate) fn trusted(&self) -> Result<Certificates> {
         let name = "trustedCaCert";
         let text = self.text(name)?;
-        match unquoted(&text) {
+        match unquote(&text) {
             pem if is_set(pem) => Certificates::from_pem(pem)
                 .map_err(|error| self.invalid(name, format!("can't be used: {error}"))),
             _ => Ok(Certificates::default()),
@@ -187,11 +187,4 @@ pub(super) fn letters(name: &str) -> String {
 
 fn is_set(value: &str) -> bool {
     !value.is_empty() && !NOT_SET.iter().any(|word| word.eq_ignore_ascii_case(value))
-}
-
-/// Without the spaces around it, and the quotes that jq and env files leave.
-fn unquoted(value: &str) -> &str {
-    let value = text::trim(value);
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(value)
 }

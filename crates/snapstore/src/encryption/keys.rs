@@ -9,7 +9,7 @@ use std::{
 };
 
 use age::{Encryptor, Identity, Recipient, pq, stream::StreamWriter, x25519};
-use service::text;
+use saved_text::keys::age_identities;
 
 use crate::error::{Error, ErrorKind, Result};
 
@@ -100,11 +100,7 @@ fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
 fn read_file(file: &Path) -> io::Result<Vec<Key>> {
     let wrong = |what: &str| io::Error::other(format!("{what}: use the file that `age-keygen` writes"));
     let mut keys = Vec::new();
-    for (number, line) in (1..).zip(text::read(file)?.lines().map(text::trim)) {
-        // `age-keygen` prints "Public key:" to standard error, which people save along with the key.
-        if line.is_empty() || line.starts_with('#') || line.starts_with("Public key:") {
-            continue;
-        }
+    for (number, line) in age_identities(&saved_text::read(file)?) {
         let what = if line.starts_with("age1") {
             "a public key, which can't decrypt"
         } else {

@@ -14,7 +14,6 @@ use object_store::{
     gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder},
 };
 use serde::Deserialize;
-use service::text;
 
 use super::identity::{ExternalAccount, bearer};
 use crate::{
@@ -184,7 +183,7 @@ fn with_file(
         let action = format!("read store credentials at {}", file.display());
         Error::new(ErrorKind::CredentialsUnavailable, action, detail)
     };
-    let json = text::read(file).map_err(|e| failed(e.to_string()))?;
+    let json = saved_text::read(file).map_err(|e| failed(e.to_string()))?;
     let credentials: Credentials =
         serde_json::from_str(&json).map_err(|_| failed("no JSON object with a type".to_owned()))?;
     match credentials.r#type.as_str() {

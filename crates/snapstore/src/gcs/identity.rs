@@ -99,7 +99,7 @@ impl ExternalAccount {
 
     fn subject_token(&self) -> Result<String> {
         let Source { file, format } = &self.configuration.credential_source;
-        let text = service::text::read(file).map_err(|e| failed(format!("{}: {e}", file.display())))?;
+        let text = saved_text::read(file).map_err(|e| failed(format!("{}: {e}", file.display())))?;
         match format {
             Format::Text => Ok(text.trim().to_owned()),
             Format::Json {

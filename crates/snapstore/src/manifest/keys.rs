@@ -1,13 +1,13 @@
 //! The keys that sign manifests: files in a folder, where a Secret is mounted.
 
 use std::{
-    fmt, fs, io, iter,
+    fmt, fs, io,
     path::{Path, PathBuf},
     str::FromStr,
 };
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use service::text;
+use saved_text::keys::{SigningKey, verbatim};
 use sha2::Sha256;
 
 use super::{Attestation, Manifest};
@@ -15,9 +15,6 @@ use crate::{
     environment::Environment,
     error::{Error, ErrorKind, Result, invalid},
 };
-
-/// As many bytes as the hash has.
-const MIN_KEY_SIZE: usize = 32;
 
 /// Which signatures a snapshot needs to be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -111,23 +108,15 @@ pub struct Keyring {
 /// A signing key. Its ID is its file's name.
 pub(crate) struct Key {
     pub(super) id: String,
-    /// The bytes of the file, as releases up to 0.2.0 take them.
-    verbatim: Vec<u8>,
-    /// The text of the file, which is the same however an editor has saved it. `None` for a binary key.
-    text: Option<String>,
+    content: SigningKey,
 }
 
 impl Key {
     /// One signature for each reading of the file. Releases up to 0.2.0 look only at the first.
     pub(super) fn sign(&self, message: &[u8]) -> Vec<Vec<u8>> {
-        let text = self
-            .text
-            .as_deref()
-            .map(str::as_bytes)
-            .filter(|text| **text != *self.verbatim);
-        let macs = iter::once(&self.verbatim[..])
-            .chain(text)
-            .filter_map(|secret| mac(secret, message));
+        let mut readings = vec![&self.content.verbatim[..], self.content.secret()];
+        readings.dedup();
+        let macs = readings.into_iter().filter_map(|secret| mac(secret, message));
         macs.map(|mac| mac.finalize().into_bytes().to_vec()).collect()
     }
 
@@ -135,8 +124,8 @@ impl Key {
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let matches =
             |secret: &[u8]| mac(secret, message).is_some_and(|mac| mac.verify_slice(signature).is_ok());
-        let mut other_files = self.text.as_deref().into_iter().flat_map(saved_forms);
-        matches(&self.verbatim) || other_files.any(|file| matches(verbatim(&file)))
+        let mut other_files = self.content.text.as_deref().into_iter().flat_map(saved_forms);
+        matches(&self.content.verbatim) || other_files.any(|file| matches(verbatim(&file)))
     }
 }
 
@@ -145,10 +134,6 @@ fn mac(secret: &[u8], message: &[u8]) -> Option<Hmac<Sha256>> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).ok()?;
     mac.update(message);
     Some(mac)
-}
-
-fn verbatim(file: &[u8]) -> &[u8] {
-    file.strip_suffix(b"\n").unwrap_or(file)
 }
 
 /// The text itself, and the files that editors and shells commonly make of it. A release up to 0.2.0 may have
@@ -235,25 +220,13 @@ impl Keyring {
 }
 
 fn read(path: &Path, id: String) -> io::Result<Key> {
-    let content = fs::read(path)?;
-    let secret = verbatim(&content);
-    if secret.len() < MIN_KEY_SIZE {
+    let Some(content) = SigningKey::new(&fs::read(path)?) else {
         return Err(io::Error::other(format!(
-            "key {id:?} has less than {MIN_KEY_SIZE} bytes: make one with `openssl rand -base64 32`"
+            "key {id:?} has less than {} bytes: make one with `openssl rand -base64 32`",
+            SigningKey::MIN_SIZE
         )));
-    }
-    let text = text::decode(&content).ok().map(|saved| {
-        let lines = saved
-            .split(['\r', '\n'])
-            .map(text::trim)
-            .filter(|line| !line.is_empty());
-        lines.collect::<Vec<_>>().join("\n")
-    });
-    Ok(Key {
-        id,
-        verbatim: secret.to_vec(),
-        text: text.filter(|text| text.len() >= MIN_KEY_SIZE),
-    })
+    };
+    Ok(Key { id, content })
 }
 
 #[cfg(test)]

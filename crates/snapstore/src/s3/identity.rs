@@ -162,7 +162,7 @@ impl Agent {
         let failed = |detail: &str| Error::new(ErrorKind::CredentialsUnavailable, action, detail);
         // The kubelet rotates the file.
         let token = match self.environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-            Some(file) => Some(service::text::read(file).map_err(|e| failed(&format!("{file}: {e}")))?),
+            Some(file) => Some(saved_text::read(file).map_err(|e| failed(&format!("{file}: {e}")))?),
             None => self
                 .environment
                 .get("AWS_CONTAINER_AUTHORIZATION_TOKEN")

@@ -130,7 +130,7 @@ impl Settings {
         };
         let read_ca = |path: &str| {
             let failed = |error: String| invalid(format!("AWS_CA_BUNDLE names {path}: {error}"));
-            let pem = service::text::read(path).map_err(|e| failed(e.to_string()))?;
+            let pem = saved_text::read(path).map_err(|e| failed(e.to_string()))?;
             Certificates::from_pem(&pem).map_err(|e| failed(e.to_string()))
         };
         let checksums = environment.line("AWS_REQUEST_CHECKSUM_CALCULATION")?;

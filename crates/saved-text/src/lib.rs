@@ -1,5 +1,7 @@
 //! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark.
 
+pub mod keys;
+
 use std::{fs, io, path::Path};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -40,6 +42,13 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
 /// Removes what copying and pasting leaves around a value unseen.
 pub fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, BYTE_ORDER_MARK | ZERO_WIDTH_SPACE))
+}
+
+/// A value without the spaces around it, and without the quotes that jq and env files leave.
+pub fn unquote(value: &str) -> &str {
+    let value = trim(value);
+    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or_else(|| within('\'')).unwrap_or(value)
 }
 
 #[cfg(test)]
