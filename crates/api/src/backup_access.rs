@@ -4,6 +4,7 @@
 //! would have. Each condition on backups, and each step that stops or deletes, asks [`BackupAccess::opens`]. See
 //! docs/design/0046-ready-is-a-comparison.md.
 
+pub mod compat;
 mod secrets;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,8 @@ pub struct BackupAccess {
     pub store: String,
     /// See [`ChainIdentity::address`].
     pub address: Option<String>,
+    /// The name of the store's Secret, if that is known to be missing.
+    pub missing_secret: Option<String>,
     /// `None` while the Secrets with the keys haven't been read.
     pub keys: Option<BackupKeys>,
     /// Whether snapshots have to be encrypted.
@@ -38,6 +41,8 @@ pub enum Mismatch {
     OtherStore { stored: String, wanted: String },
     #[error("the store's Secret names another endpoint or account than the one that has the newest backups")]
     OtherAddress,
+    #[error("Secret {0}, which the store names, is missing or empty")]
+    SecretMissing(String),
     #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
     KeysUnknown,
     #[error(
@@ -59,6 +64,7 @@ impl Mismatch {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::OtherStore { .. } | Self::OtherAddress => backup_ready::OTHER_STORE,
+            Self::SecretMissing(_) => backup_ready::CREDENTIALS_UNAVAILABLE,
             Self::KeysUnknown => backup_ready::PENDING,
             Self::EncryptionKeyMissing(_) => backup_ready::ENCRYPTION_KEY_MISSING,
             Self::SigningKeyMissing(_) | Self::NotSigned => backup_ready::NOT_SIGNED,
@@ -102,9 +108,13 @@ impl BackupAccess {
             None => SignaturePolicy::IfPresent,
         };
         let keys = secrets.map(|secrets| secrets.keys.clone());
+        let mut missing = secrets.iter().flat_map(|secrets| &secrets.missing);
         Some(Self {
             store: store_location(store, store.secret_name())?,
             address,
+            missing_secret: missing
+                .find(|name| store.secret_name() == Some(name.as_str()))
+                .cloned(),
             keys: keys.or_else(|| (!spec.has_keys()).then(BackupKeys::default)),
             encrypts: spec.encryption.is_some(),
             signatures: policy.unwrap_or(default_policy),
@@ -118,6 +128,9 @@ impl BackupAccess {
                 stored: chain.store.clone(),
                 wanted: self.store.clone(),
             });
+        }
+        if let Some(name) = &self.missing_secret {
+            return Err(Mismatch::SecretMissing(name.clone()));
         }
         if matches!((&chain.address, &self.address), (Some(stored), Some(wanted)) if stored != wanted) {
             return Err(Mismatch::OtherAddress);

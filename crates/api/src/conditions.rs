@@ -113,6 +113,8 @@ pub mod backup_ready {
     pub const ENCRYPTION_KEY_MISSING: &str = "EncryptionKeyMissing";
     /// False: the newest backups are in another store than the spec names.
     pub const OTHER_STORE: &str = "OtherStore";
+    /// False: the Secret that the store names is missing or empty.
+    pub const CREDENTIALS_UNAVAILABLE: &str = "CredentialsUnavailable";
     /// Unknown: the members' records couldn't be read.
     pub const UNKNOWN: &str = "Unknown";
 }

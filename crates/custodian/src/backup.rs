@@ -60,6 +60,9 @@ pub fn assess(
             ..BackupHealth::default()
         };
     }
+    if cluster.is_torn_down() {
+        return last_health(previous);
+    }
     let reported = ReportedBackups::new(members, previous, now);
     let access = BackupAccess::of(&cluster.etcd);
     let newest = newest_backups(&reported, access.as_ref(), previous, hibernates);
@@ -113,6 +116,25 @@ pub fn assess(
         valid_until,
     };
     limit_updates(health, previous, now)
+}
+
+/// The members of a deleted Etcd and their records go, but whether its claims go too depends on what they had stored.
+fn last_health(previous: &EtcdStatus) -> BackupHealth {
+    let types = [
+        backup_ready::TYPE,
+        backup_ready::FULL_TYPE,
+        backup_ready::DELTA_TYPE,
+        BACKUP_VERIFIED,
+        BACKUP_PLAUSIBLE,
+        SECONDARY_BACKUP_READY,
+    ];
+    let last = |type_| find_condition(&previous.conditions, type_).cloned();
+    BackupHealth {
+        conditions: types.into_iter().filter_map(last).collect(),
+        newest: previous.newest_backups.clone(),
+        covered_until: previous.last_backup_time.clone(),
+        valid_until: None,
+    }
 }
 
 fn compare(access: Option<&BackupAccess>, chain: Option<&ChainIdentity>) -> Option<Mismatch> {
@@ -192,6 +214,7 @@ fn secondary(
 fn mismatched(type_: &str, mismatch: &Mismatch, hibernates: bool) -> Condition {
     let (status, advice) = match mismatch {
         Mismatch::KeysUnknown => (Unknown, "If this lasts, see its log"),
+        Mismatch::SecretMissing(_) => (False, "Keep the volumes, and create it again"),
         _ if hibernates => (
             False,
             "Keep the volumes, and take the change back or wake the Etcd up",

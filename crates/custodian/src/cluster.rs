@@ -161,6 +161,13 @@ impl ObservedCluster {
         }
     }
 
+    /// Whether the Etcd is deleted, and its StatefulSet too.
+    pub fn is_torn_down(&self) -> bool {
+        let set = self.stateful_set.as_deref();
+        self.etcd.metadata.deletion_timestamp.is_some()
+            && set.is_none_or(|set| set.metadata.deletion_timestamp.is_some())
+    }
+
     /// `spec.replicas` of the StatefulSet, which may not match the Etcd's yet.
     pub fn stateful_set_replicas(&self) -> u32 {
         replicas_of(self.stateful_set.as_deref())

@@ -8,6 +8,8 @@ use api::{
     v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask, EtcdOpsTaskStatus, EtcdStatus, TaskState},
 };
 use async_trait::async_trait;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{
     Client, Resource as _, ResourceExt as _,
     runtime::{
@@ -17,7 +19,7 @@ use kube::{
     },
 };
 use operator::{
-    Context,
+    Context, RequestError,
     apply::{Applier, Change},
     cache::{everything, watch_news},
     reconcile::{self, Guarded, Reconciler},
@@ -26,13 +28,15 @@ use serde_json::json;
 use service::health::Readiness;
 
 use crate::{
-    children::mounts::refresh_mounts, error::ReconcileError, observe::backup_secrets::read_backup_secrets,
+    children::mounts::refresh_mounts,
+    error::ReconcileError,
+    observe::backup_secrets::{missing_store_secrets, read_backup_secrets},
 };
 
 const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
 /// How often the Secrets are read while a task relies on them.
 const TASK_INTERVAL: Duration = Duration::from_secs(3);
-/// How often keys are read.
+/// How often keys are read, and a missing Secret is looked for.
 const KEYS_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever changes.
 const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
@@ -82,12 +86,13 @@ impl Reconciler for SecretsReader {
         let read_for_tasks = self.tasks_of(&etcd);
         let secrets = BackupSecrets {
             read_for_tasks,
-            ..read_backup_secrets(&self.client, &etcd).await?
+            ..read_status(&self.client, &etcd, Timestamp::now()).await?
         };
-        let status = if secrets.names.is_empty() {
-            json!({})
-        } else {
+        let has_findings = !secrets.names.is_empty() || !secrets.missing.is_empty();
+        let status = if has_findings {
             json!({"backupSecrets": secrets})
+        } else {
+            json!({})
         };
         let applier = Applier::new(self.client.clone(), FIELD_MANAGER);
         applier.apply_status(&*etcd, &status, &["backupSecrets"]).await?;
@@ -97,16 +102,41 @@ impl Reconciler for SecretsReader {
         {
             refresh_mounts(&self.client, &etcd, .., Change::Updated).await;
         }
-        Ok(if secrets.names.is_empty() {
+        Ok(if !has_findings && !hibernates_with_store(&etcd) {
             Action::await_change()
         } else if !secrets.read_for_tasks.is_empty() {
             Action::requeue(TASK_INTERVAL)
-        } else if etcd.spec.backup.has_keys() {
+        } else if etcd.spec.backup.has_keys() || !secrets.missing.is_empty() {
             Action::requeue(KEYS_INTERVAL)
         } else {
             Action::requeue(ADDRESS_INTERVAL)
         })
     }
+}
+
+/// `status.backupSecrets`, without the tasks.
+pub(crate) async fn read_status(
+    client: &Client,
+    etcd: &Etcd,
+    now: Timestamp,
+) -> Result<BackupSecrets, RequestError> {
+    let mut secrets = read_backup_secrets(client, etcd).await?;
+    if etcd.spec.backup.has_keys() {
+        let unchanged = etcd
+            .backup_secrets()
+            .filter(|before| before.fingerprint() == secrets.fingerprint());
+        let before = unchanged.and_then(|before| before.changed_at.clone());
+        secrets.changed_at = before.or(Some(Time(now)));
+    }
+    if hibernates_with_store(etcd) {
+        secrets.missing = missing_store_secrets(client, etcd).await?;
+    }
+    Ok(secrets)
+}
+
+/// No steward reports on the store's Secret then.
+fn hibernates_with_store(etcd: &Etcd) -> bool {
+    etcd.spec.replicas == 0 && etcd.spec.backup.store.is_some()
 }
 
 impl SecretsReader {
@@ -144,7 +174,8 @@ fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
 
 fn trim_etcd(etcd: &mut Etcd) {
     etcd.metadata.annotations = None;
-    etcd.spec.backup = std::mem::take(&mut etcd.spec).backup;
+    let spec = std::mem::take(&mut etcd.spec);
+    (etcd.spec.backup, etcd.spec.replicas) = (spec.backup, spec.replicas);
     etcd.status = etcd.status.take().map(|status| EtcdStatus {
         conditions: status.conditions,
         selector: status.selector,

@@ -4,10 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
-    backup_access::{BackupAccess, Mismatch},
+    backup_access::BackupAccess,
+    conditions::backup_ready,
     labels::{self, finalizer},
     member_record::Record,
-    v1alpha1::{Etcd, EtcdMember},
+    v1alpha1::{Condition, Etcd, EtcdMember},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -27,7 +28,7 @@ use crate::{
     context::StepContext,
     diagnose::{Diagnosis, diagnose},
     error::ReconcileError,
-    observe::{backup_secrets::read_backup_secrets, pods::list_pods},
+    observe::{backup_secrets::read_backup_secrets, dereference::is_recorded, pods::list_pods},
     report::{status::ReconcileOutcome, write_status},
     snapshot::required_store,
 };
@@ -100,31 +101,42 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
         }
         return Ok(Action::requeue(RECHECK_AFTER));
     }
-    if etcd.spec.deletes_claims_when_deleted() && !has_only_copy_on_volumes(ctx, etcd).await? {
-        delete_all_claims(ctx.client(), etcd).await?;
+    if etcd.spec.deletes_claims_when_deleted() {
+        if let Some(doubt) = doubt_about_backups(ctx.client(), etcd).await? {
+            let note = format!(
+                "the PersistentVolumeClaims are kept, because they may have the only copy of the data. Delete them if \
+                 you don't need it. {doubt}"
+            );
+            ctx.operator
+                .events
+                .warning(etcd, "Delete", "ClaimsKept", note)
+                .await;
+        } else {
+            delete_all_claims(ctx.client(), etcd).await?;
+        }
     }
     release(ctx, etcd).await?;
     info!("deleted; backups stay");
     Ok(Action::await_change())
 }
 
-/// Whether an Etcd with this spec couldn't restore the newest backups. An Event says so.
-async fn has_only_copy_on_volumes(ctx: StepContext<'_>, etcd: &Etcd) -> Result<bool, RequestError> {
-    let Some(chain) = etcd.newest_chain().filter(|_| required_store(etcd).is_some()) else {
-        return Ok(false);
-    };
-    let secrets = read_backup_secrets(ctx.client(), etcd).await?;
-    let mismatch =
-        BackupAccess::primary(&etcd.spec.backup, Some(&secrets)).and_then(|access| access.opens(chain).err());
-    let Some(mismatch) = mismatch.filter(Mismatch::prevents_restore) else {
-        return Ok(false);
-    };
-    let note = format!(
-        "the PersistentVolumeClaims are kept, because {mismatch}. Delete them if you don't need the data"
-    );
-    let events = &ctx.operator.events;
-    events.warning(etcd, "Delete", mismatch.reason(), note).await;
-    Ok(true)
+/// Why the backups weren't ready when the members stopped. `None` too if the user wants no backups, or there has been no cluster.
+///
+/// Ready backups may lack the last writes: a cluster under load would never be deletable otherwise.
+async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<String>, RequestError> {
+    if required_store(etcd).is_none() || !is_recorded(etcd) {
+        return Ok(None);
+    }
+    let ready = etcd.condition(backup_ready::TYPE);
+    if !ready.is_some_and(Condition::is_true) {
+        let cause = ready.map_or("it wasn't reported", |ready| &ready.message);
+        return Ok(Some(format!("BackupReady wasn't True: {cause}")));
+    }
+    // An edit just before the deletion may not have reached the condition.
+    let secrets = read_backup_secrets(client, etcd).await?;
+    let compared = BackupAccess::primary(&etcd.spec.backup, Some(&secrets)).zip(etcd.newest_chain());
+    let mismatch = compared.and_then(|(access, chain)| access.opens(chain).err());
+    Ok(mismatch.map(|mismatch| format!("The spec or a Secret has changed: {mismatch}")))
 }
 
 fn time_since_deletion(etcd: &Etcd) -> Duration {

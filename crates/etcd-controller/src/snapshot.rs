@@ -5,7 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{backup_access::BackupAccess, labels::annotation, v1alpha1::Etcd};
+use api::{
+    backup_access::{BackupAccess, compat::may_have_earlier_keys},
+    labels::annotation,
+    v1alpha1::Etcd,
+};
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
 use service::error_chain;
@@ -111,6 +116,19 @@ pub(crate) async fn require_snapshot(
         secondary_store: secondary.map(|access| access.store).unwrap_or_default(),
         secrets,
     };
+    let published = etcd
+        .backup_secrets()
+        .filter(|published| published.fingerprint() == request.secrets);
+    if may_have_earlier_keys(
+        etcd,
+        &ctx.caches.formed_members(etcd),
+        published,
+        Timestamp::now(),
+    ) {
+        ctx.attempts
+            .await_store(&uid, &request.request_id, true, Instant::now());
+        return Ok(Some(SnapshotProgress::Running));
+    }
     let operation = if let Some(operation) = ask_for_snapshot(ctx, &uid, &request.request_id).await {
         operation
     } else {

@@ -77,7 +77,7 @@ impl BackupSecrets {
             },
             address: address_in(SecretRole::Store),
             secondary_address: address_in(SecretRole::SecondaryStore),
-            read_for_tasks: Vec::new(),
+            ..Self::default()
         }
     }
 

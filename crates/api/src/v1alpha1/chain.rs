@@ -1,5 +1,6 @@
 //! What a chain of snapshots needs to be restored, and what the Secrets of an Etcd have. [`crate::backup_access`] compares them.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +69,13 @@ pub struct BackupSecrets {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub secondary_address: Option<String>,
+    /// When the etcd-controller first read these keys and addresses. Absent without keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_at: Option<Time>,
+    /// While the Etcd hibernates: names of the stores' Secrets that are missing or empty.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 2), inner(length(max = 253)))]
+    pub missing: Vec<String>,
     /// UIDs of the running tasks that had begun before the Secrets were read.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024), inner(length(max = 64)))]

@@ -110,6 +110,10 @@ sections:
     with: "False"
     meaning: The newest backups need a key that the Secret of `spec.backup.encryption` or `spec.backup.signing` doesn't have, or they lack a required signature. A restore would refuse them.
     next: Keep the volumes. A running cluster stores a full snapshot when a new key reaches its pods. If it hibernates, put the old key back, or run `druidctl wake NAME`.
+  - reasons: [CredentialsUnavailable]
+    with: "False"
+    meaning: The Secret that the store names is missing or can't be used, so a restore couldn't open the store.
+    next: Keep the volumes, and create the Secret with [the provider's keys](../reference/stores.md#secrets).
   - reasons: [StewardDown]
     with: "False"
     meaning: The leader's etcd serves, but its steward doesn't run.

@@ -25,9 +25,9 @@ sections:
   - reasons: [LostVolumeKept]
     with: Warning
     meaning: A lost volume isn't replaced, because it may have the only copy of its data.
-  - reasons: [OtherStore, EncryptionKeyMissing, NotSigned]
+  - reasons: [ClaimsKept]
     with: Warning
-    meaning: The claims of a deleted Etcd are kept in spite of `whenDeleted`, because its store and keys wouldn't restore the newest backups.
+    meaning: The claims of a deleted Etcd are kept in spite of `whenDeleted`, because its backups weren't ready. They may have the only copy of the data.
     next: Delete the claims if you don't need the data.
   - reasons: [FinalSnapshotUnproven]
     with: Warning

@@ -51,7 +51,7 @@ pub(crate) async fn hibernate(
         Progress::Done
     } else if let Some(cause) = ctx.attempts.recent_failure(&uid) {
         failed(&cause)
-    } else if has_clients && gets_newer_stewards(ctx, etcd) {
+    } else if has_clients && awaits_new_pods(ctx, etcd) {
         Progress::UnderWay(
             "the stewards are too old for a final snapshot, so the pods are replaced first. To hibernate without one, \
              set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
@@ -82,20 +82,15 @@ pub(crate) async fn hibernate(
     }
 }
 
-/// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to replace it.
-fn gets_newer_stewards(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+/// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to change that.
+fn awaits_new_pods(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let members = ctx.caches.formed_members(etcd);
-    let needed = if etcd.spec.backup.has_keys() {
-        Capability::CompareSecrets
-    } else {
-        Capability::HoldEtcd
-    };
-    etcd.spec.steward_image().is_none()
-        && needed.lacked_by(&members).is_some()
-        && ctx
-            .caches
-            .stateful_set(etcd)
-            .is_some_and(|set| has_outdated_pods(&set))
+    let lacks = |capability: Capability| capability.lacked_by(&members).is_some();
+    // A pinned steward stays what it is, but only its next pod mounts another Secret.
+    let needs_new_pod = (etcd.spec.backup.has_keys() && lacks(Capability::CompareSecrets))
+        || (etcd.spec.steward_image().is_none() && lacks(Capability::HoldEtcd));
+    let set = ctx.caches.stateful_set(etcd);
+    needs_new_pod && set.is_some_and(|set| has_outdated_pods(&set))
 }
 
 /// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this

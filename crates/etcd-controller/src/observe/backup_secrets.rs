@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::{
     backup_access::SecretData,
-    v1alpha1::{BackupSecrets, Etcd},
+    v1alpha1::{BackupSecrets, Etcd, StoreProvider},
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
@@ -28,4 +28,26 @@ pub(crate) async fn read_backup_secrets(client: &Client, etcd: &Etcd) -> Result<
         let data = role.secret_name(spec).and_then(|name| secrets.get(name));
         data.cloned().unwrap_or_default()
     }))
+}
+
+/// The names of the Secrets without which a store doesn't open, and that are missing or empty.
+pub(crate) async fn missing_store_secrets(client: &Client, etcd: &Etcd) -> Result<Vec<String>, RequestError> {
+    let spec = &etcd.spec.backup;
+    let mut missing = Vec::new();
+    for store in spec
+        .store
+        .iter()
+        .chain(spec.secondary.iter().map(|secondary| &secondary.store))
+    {
+        let (Ok(Some(provider)), Some(name)) = (store.provider(), store.secret_name()) else {
+            continue;
+        };
+        let secret: Option<Secret> = get(client, etcd, name).await?;
+        let entries = secret.map(|secret| secret.data.unwrap_or_default());
+        // A Local store needs no credentials.
+        if entries.is_none_or(|entries| entries.is_empty() && provider != StoreProvider::Local) {
+            missing.push(name.to_owned());
+        }
+    }
+    Ok(missing)
 }

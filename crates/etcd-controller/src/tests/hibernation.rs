@@ -1,5 +1,7 @@
 //! Hibernation, and to which pods the client Service leads.
 
+use api::backup_access::{BackupAccess, Mismatch};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
 use steward_proto::{error_info, v1::OperationState};
 use testkit::fake_stewards::Holds;
@@ -9,6 +11,7 @@ use super::{
     scaling::{last_operation, replicas, report_members, step, want},
     *,
 };
+use crate::backup_secrets::read_status;
 
 /// Three members with pods of this revision, which are to hibernate.
 async fn hibernating(revision: &str) -> Arc<Server> {
@@ -162,6 +165,65 @@ async fn an_etcd_whose_store_can_not_be_used_keeps_its_clients() {
     assert_eq!(status.last_errors[0].code, "FinalSnapshotFailed");
 }
 
+fn put_key(server: &Server, number: u8) {
+    let data = json!({"k": k8s_openapi::ByteString(vec![b'0' + number; 32])});
+    server.put::<Secret>(json!({"metadata": {"name": "keys", "namespace": "ns"}, "data": data}));
+}
+
+/// Writes `status.backupSecrets` as it was read so many minutes ago.
+async fn publish_secrets(server: &Arc<Server>, minutes: i64) -> Etcd {
+    let (etcd, time) = (
+        server.get("main").unwrap(),
+        Timestamp::now() - SignedDuration::from_mins(minutes),
+    );
+    let secrets = read_status(&server.client(), &etcd, time).await.unwrap();
+    for secrets in [Value::Null, json!(secrets)] {
+        server.patch::<Etcd>("main", &json!({"status": {"backupSecrets": secrets}}));
+    }
+    server.get("main").unwrap()
+}
+
+#[tokio::test]
+async fn a_steward_that_compares_no_keys_gets_the_time_to_receive_them() {
+    let (server, stewards) = (hibernating("new").await, Arc::<FakeStewards>::default());
+    server.patch::<EtcdMember>("main-1", &json!({"status": {"capabilities": ["HoldEtcd"]}}));
+    want(&server, 0, |etcd| {
+        etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": "keys"}});
+    });
+    for (key, read_ago, waits) in [
+        (1, Some(1), true),
+        (2, Some(3), false),
+        (2, Some(0), false),
+        (3, None, true),
+    ] {
+        put_key(&server, key);
+        if let Some(minutes) = read_ago {
+            publish_secrets(&server, minutes).await;
+        }
+        advance(&server, &stewards, OperationState::Running).await;
+        let (_, description) = last_operation(&server);
+        assert_eq!(
+            description.contains("and its keys"),
+            waits,
+            "{key}: {description}"
+        );
+    }
+    assert_eq!(stewards.snapshots.lock().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_hibernated_etcd_notices_that_the_secret_of_its_store_is_gone() {
+    let server = hibernating("new").await;
+    // Nothing in this Secret is compared.
+    let store = json!({"secretRef": {"name": "keys"}, "endpointOverride": "https://s3.example.com"});
+    server.patch::<Etcd>("main", &json!({"spec": {"backup": {"store": store}}}));
+    for expected in [Err(Mismatch::SecretMissing("keys".to_owned())), Ok(())] {
+        let access = BackupAccess::of(&publish_secrets(&server, 0).await).unwrap();
+        assert_eq!(access.opens(&access.any_chain()), expected);
+        put_key(&server, 1);
+    }
+}
+
 #[tokio::test]
 async fn a_key_that_is_replaced_during_the_final_snapshot_needs_another_one() {
     let (server, stewards) = (hibernating("new").await, Arc::default());
@@ -169,11 +231,11 @@ async fn a_key_that_is_replaced_during_the_final_snapshot_needs_another_one() {
         etcd["spec"]["backup"]["signing"] = json!({"secretRef": {"name": "keys"}});
     });
     for (key, snapshot) in [
-        ("b25l", OperationState::Succeeded),
-        ("b25l", OperationState::Running),
-        ("dHdv", OperationState::Running),
+        (1, OperationState::Succeeded),
+        (1, OperationState::Running),
+        (2, OperationState::Running),
     ] {
-        server.put::<Secret>(json!({"metadata": {"name": "keys", "namespace": "ns"}, "data": {"k": key}}));
+        put_key(&server, key);
         advance(&server, &stewards, snapshot).await;
     }
     let requests = stewards.snapshots.lock().unwrap();

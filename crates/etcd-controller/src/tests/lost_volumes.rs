@@ -172,27 +172,53 @@ fn claims(server: &Server) -> Vec<&'static str> {
 }
 
 #[tokio::test]
-async fn claims_are_deleted_with_the_etcd_if_it_says_so_and_its_store_has_the_backups() {
-    for (policy, backups_in, remaining) in [
-        (json!({"whenScaled": "Delete"}), "p", 5),
-        (json!({"whenDeleted": "Delete"}), "p", 1),
-        (json!({"whenDeleted": "Delete"}), "earlier", 5),
+async fn claims_are_deleted_with_the_etcd_if_it_says_so_and_its_backups_are_ready() {
+    let ready = |status| json!({"status": {"conditions": [{"type": "BackupReady", "status": status, "reason": "R"}]}});
+    let retained = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain"}}});
+    let moved = json!({"spec": {"backup": {"store": {"prefix": "other"}}}});
+    let skipped = json!({"metadata": {"annotations": {annotation::SKIP_SNAPSHOT: ""}}});
+    let never_formed = json!({"status": {"clusterID": null}});
+    for (changes, remaining, warns) in [
+        (vec![ready("True")], 1, false),
+        (vec![ready("True"), retained], 5, false),
+        (vec![ready("True"), moved], 5, true),
+        (vec![ready("False")], 5, true),
+        (vec![ready("Unknown")], 5, true),
+        (vec![], 5, true),
+        (vec![ready("False"), skipped], 1, false),
+        (
+            vec![ready("False"), json!({"spec": {"backup": {"store": null}}})],
+            1,
+            false,
+        ),
+        (vec![ready("Unknown"), never_formed], 1, false),
     ] {
         let server = Server::new();
         let mut manifest = etcd("main", 3);
-        manifest["spec"]["persistentVolumeClaimRetentionPolicy"] = policy;
+        manifest["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenDeleted": "Delete"});
         manifest["spec"]["backup"] = json!({"store": {"provider": "S3", "container": "bkp", "prefix": "p"}});
         server.put::<Etcd>(manifest);
         reconcile(&server, "main", Config::default()).await.unwrap();
         put_claims(&server);
-        change::<Etcd>(&server, "main", |etcd| {
-            etcd["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-            etcd["status"]["newestBackups"] = json!({"chain": {"store": format!("S3: bkp/{backups_in}")}});
+        let deleted = json!({
+            "metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"},
+            "status": {"clusterID": "c1", "newestBackups": {"chain": {"store": "S3: bkp/p"}}},
         });
+        for change in [&deleted].into_iter().chain(&changes) {
+            server.patch::<Etcd>("main", change);
+        }
         for _ in 0..3 {
             assert_eq!(claims(&server).len(), 5, "the pods may still run");
             reconcile(&server, "main", Config::default()).await.unwrap();
         }
-        assert_eq!(claims(&server).len(), remaining);
+        let has_warned = server
+            .requests()
+            .iter()
+            .any(|request| request.body["reason"] == "ClaimsKept");
+        assert_eq!(
+            (claims(&server).len(), has_warned),
+            (remaining, warns),
+            "{changes:?}"
+        );
     }
 }

@@ -88,6 +88,7 @@ impl Spec {
         Some(BackupAccess {
             store: self.store?.to_string(),
             address: None,
+            missing_secret: None,
             keys: Some(BackupKeys {
                 encryption: self.keys.iter().map(key).collect(),
                 signing: Vec::new(),

@@ -190,7 +190,7 @@ impl VerifyBackups {
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        if let Some(waiting) = await_secrets(&context.task, etcd, false, progress) {
+        if let Some(waiting) = await_secrets(context, etcd, false, progress) {
             return Ok(waiting);
         }
         let request = CreateSnapshotRequest {

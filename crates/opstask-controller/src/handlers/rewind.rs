@@ -142,7 +142,8 @@ impl Run<'_> {
             return Ok(WAIT_FOR_MEMBERS);
         }
         if progress.enter(FLUSH) {
-            if let Some(waiting) = await_secrets(task, etcd, self.config.consent.is_some(), progress) {
+            if let Some(waiting) = await_secrets(self.context, etcd, self.config.consent.is_some(), progress)
+            {
                 return Ok(waiting);
             }
             // The point may be later than the last delta.

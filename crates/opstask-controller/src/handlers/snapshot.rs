@@ -71,7 +71,7 @@ impl Handler for OnDemandSnapshot {
     ) -> Result<Execution, TaskError> {
         let etcd = preconditions::etcd_exists(context)?;
         let is_final = config(&context.task).is_some_and(|config| config.is_final == Some(true));
-        if let Some(waiting) = await_secrets(&context.task, etcd, is_final, progress) {
+        if let Some(waiting) = await_secrets(context, etcd, is_final, progress) {
             return Ok(waiting);
         }
         let stewards = locator::by_rank(etcd, &context.members);

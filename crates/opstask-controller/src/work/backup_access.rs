@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::{
-    backup_access::BackupAccess,
+    backup_access::{BackupAccess, compat::may_have_earlier_keys},
     v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask},
 };
 use jiff::{SignedDuration, Timestamp};
@@ -12,7 +12,7 @@ use steward_proto::v1::CreateSnapshotRequest;
 
 use crate::{
     status::lifecycle,
-    task::{Execution, TaskProgress},
+    task::{Execution, TaskContext, TaskProgress},
 };
 
 /// The longest wait of a task after which the cluster goes on. Such tasks work while the etcd-controller is down.
@@ -21,19 +21,24 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// `Some` while the task has to wait until the Secrets are read. `is_last`: its snapshot may become the only copy of the data.
 pub(crate) fn await_secrets(
-    task: &EtcdOpsTask,
+    context: &TaskContext,
     etcd: &Etcd,
     is_last: bool,
     progress: &mut TaskProgress,
 ) -> Option<Execution> {
-    let now = Timestamp::now();
+    let (task, now) = (&context.task, Timestamp::now());
     let has_secrets = etcd.spec.backup.has_keys() || etcd.backup_secrets().is_some();
     let may_wait = is_last || now.duration_since(lifecycle::started_at(task, now)) < MAX_WAIT;
-    (has_secrets && may_wait && read_for(task, etcd).is_none()).then(|| {
-        "waits until the etcd-controller has read the Secrets of the backups"
-            .clone_into(&mut progress.message);
-        Execution::Waiting(RECHECK)
-    })
+    let secrets = read_for(task, etcd);
+    let awaited = if has_secrets && may_wait && secrets.is_none() {
+        "the etcd-controller has read the Secrets of the backups"
+    } else if is_last && may_have_earlier_keys(etcd, &context.members, secrets, now) {
+        "the keys of the backups have had the time to reach the stewards"
+    } else {
+        return None;
+    };
+    progress.message = format!("waits until {awaited}");
+    Some(Execution::Waiting(RECHECK))
 }
 
 /// A request that stewards refuse until the Etcd's store and Secrets have reached their pods.
@@ -63,6 +68,7 @@ fn read_for<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a BackupSecrets>
 
 #[cfg(test)]
 mod tests {
+    use api::v1alpha1::EtcdMember;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -84,9 +90,19 @@ mod tests {
                 "status": {"backupSecrets": {"names": [secret], "readForTasks": [read_for]}},
             }))
             .unwrap();
-            let waits =
-                |is_last| await_secrets(&task, &etcd, is_last, &mut TaskProgress::default()).is_some();
-            assert_eq!((waits(true), waits(false)), (!is_read, false));
+            let mut context = TaskContext::without_etcd(task.clone());
+            let waits = |context: &TaskContext| {
+                [true, false].map(|is_last| {
+                    await_secrets(context, &etcd, is_last, &mut TaskProgress::default()).is_some()
+                })
+            };
+            assert_eq!(waits(&context), [!is_read, false]);
+            // Nothing says since when the keys are the same.
+            let of_earlier_release = json!({"metadata": {}, "status": {"capabilities": ["Encrypt"]}});
+            context
+                .members
+                .push(from_value::<EtcdMember>(of_earlier_release).unwrap().into());
+            assert_eq!(waits(&context), [true, false]);
             let request = snapshot_request(&task, &etcd);
             assert_eq!(
                 (request.store.as_str(), request.secrets.is_empty()),

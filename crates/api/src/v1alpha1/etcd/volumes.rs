@@ -9,7 +9,7 @@ use crate::open_enum::open_enum;
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeClaimRetentionPolicy {
-    /// When the Etcd is deleted. Default: `Retain`.
+    /// When the Etcd is deleted. An Etcd with a store keeps its claims unless `BackupReady` is True. Default: `Retain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_deleted: Option<VolumeClaimRetention>,
     /// When a member has left the cluster because `replicas` was decreased. An Etcd that hibernates keeps its claims in

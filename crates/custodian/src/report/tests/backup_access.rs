@@ -124,6 +124,17 @@ fn a_hibernation_that_leaves_writes_only_on_the_volumes_is_not_ready() {
 }
 
 #[test]
+fn a_deleted_etcd_keeps_the_verdict_of_when_its_members_ran() {
+    let before = with_backup(TestCluster::new(3)).status();
+    let mut observed = with_backup(TestCluster::new(3)).observed();
+    Arc::make_mut(&mut observed.etcd).metadata.deletion_timestamp = parse(json!(ago(60)));
+    (observed.stateful_set, observed.members) = (None, Vec::new());
+    let status = Report::new(&observed, &before, THRESHOLDS, now()).status;
+    assert_condition(&status, backup_ready::TYPE, ("True", "BackupSucceeded"));
+    assert_eq!(status.newest_backups, before.newest_backups);
+}
+
+#[test]
 fn the_second_store_is_compared_in_hibernation() {
     for (copy, today, expected) in [
         (chain("copy"), ["main", "copy", "a"], ("True", "NotChecked")),
