@@ -20,20 +20,32 @@ const CALL: &str = "watch etcd";
 /// Watches all keys from revision `start` on. A response may end within a revision: it is then marked as a
 /// fragment.
 pub async fn watch_all(client: &Client, start: i64) -> Result<WatchStream, EtcdError> {
-    let options = WatchOptions::new()
-        .with_all_keys()
-        .with_start_revision(start)
-        .with_fragment();
+    let options = WatchOptions::new().with_all_keys().with_start_revision(start);
+    watch(client, "\0", options.with_fragment()).await
+}
+
+/// Watches all keys from the `newest` revision on, without fragments. The time that etcd needs to make a fragment grows with the
+/// square of its events, and is half a minute for a deletion of 80,000 keys. From an earlier start, a response would have up to
+/// a thousand revisions with all their values.
+pub async fn watch_newest(client: &Client, newest: i64) -> Result<WatchStream, EtcdError> {
+    let options = WatchOptions::new().with_all_keys().with_start_revision(newest);
+    watch(client, "\0", options).await
+}
+
+async fn watch(
+    client: &Client,
+    key: impl Into<Vec<u8>>,
+    options: WatchOptions,
+) -> Result<WatchStream, EtcdError> {
     let mut watches = client.watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
-    call(CALL, CALL_TIMEOUT, watches.watch("\0", Some(options))).await
+    call(CALL, CALL_TIMEOUT, watches.watch(key, Some(options))).await
 }
 
 /// Whether etcd shows that `key` was deleted at `revision`. At the compact revision only a watch can, and not with
 /// every release, so `false` proves nothing.
 pub async fn has_deletion(client: &Client, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
     let options = WatchOptions::new().with_start_revision(revision).with_fragment();
-    let mut watches = client.watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let stream = call(CALL, CALL_TIMEOUT, watches.watch(key, Some(options))).await?;
+    let stream = watch(client, key, options).await?;
     let is_at_revision = |event: &PbEvent| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision);
     let events = past_events(stream).await?;
     Ok(events

@@ -16,12 +16,14 @@ use tracing::{info, warn};
 use super::{Maintenance, MaintenanceError};
 use crate::etcd::{
     self, CALL_TIMEOUT, EtcdError, call,
-    watch::{is_delete, watch_all},
+    watch::{is_delete, watch_all, watch_newest},
 };
 
 /// The call returns when the old revisions are deleted from the database, which takes long after a long
 /// history.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(10);
+/// etcd takes this long for a fragment of a large deletion on a busy machine.
+const EVENTS_TIMEOUT: Duration = Duration::from_mins(2);
 /// How many revisions are tried, from the newest one back.
 const MAX_TRIED_REVISIONS: i64 = 100;
 
@@ -51,7 +53,7 @@ impl Maintenance {
         let newest = if revision == 0 { current } else { revision };
         let oldest = (newest - MAX_TRIED_REVISIONS + 1).max(1);
         for revision in (oldest..=newest).rev() {
-            match check_revision(&mut client, revision).await? {
+            match check_revision(&mut client, revision, current).await? {
                 None => info!(revision, "the history was compacted before"),
                 Some(Safety::Safe { deletes_keys: false }) if revision == current => continue,
                 Some(Safety::Safe { .. }) => {
@@ -92,15 +94,23 @@ pub(super) async fn is_readable(client: &mut Client, revision: i64) -> Result<bo
 }
 
 /// Reads the events of a revision. `None` if the history is compacted up to there already.
-async fn check_revision(client: &mut Client, revision: i64) -> Result<Option<Safety>, MaintenanceError> {
+async fn check_revision(
+    client: &mut Client,
+    revision: i64,
+    current: i64,
+) -> Result<Option<Safety>, MaintenanceError> {
     // The compact revision may have no events, as after a restore, and a watch would wait for later ones.
     if revision > 1 && !is_readable(client, revision - 1).await? {
         return Ok(None);
     }
-    let mut stream = watch_all(client, revision).await?;
+    let mut stream = if revision == current {
+        watch_newest(client, revision).await?
+    } else {
+        watch_all(client, revision).await?
+    };
     let mut deleted = DeletedKeys::default();
     loop {
-        let Some(response) = call("read the history", CALL_TIMEOUT, stream.message()).await? else {
+        let Some(response) = call("read the history", EVENTS_TIMEOUT, stream.message()).await? else {
             return Err(MaintenanceError::WatchEnded(
                 "the connection was closed".to_owned(),
             ));

@@ -1,7 +1,7 @@
 //! A full database takes writes again after keys are deleted, although no write can follow that deletion.
 
 use anyhow::ensure;
-use etcd_client::{Client, ConnectOptions, DeleteOptions, GetOptions};
+use etcd_client::{Client, ConnectOptions, DeleteOptions, GetOptions, Txn, TxnOp};
 use serde_json::json;
 use testkit::{
     defragmentation::DEFRAGMENT,
@@ -80,5 +80,28 @@ async fn the_recovery_waits_for_no_scheduled_snapshot() -> anyhow::Result<()> {
         let rig = full_cluster(setup, 3).await?;
         recovers_unasked(&rig, rig.client().await?).await?;
     }
+    Ok(())
+}
+
+/// The events of this deletion exceed etcd's limit for one message.
+#[tokio::test]
+async fn the_history_is_compacted_at_a_deletion_of_many_keys() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    let mut client = rig.client().await?;
+    for batch in 0..625 {
+        let put = |key| TxnOp::put(format!("/registry/many/{batch:04}/{key:04}"), "", None);
+        client
+            .txn(Txn::new().and_then((0..128).map(put).collect::<Vec<_>>()))
+            .await?;
+    }
+    let deleted = client
+        .delete("/registry/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    let revision = deleted.header().map(etcd_client::ResponseHeader::revision);
+    let (status, answer) = rig.members[0].call("POST", "/maintenance/compact").await?;
+    ensure!(
+        status == 200 && answer["result"]["revision"].as_i64() == revision,
+        "{answer}"
+    );
     Ok(())
 }
