@@ -188,6 +188,7 @@ struct Inner {
     detail: String,
     /// The store's code for the error, if it has sent one.
     code: String,
+    is_left_to_lifecycle: bool,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
@@ -198,6 +199,7 @@ impl Error {
             action: action.into(),
             detail: detail.into(),
             code: String::new(),
+            is_left_to_lifecycle: false,
             source: None,
         }))
     }
@@ -212,6 +214,18 @@ impl Error {
     pub(crate) fn with_code(mut self, code: &str) -> Self {
         code.clone_into(&mut self.0.code);
         self
+    }
+
+    #[must_use]
+    pub(crate) fn left_to_lifecycle(mut self) -> Self {
+        self.0.is_left_to_lifecycle = true;
+        self
+    }
+
+    /// Whether a deletion has added a delete marker instead. That is enough for retention. It doesn't make room for another
+    /// object of the same name, because restores read the oldest version.
+    pub fn is_left_to_lifecycle(&self) -> bool {
+        self.0.is_left_to_lifecycle
     }
 
     /// Whether S3 has refused credentials that are expired or revoked, which says nothing about their rights.

@@ -74,17 +74,18 @@ impl BucketClient for Client {
             deleted => return deleted,
         };
         // A delete marker leaves the version to the lifecycle rules of the bucket.
+        let detail = "it has a delete marker, and its version may not be deleted";
+        let stays = Error::new(ErrorKind::Locked, &action, detail);
         match self.is_current(object).await? {
-            Some(true) => if_found(
-                self.send(Request::new(Method::DELETE, &object.key), &action)
-                    .await,
-            )
-            .map(drop),
-            Some(false) => Err(denied),
-            None => {
-                let detail = "it has a delete marker, and its version may not be deleted";
-                Err(Error::new(ErrorKind::Locked, action, detail).with_source(denied))
+            Some(true) => {
+                if_found(
+                    self.send(Request::new(Method::DELETE, &object.key), &action)
+                        .await,
+                )?;
+                Err(stays.with_source(denied).left_to_lifecycle())
             }
+            Some(false) => Err(denied),
+            None => Err(stays.with_source(denied)),
         }
     }
 

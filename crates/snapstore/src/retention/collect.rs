@@ -11,7 +11,7 @@ use super::{
 use crate::{
     error::{Error, ErrorKind},
     name::SnapshotName,
-    store::ObjectStore,
+    store::{Object, ObjectStore},
 };
 
 /// How many objects were deleted.
@@ -75,6 +75,13 @@ pub async fn collect(
     summary
 }
 
+async fn expire(store: &dyn ObjectStore, object: &Object) -> Result<(), Error> {
+    match store.delete(object).await {
+        Err(error) if error.is_left_to_lifecycle() => Ok(()),
+        deleted => deleted,
+    }
+}
+
 impl RetentionSummary {
     /// Returns whether the object was deleted.
     async fn delete(&mut self, store: &dyn ObjectStore, decision: &Decision<'_>) -> bool {
@@ -85,12 +92,12 @@ impl RetentionSummary {
             rule,
             ..
         } = decision;
-        let error = match store.delete(object).await {
+        let error = match expire(store, object).await {
             Ok(()) => {
                 info!(key = object.key, %rule, "deleted");
                 *self.counter(name.map(|name| name.kind)) += 1;
                 if let Some(manifest) = manifest
-                    && let Err(error) = store.delete(manifest).await
+                    && let Err(error) = expire(store, manifest).await
                 {
                     // A later collection deletes it as an orphaned manifest.
                     debug!(key = manifest.key, %error, "not deleted");

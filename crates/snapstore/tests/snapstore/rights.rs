@@ -129,7 +129,14 @@ async fn no_further_right_is_needed_and_none_does_harm() {
                 assert_eq!(read(&store, &stored.object).await, content(100), "{denied:?}");
             }
             let mut newest = listed.last().unwrap().object.clone();
-            store.delete(&newest).await.unwrap();
+            let keeps_version = newest.version.is_some() && denied.contains(&"DeleteObjectVersion");
+            let refusal = store.delete(&newest).await.err();
+            let refusal = refusal.map(|error| (error.kind(), error.is_left_to_lifecycle()));
+            assert_eq!(
+                refusal,
+                keeps_version.then_some((ErrorKind::Locked, true)),
+                "{denied:?}"
+            );
             newest.version = None;
             let gone = store.get(&newest, None).await.err().unwrap();
             assert_eq!(gone.kind(), ErrorKind::NotFound, "{denied:?}");
