@@ -64,6 +64,12 @@ fn is_in_pod() -> bool {
     env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 }
 
+/// What kubectl takes in a pod if the context names no namespace.
+fn namespace_of_pod() -> Option<String> {
+    let of_account = Config::incluster().ok()?.default_namespace;
+    given(env::var("POD_NAMESPACE").ok().as_ref()).or(Some(of_account))
+}
+
 /// Skips missing files. The first file that has a name, or a current context, wins. In a pod, folders and paths that can't
 /// be entered count as missing: an image or an optional volume may leave them, and the pod has its own cluster.
 fn merge(files: impl IntoIterator<Item = PathBuf>, is_in_pod: bool) -> Result<Kubeconfig, ConfigError> {
@@ -146,7 +152,7 @@ fn resolve(all: &Kubeconfig, overrides: &Overrides, proxies: &Proxies) -> Result
         return Err(ConfigError::NoServer);
     };
     overrides.apply_to_user(&mut config.auth_info);
-    if let Some(namespace) = given(context.namespace.as_ref()) {
+    if let Some(namespace) = given(context.namespace.as_ref()).or_else(namespace_of_pod) {
         config.default_namespace = namespace;
     }
     Ok(config)

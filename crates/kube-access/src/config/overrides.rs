@@ -118,6 +118,10 @@ impl Overrides {
         if let Some(file) = given(self.client_key.as_ref()) {
             (user.client_key, user.client_key_data) = (Some(file), None);
         }
+        if user.client_certificate.is_some() || user.client_certificate_data.is_some() {
+            // kube would prefer the certificate of a plugin, which kubectl doesn't run then.
+            user.exec = None;
+        }
         if let Some(name) = given(self.as_user.as_ref()) {
             user.impersonate = Some(name);
         }

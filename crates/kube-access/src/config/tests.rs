@@ -87,6 +87,14 @@ fn flags_replace_parts_of_the_context() {
 }
 
 #[test]
+fn a_client_certificate_goes_before_a_plugin() {
+    let yaml = format!("{KUBECONFIG}- {{name: sso, user: {{exec: {{command: login}}}}}}");
+    let plugin = |flags| config(&yaml, flags).unwrap().auth_info.exec;
+    assert!(plugin("--user sso").is_some());
+    assert!(plugin("--user sso --client-certificate /crt --client-key /key").is_none());
+}
+
+#[test]
 fn a_server_and_a_token_need_no_kubeconfig() {
     assert!(
         config("", "-s https://api.test --token t")
