@@ -43,22 +43,15 @@ keys! {
     /// The operator that is to run the cluster: `druid` or `etcd-druid`.
     OPERATOR_LABEL = "druid.gardener.cloud/operator",
         on "Etcd", by [User, Druidctl], for [Controllers];
-    /// No pod has this label, so a Service that selects it leads clients to no member.
+    /// The members stop, or have stopped. No pod has this label, so a Service that selects it leads clients to no member.
     HIBERNATED = "druid.gardener.cloud/hibernated",
-        on "selector of the client Service", by [EtcdController], for [Kubernetes];
+        on "selector of the client Service; under Gardener, the Service", by [EtcdController], for [EtcdController, Kubernetes];
 }
 
 /// Value of [`MANAGED_BY`].
 pub const MANAGED_BY_VALUE: &str = "etcd-druid";
 /// The revision of the pod template that a pod runs, set by Kubernetes.
 pub const POD_REVISION: &str = "controller-revision-hash";
-
-/// Labels of compaction pods that Gardener's network policies select: they allow the way to the object store.
-pub const NETWORK_ALLOWED: [(&str, &str); 3] = [
-    ("networking.gardener.cloud/to-dns", "allowed"),
-    ("networking.gardener.cloud/to-private-networks", "allowed"),
-    ("networking.gardener.cloud/to-public-networks", "allowed"),
-];
 
 /// Values of [`COMPONENT`].
 pub mod component {
@@ -151,8 +144,8 @@ pub fn selector(labels: &BTreeMap<String, String>) -> String {
         .join(",")
 }
 
-/// The longest label value that Kubernetes takes.
-const MAX_VALUE: usize = 63;
+/// The longest value of a label that Kubernetes takes, and the longest name behind the prefix of its key.
+pub(crate) const MAX_VALUE: usize = 63;
 
 /// A name as a label value: `:` becomes `-`, and what is too long ends in a hash of the whole name instead.
 pub fn value(name: &str) -> String {

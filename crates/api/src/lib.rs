@@ -12,6 +12,7 @@ pub mod crd;
 pub mod defragmentation;
 pub mod duration;
 pub mod etcd_options;
+pub mod gardener;
 pub mod labels;
 pub mod member_record;
 pub mod names;

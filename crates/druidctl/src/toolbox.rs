@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use api::{
+    gardener,
     labels::{self, component},
     names,
     steward::path,
@@ -87,10 +88,12 @@ impl Toolbox {
             .get_or_insert_default()
             .extend(jobs.annotations);
         let own_labels = labels::of_component(&name, component::TOOLBOX, &format!("{name}-toolbox"));
-        metadata
-            .labels
-            .get_or_insert_default()
-            .extend(jobs.labels.into_iter().chain(own_labels));
+        metadata.labels.get_or_insert_default().extend(
+            jobs.labels
+                .into_iter()
+                .chain(gardener::to_etcd(etcd))
+                .chain(own_labels),
+        );
         metadata.generate_name = Some(format!("{name}-toolbox-"));
         metadata.namespace = etcd.namespace();
         metadata.owner_references = etcd.owner_ref(&()).map(|owner| vec![owner]);

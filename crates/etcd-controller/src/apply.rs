@@ -1,6 +1,7 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
 pub(crate) mod client_service;
+mod network_labels;
 pub(crate) mod recovery;
 mod role;
 mod service_account;
@@ -155,6 +156,7 @@ pub(crate) async fn objects(
     for (ordinal, member) in members.iter().enumerate() {
         changes.add(apply_record(ctx, &caches.members, member, has_run(ordinal)).await?);
     }
+    network_labels::add(ctx, etcd, stateful_set).await?;
     changes.add(stateful_set::write(ctx, etcd, stateful_set).await?);
     remove_orphans(ctx, etcd, objects).await?;
     Ok(changes)

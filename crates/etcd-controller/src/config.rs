@@ -18,6 +18,8 @@ pub struct Config {
     pub max_concurrent_rollouts: usize,
     /// Puts a finalizer on the Secrets that Etcds name.
     pub protect_secrets: bool,
+    /// The default of `spec.backup.startEmptyIfDataLost` for Etcds without a store.
+    pub start_empty_without_store: bool,
     /// Gives each Etcd a NetworkPolicy. Default: none.
     pub network_policy: Option<NetworkPeers>,
 }
@@ -30,6 +32,7 @@ impl Default for Config {
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,
+            start_empty_without_store: false,
             network_policy: None,
         }
     }

@@ -67,6 +67,13 @@ async fn of_mandate<'a>(
     if let Some(image) = moving.as_ref().map(|_| of_move).or_else(|| held_image(ctx, etcd)) {
         image.clone_into(&mut cluster.images.etcd);
     }
+    if ctx.config.start_empty_without_store && matches!(etcd.spec.backup_store(), Ok(None)) {
+        cluster
+            .steward
+            .backup
+            .start_empty_if_data_lost
+            .get_or_insert(true);
+    }
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match moving {

@@ -7,6 +7,7 @@ mod deletion;
 mod faults;
 mod formed_cluster;
 mod founders;
+mod gardener;
 mod hibernation;
 mod isolation;
 mod lost_volumes;

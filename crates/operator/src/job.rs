@@ -17,7 +17,7 @@ mod store;
 use std::{collections::BTreeMap, time::Duration};
 
 use api::{
-    labels,
+    gardener, labels,
     v1alpha1::{JobsSpec, ScratchVolumeSpec},
 };
 use k8s_openapi::{
@@ -90,7 +90,7 @@ impl StewardJob {
             name,
         ));
         let mut pod_labels = self.pod_labels.clone();
-        pod_labels.extend(labels::NETWORK_ALLOWED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        pod_labels.extend(gardener::TO_STORES.map(|(key, value)| (key.to_owned(), value.to_owned())));
         pod_labels.extend(own_labels.clone());
         // Selectors that etcd-druid created would match the pod as a member.
         pod_labels.remove(labels::MANAGED_BY);

@@ -1,6 +1,6 @@
 //! The one writer of the client Service.
 
-use api::v1alpha1::Etcd;
+use api::{gardener, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use operator::{apply::Change, children::is_controlled_by};
@@ -36,9 +36,12 @@ pub(crate) async fn write(
     // An apply doesn't notice what a patch has added. If it writes, it replaces the selector, but removes no other field.
     let (mut spec, cuts_off) = (Map::new(), wanted == ClientEndpoints::None);
     let switches = change == Change::None && cuts_off != (endpoints_of(&existing) == ClientEndpoints::None);
+    let mut metadata = json!({"uid": existing.uid()});
     if switches {
-        let (key, value) = NO_PODS;
-        spec.insert("selector".to_owned(), json!({key: cuts_off.then_some(value)}));
+        let mark = |is_set: bool| json!({NO_PODS.0: (cuts_off && is_set).then_some(NO_PODS.1)});
+        let keeps_selector = gardener::derives_policies(existing.annotations());
+        metadata["labels"] = mark(keeps_selector);
+        spec.insert("selector".to_owned(), mark(!keeps_selector));
     }
     let publishes = existing
         .spec
@@ -57,7 +60,7 @@ pub(crate) async fn write(
         );
     }
     if !spec.is_empty() {
-        let fields = json!({"metadata": {"uid": existing.uid()}, "spec": spec});
+        let fields = json!({"metadata": metadata, "spec": spec});
         match patch(ctx.client(), &existing, &fields, "patch the client Service").await {
             // This failure must not hide the error of the spec.
             Err(error) if built.is_none() && !switches => {

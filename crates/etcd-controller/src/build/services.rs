@@ -1,6 +1,7 @@
 //! The two Services: a headless one that gives each pod a DNS name, and one for clients.
 
 use api::{
+    gardener,
     labels::{self, component},
     names,
 };
@@ -8,7 +9,7 @@ use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::util::intstr::IntOrString,
 };
-use kube::api::ObjectMeta;
+use kube::{ResourceExt as _, api::ObjectMeta};
 
 use super::meta;
 use crate::cluster::{ClientEndpoints, Layout, ValidatedCluster};
@@ -28,7 +29,10 @@ pub fn peer(cluster: &ValidatedCluster) -> Service {
     }
 }
 
-/// A label that no pod has: the Service leads to none.
+/// A label that no pod has. In the selector, it makes the Service lead to none.
+///
+/// Gardener copies the selector into its NetworkPolicies, and nobody could ask the stewards for the final snapshot then. So
+/// there it is a label of the Service, and clients are only cut off when etcd stops.
 pub(crate) const NO_PODS: (&str, &str) = (labels::HIBERNATED, "true");
 
 /// Leads clients to the members that the layout names.
@@ -39,8 +43,16 @@ pub fn client(cluster: &ValidatedCluster, layout: &Layout) -> Service {
     // Druid's labels replace the user's: the Service is selected by them.
     labels.extend(metadata.labels.unwrap_or_default());
     let mut selector = labels::of_member_pods(&cluster.name);
+    // As a label of the user, it would look like a hibernation.
+    labels.remove(NO_PODS.0);
     if layout.client_endpoints == ClientEndpoints::None {
-        selector.insert(NO_PODS.0.to_owned(), NO_PODS.1.to_owned());
+        let keeps_selector = gardener::derives_policies(&config.annotations);
+        let marked = if keeps_selector {
+            &mut labels
+        } else {
+            &mut selector
+        };
+        marked.insert(NO_PODS.0.to_owned(), NO_PODS.1.to_owned());
     }
     Service {
         metadata: ObjectMeta {
@@ -55,6 +67,8 @@ pub fn client(cluster: &ValidatedCluster, layout: &Layout) -> Service {
             publish_not_ready_addresses: (layout.client_endpoints == ClientEndpoints::All).then_some(true),
             ports: Some(vec![
                 port("client", cluster.ports.client),
+                // Gardener only lets members reach each other at the ports of this Service.
+                port("server", cluster.ports.peer),
                 port("backuprestore", cluster.ports.steward),
             ]),
             ip_family_policy: config.ip_family_policy.map(|policy| policy.to_string()),
@@ -70,7 +84,7 @@ pub fn client(cluster: &ValidatedCluster, layout: &Layout) -> Service {
 /// Where an existing client Service leads.
 pub(crate) fn endpoints_of(service: &Service) -> ClientEndpoints {
     let spec = service.spec.clone().unwrap_or_default();
-    if spec.selector.unwrap_or_default().contains_key(NO_PODS.0) {
+    if spec.selector.unwrap_or_default().contains_key(NO_PODS.0) || service.labels().contains_key(NO_PODS.0) {
         ClientEndpoints::None
     } else if spec.publish_not_ready_addresses == Some(true) {
         ClientEndpoints::All

@@ -1,7 +1,7 @@
 //! The last step before a Job is created. It looks at the finished Job, because that is built from a spec and from Secrets
 //! which the etcd-controller may have refused, or hasn't seen yet.
 
-use api::{Namespaced, conditions::policy_met, labels::NETWORK_ALLOWED, v1alpha1::UnknownStoreProvider};
+use api::{Namespaced, conditions::policy_met, gardener::TO_STORES, v1alpha1::UnknownStoreProvider};
 use k8s_openapi::api::{
     batch::v1::Job,
     core::v1::{PodSpec, ServiceAccount},
@@ -73,7 +73,7 @@ pub(super) async fn admit(
         template.spec.unwrap_or_default(),
     );
     let mut labels = metadata.labels.unwrap_or_default();
-    labels.retain(|key, _| NETWORK_ALLOWED.iter().all(|(own, _)| own != key));
+    labels.retain(|key, _| TO_STORES.iter().all(|(own, _)| own != key));
 
     let mut review = Review::new(&context.policy, &namespace);
     review.labels("labels", job.labels());

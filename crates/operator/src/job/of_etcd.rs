@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::{
-    labels, names,
+    gardener, labels, names,
     steward::path::CLIENT_TLS,
     v1alpha1::{Etcd, EtcdMember, StoreProvider, UnknownStoreProvider},
 };
@@ -86,11 +86,14 @@ impl StewardJob {
                 job.etcd_image = Some(etcd_image.clone());
                 job.resources = backup.proof.as_ref().and_then(|proof| proof.resources.clone());
             }
-            Command::Snapshot { tls: true, .. } => {
-                let secret = names::etcd_tls_secret(&etcd.name_any());
-                job.stores.add_secret(&secret, "etcd-tls", CLIENT_TLS);
+            Command::Snapshot { tls, .. } => {
+                job.pod_labels.extend(gardener::to_etcd(etcd));
+                if *tls {
+                    let secret = names::etcd_tls_secret(&etcd.name_any());
+                    job.stores.add_secret(&secret, "etcd-tls", CLIENT_TLS);
+                }
             }
-            Command::Compact | Command::Snapshot { .. } => {}
+            Command::Compact => {}
         }
         Ok(job)
     }
