@@ -7,7 +7,7 @@ pub mod watch;
 use std::{path::PathBuf, time::Duration};
 
 use api::{
-    steward::{auth, certificates_hash, tls},
+    steward::{ClusterMember, auth, certificates_hash, tls},
     v1alpha1::Alarm,
 };
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
@@ -49,6 +49,8 @@ pub struct Connector {
     pub local_url: String,
     /// The configuration that etcd runs with.
     pub running: Option<RunningConfig>,
+    /// The Etcd's own members.
+    pub members: Vec<ClusterMember>,
 }
 
 impl Connector {
@@ -61,6 +63,7 @@ impl Connector {
             local_name: String::new(),
             local_url: url.to_owned(),
             running: None,
+            members: Vec::new(),
         }
     }
 
@@ -69,8 +72,28 @@ impl Connector {
         self.connect(&[&self.running_url()], Some(&self.local_name)).await
     }
 
-    /// Connects to a member by the URLs that it advertises. They may have another scheme than the configured ones, for
-    /// which there is [`MemberContext::connect_to`](crate::member::MemberContext::connect_to).
+    /// Connects to a member that etcd lists.
+    pub async fn member(&self, listed: &Member) -> Result<Client, EtcdError> {
+        self.remote(&self.urls_of(listed.name(), listed.client_urls()))
+            .await
+    }
+
+    /// One of the Etcd's own members is called at its pod, because what it advertises may be meant for another network.
+    /// Only the scheme is taken from there: until a restart, it may differ from the configured one.
+    fn urls_of(&self, name: &str, advertised: &[String]) -> Vec<String> {
+        let own = self.members.iter().find(|member| member.name == name);
+        match own.zip(advertised.first().and_then(|url| url.split_once("://"))) {
+            Some((own, (scheme, _))) => own
+                .client_urls
+                .iter()
+                .map(|url| with_scheme(url, scheme))
+                .collect(),
+            None => advertised.to_vec(),
+        }
+    }
+
+    /// Connects to these URLs as they are. For a wanted member that may serve another scheme, there is
+    /// [`MemberContext::connect_to`](crate::member::MemberContext::connect_to).
     pub async fn remote(&self, urls: &[impl AsRef<str>]) -> Result<Client, EtcdError> {
         let urls: Vec<&str> = urls.iter().map(AsRef::as_ref).collect();
         self.connect(&urls, None).await
@@ -268,6 +291,25 @@ mod tests {
         assert_eq!(connector.running_url(), "http://127.0.0.1:2379");
         std::fs::write(&running, "listen-client-urls: https://0.0.0.0:2379\n").unwrap();
         assert_eq!(connector.running_url(), "https://127.0.0.1:2379");
+    }
+
+    #[test]
+    fn only_foreign_members_are_called_where_they_say() {
+        let own = ClusterMember {
+            name: "main-1".to_owned(),
+            client_urls: vec!["https://main-1.lab:2379".to_owned()],
+            ..ClusterMember::default()
+        };
+        let connector = Connector {
+            members: vec![own],
+            ..Connector::plain("https://127.0.0.1:2379")
+        };
+        let advertised = ["http://balancer:443".to_owned()];
+        assert_eq!(
+            connector.urls_of("main-1", &advertised),
+            ["http://main-1.lab:2379"]
+        );
+        assert_eq!(connector.urls_of("old-0", &advertised), advertised);
     }
 
     #[tokio::test]

@@ -53,7 +53,7 @@ impl Maintenance {
         let revision = etcd::revision(&mut client).await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
         let hashes = listed.members().iter().map(|member| async move {
-            let mut client = self.connector.remote(member.client_urls()).await.ok()?;
+            let mut client = self.connector.member(member).await.ok()?;
             let response = call("hash the data", HASH_TIMEOUT, client.hash_kv(revision))
                 .await
                 .ok()?;

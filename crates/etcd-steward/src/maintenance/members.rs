@@ -43,7 +43,7 @@ impl ConnectedMember {
             member: name.clone(),
             source,
         };
-        let mut client = connector.remote(member.client_urls()).await.map_err(failed)?;
+        let mut client = connector.member(member).await.map_err(failed)?;
         let status = call("status", CALL_TIMEOUT, client.status())
             .await
             .map_err(failed)?;

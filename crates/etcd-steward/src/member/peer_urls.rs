@@ -189,7 +189,7 @@ impl PeerUrls {
             .iter()
             .filter(|member| member.id() != listed.own_id && !member.client_urls().is_empty());
         let queries = started.map(|member| async move {
-            let mut client = self.context.connector.remote(member.client_urls()).await?;
+            let mut client = self.context.connector.member(member).await?;
             let status = call("status", CALL_TIMEOUT, client.status()).await?;
             Ok::<_, EtcdError>(status.version().to_owned())
         });

@@ -92,9 +92,8 @@ async fn query_peer(
         return Ok(peer);
     };
     peer.id = member.id();
-    // By the URLs that it runs with, which may differ from the configured ones.
     let query = async {
-        let mut client = context.connector.remote(member.client_urls()).await?;
+        let mut client = context.connector.member(member).await?;
         call("status", CALL_TIMEOUT, client.status()).await
     };
     if let Ok(status) = query.await {

@@ -132,7 +132,7 @@ impl Api {
             return member;
         }
         let request = async {
-            let mut client = self.context.connector.remote(listed.client_urls()).await?;
+            let mut client = self.context.connector.member(listed).await?;
             call("status", CALL_TIMEOUT, client.status()).await
         };
         let limit = if listed.is_learner() {

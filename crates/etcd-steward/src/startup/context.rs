@@ -108,5 +108,6 @@ fn connector(setup: &Setup) -> anyhow::Result<Connector> {
         local_name: api::names::local_host(&cluster.name),
         local_url: format!("{scheme}://127.0.0.1:{port}"),
         running: Some(setup.running_config.clone()),
+        members: cluster.members.clone(),
     })
 }

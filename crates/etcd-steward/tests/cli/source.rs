@@ -56,6 +56,7 @@ impl Source {
             local_name: "localhost".to_owned(),
             local_url: format!("http://{}", etcd.endpoint()),
             running: None,
+            members: Vec::new(),
         };
         let store_config = StoreConfig::new(Provider::Local, store.to_str().unwrap(), "");
         let (owner, backups) = BackupOwner::new(BackupDependencies {

@@ -221,7 +221,7 @@ impl RunningCluster {
     /// The statuses of the other voters that answer and know a leader.
     async fn other_voter_statuses(&self, context: &MemberContext) -> Vec<StatusResponse> {
         let queries = self.other_voters(context).map(|voter| async {
-            let mut client = context.connector.remote(voter.client_urls()).await.ok()?;
+            let mut client = context.connector.member(voter).await.ok()?;
             let status = call("status", CALL_TIMEOUT, client.status()).await.ok()?;
             let is_same = status
                 .header()

@@ -167,7 +167,7 @@ impl Promotion {
             let role = if member.id() == id {
                 self.own_role().await
             } else {
-                self.role_listed_by(member.client_urls(), id).await
+                self.role_listed_by(member, id).await
             };
             let no_answer = |error: EtcdError| {
                 debug!(member = member.name(), %error, "failed to ask for this member's role");
@@ -187,8 +187,8 @@ impl Promotion {
     }
 
     /// The role of member `id` in the local member list of the etcd at `urls`.
-    async fn role_listed_by(&self, urls: &[String], id: u64) -> Result<ReportedRole, EtcdError> {
-        let mut client = self.context.connector.remote(urls).await?;
+    async fn role_listed_by(&self, voter: &etcd_client::Member, id: u64) -> Result<ReportedRole, EtcdError> {
+        let mut client = self.context.connector.member(voter).await?;
         let listed = list_members(&mut client, Consistency::Local).await?;
         let own = listed.members().iter().find(|member| member.id() == id);
         Ok(match own {
