@@ -85,6 +85,9 @@ pub struct EtcdMemberStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 16)))]
     pub lineage: Vec<String>,
+    /// What the last rewind or recovery by this member has given up. It counts only while the member is in that cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_revisions: Option<AbandonedRevisions>,
     /// The voters of that cluster that are no members of this Etcd, as etcd has listed them last.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = ForeignVoter::MAX_RECORDED))]

@@ -603,8 +603,8 @@ sections:
     next: "Check the addresses: `steward.yaml`, DNS, Services. The steward has changed nothing in that cluster."
   - reasons: [BackupsBehind]
     with: "False"
-    meaning: The backups end before the revision that the members had stored. Snapshots were removed, or this is another store. Only in the restricted profile.
-    next: Put them back, or accept the loss in a [recovery](../usage/recovery.md) from `Backup`.
+    meaning: The backups end before the revision that the members had stored. Snapshots were removed, or this is another store. Only in the restricted profile. In any profile, it also means that they end in a history that a rewind or a recovery has given up.
+    next: Put them back, or accept these backups in a [recovery](../usage/recovery.md) from `Backup`. After a rewind, [repeat the rewind](../usage/rewind.md#if-all-volumes-are-lost-meanwhile).
   - reasons: [ForeignBackups]
     with: "False"
     meaning: The backups in the store were signed for another Etcd. Only in the restricted profile.

@@ -59,7 +59,7 @@ pub struct Args {
     /// etcd's quota. A larger database isn't proven.
     #[arg(long, value_name = "BYTES", env = "RESTORE_QUOTA")]
     quota: Option<u64>,
-    /// The size of a member's volume. A larger database isn't proven.
+    /// The room for the database on a member's volume, beside etcd's log. A larger database isn't proven.
     #[arg(long, value_name = "BYTES", env = "RESTORE_VOLUME_SIZE")]
     volume_size: Option<u64>,
 }
@@ -73,8 +73,8 @@ impl Args {
                     snapshot: "snapshots that are missing now".to_owned(),
                     revision,
                 }),
-                owner: None,
                 is_strict: true,
+                ..Recorded::default()
             },
             destination: Some(Destination {
                 credentials: self.credentials,

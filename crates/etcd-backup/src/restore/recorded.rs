@@ -1,6 +1,8 @@
 //! What the members have recorded about their backups. Whoever can write to the store can remove the newest snapshots, or
 //! put those of another Etcd there, and leave a chain without a fault. The records are beyond their reach.
 
+use std::ops::Range;
+
 use snapstore::manifest::Manifest;
 
 /// By default nothing is recorded, and all backups match.
@@ -8,6 +10,8 @@ use snapstore::manifest::Manifest;
 pub struct Recorded {
     pub last_stored: Option<LastStored>,
     pub owner: Option<Owner>,
+    /// Revisions that a rewind or a recovery has given up. Backups that end among them are refused in any case.
+    pub abandoned: Option<Range<i64>>,
     /// Whether a mismatch is refused. Otherwise the plan only names it: it also follows from a switch to the second
     /// store, and from taking backups out of use.
     pub is_strict: bool,
@@ -46,6 +50,11 @@ pub enum Mismatch {
         recorded: i64,
         snapshot: String,
     },
+    #[error(
+        "the backups end at revision {found}, but a rewind or a recovery has given up all after revision {kept}, and the \
+         cluster that it made has stored no snapshot"
+    )]
+    Abandoned { found: i64, kept: i64 },
     #[error("{snapshot} was signed for another Etcd, {owner}")]
     Foreign { snapshot: String, owner: String },
 }
@@ -53,7 +62,7 @@ pub enum Mismatch {
 impl Mismatch {
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Behind { .. } => "BackupsBehind",
+            Self::Behind { .. } | Self::Abandoned { .. } => "BackupsBehind",
             Self::Foreign { .. } => "ForeignBackups",
         }
     }
@@ -63,6 +72,12 @@ impl Recorded {
     /// Compares data with the records. `end`: its last revision, unless an earlier state was asked for. `signed`: the
     /// manifest of its full snapshot, if that is signed. Returns a mismatch that is only worth a warning.
     pub fn compare(&self, end: Option<i64>, signed: Option<&Manifest>) -> Result<Option<Mismatch>, Mismatch> {
+        if let Some((found, abandoned)) = end.zip(self.abandoned.as_ref())
+            && abandoned.contains(&found)
+        {
+            let kept = abandoned.start - 1;
+            return Err(Mismatch::Abandoned { found, kept });
+        }
         let foreign = signed.and_then(|full| {
             Some(Mismatch::Foreign {
                 owner: self.owner.as_ref()?.other_owner(full)?,

@@ -14,7 +14,10 @@ use std::time::Instant;
 
 use api::{
     conditions::member as condition,
-    v1alpha1::{MemberState, MemberSubState, Recovery, RecoverySource, transition_reason as reason},
+    v1alpha1::{
+        AbandonedRevisions, MemberState, MemberSubState, Recovery, RecoverySource,
+        transition_reason as reason,
+    },
 };
 use etcd_backup::restore::{Backups, NewDataDir, PinnedPlan, RestorePoint, Rules};
 use etcd_storage::restore::Restored;
@@ -135,13 +138,20 @@ async fn restore(
         volume::remove(&new.path)?;
         return Err(RestoreError::Superseded);
     };
+    let (cluster_id, previous) = (hex_id(new.restored.cluster_id.0), from.cluster.as_deref());
     // This process may end before it reports its success.
     context.status.update(|status| {
         if let Some(restoration) = &mut status.last_restoration {
             restoration.revision = Some(new.restored.data_revision);
         }
+        if matches!(occasion, Occasion::Recovery(_)) {
+            status.abandoned_revisions = Some(AbandonedRevisions {
+                cluster_id: cluster_id.clone(),
+                after: new.restored.data_revision,
+                before: new.restored.revision,
+            });
+        }
     });
-    let (cluster_id, previous) = (hex_id(new.restored.cluster_id.0), from.cluster.as_deref());
     let record = record_cluster(context, &cluster_id, &replaced, previous);
     match occasion {
         Occasion::NoData(_) | Occasion::Source => record.await?,

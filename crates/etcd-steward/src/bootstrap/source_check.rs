@@ -185,6 +185,7 @@ pub(super) async fn check_backups(
     // A recovery is the way to accept a mismatch.
     rules.recorded = Recorded {
         is_strict: false,
+        abandoned: None,
         ..rules::recorded(&context).await?
     };
     let (store, runtime) = (&store, &Handle::current());

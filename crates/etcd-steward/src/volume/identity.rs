@@ -41,6 +41,9 @@ pub struct Identity {
     /// Unlike the IDs, it stays when another Etcd takes over the volume.
     #[serde(default, skip_serializing_if = "Lineage::replaces_nothing")]
     pub lineage: Lineage,
+    /// What `lineage` was before a restore. It counts again if the restore is given up before its data is in place.
+    #[serde(default, skip_serializing_if = "Lineage::replaces_nothing")]
+    pub previous_lineage: Lineage,
 }
 
 /// Who has used a volume before.
@@ -158,7 +161,7 @@ impl Identity {
         if recorded.cluster_id.is_some() && recorded.known_lineage() == *lineage {
             return Ok(());
         }
-        self.record_restored_cluster(volume, lineage, None)
+        self.in_cluster(lineage).write(volume)
     }
 
     /// Records the cluster that a restore has made, before its data replaces that of the cluster `previous`.
@@ -169,12 +172,19 @@ impl Identity {
         previous: Option<&str>,
     ) -> Result<(), VolumeError> {
         let recorded = Self {
-            cluster_id: lineage.cluster().map(str::to_owned),
             previous_cluster_id: previous.map(str::to_owned),
-            lineage: lineage.clone(),
-            ..self.clone()
+            previous_lineage: self.recorded(volume)?.known_lineage(),
+            ..self.in_cluster(lineage)
         };
         recorded.write(volume)
+    }
+
+    fn in_cluster(&self, lineage: &Lineage) -> Self {
+        Self {
+            cluster_id: lineage.cluster().map(str::to_owned),
+            lineage: lineage.clone(),
+            ..self.clone()
+        }
     }
 
     /// Replaces what is recorded on the volume.

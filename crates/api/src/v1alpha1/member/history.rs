@@ -49,6 +49,19 @@ pub struct Initialization {
     pub message: String,
 }
 
+/// Revisions that a rewind or a recovery has given up. Backups that end among them are restored only with consent.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct AbandonedRevisions {
+    /// ID of the cluster that was made without them.
+    #[serde(rename = "clusterID")]
+    #[schemars(length(max = 16))]
+    pub cluster_id: String,
+    /// The last revision that this cluster has kept.
+    pub after: i64,
+    /// The revision at which it has started.
+    pub before: i64,
+}
+
 /// How the data directory was filled.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -21,8 +21,8 @@ pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> R
     let Some(new) = cluster_of(&unused) else {
         return Ok(());
     };
-    let is_recorded = identity.recorded_cluster(&context.volume)? == Some(new);
-    let Some(old) = cluster_of(&context.data_dir).filter(|_| is_recorded) else {
+    let recorded = identity.recorded(&context.volume)?;
+    let Some(old) = cluster_of(&context.data_dir).filter(|_| recorded.cluster_id == Some(new)) else {
         return Ok(());
     };
     context
@@ -32,7 +32,7 @@ pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> R
         let reported = kubernetes.report_now(&context.status).await;
         reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
     }
-    cluster_record::record_cluster(context, &old, &[])?;
+    cluster_record::record_cluster(context, &old, &[recorded.previous_lineage])?;
     Ok(volume::remove(&unused)?)
 }
 
@@ -42,6 +42,8 @@ fn cluster_of(data_dir: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use snapstore::lineage::Lineage;
+
     use super::*;
     use crate::bootstrap::restore::{record_cluster, tests::member_with_data};
 
@@ -51,13 +53,22 @@ mod tests {
         let context = member_with_data(volume.path()).await;
         let unused = context.data_dir.with_extension("restored");
         std::fs::rename(member_with_data(other.path()).await.data_dir, &unused).unwrap();
+        let old = cluster_of(&context.data_dir);
+        let lineage = Lineage::from_iter([old.as_deref().unwrap(), "b", "a"]);
+        context
+            .identity()
+            .record_cluster(volume.path(), &lineage)
+            .unwrap();
         recovery_mark::write(volume.path(), "u").unwrap();
         record_cluster(&context, &cluster_of(&unused).unwrap(), &[], None)
             .await
             .unwrap();
 
         take_back_record(&context).await.unwrap();
-        let old = cluster_of(&context.data_dir);
+        assert_eq!(
+            context.identity().recorded(volume.path()).unwrap().lineage,
+            lineage
+        );
         assert_eq!(context.status.read(|status| status.cluster_id.clone()), old);
         assert_eq!(context.identity().recorded_cluster(volume.path()).unwrap(), old);
         assert!(!unused.exists());

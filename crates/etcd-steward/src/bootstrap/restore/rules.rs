@@ -1,6 +1,8 @@
 //! The rules of each kind of restore, from the Etcd and the records of its members. A check before a restore takes the same
 //! rules as the restore.
 
+use std::ops::Range;
+
 use api::{conditions::policy_met, v1alpha1::EtcdMemberStatus};
 use etcd_backup::restore::{
     Destination, LastStored, Mismatch, OnDamage, Owner, PinnedPlan, Purpose, Recorded, Replaces,
@@ -10,7 +12,11 @@ use etcd_storage::auth::AuthState;
 use tracing::warn;
 
 use super::RestoreError;
-use crate::{bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext};
+use crate::{
+    bootstrap::backup_source::BackupSource,
+    etcd_config,
+    member::{MemberContext, cluster_record::recorded_lineage},
+};
 
 /// No member has usable data, and nobody has chosen these backups.
 pub(super) async fn automatic(context: &MemberContext, source: &BackupSource) -> Result<Rules, RestoreError> {
@@ -119,8 +125,22 @@ fn summarize(records: &[EtcdMemberStatus], uid: &str, name: &str) -> Recorded {
             has_run: !fulls.is_empty() || records.iter().any(|record| record.id.is_some()),
             fulls,
         }),
+        abandoned: abandoned(records),
         is_strict: false,
     }
+}
+
+/// What was given up for the newest cluster. Members that have been down since may still record an earlier one.
+fn abandoned(records: &[EtcdMemberStatus]) -> Option<Range<i64>> {
+    records.iter().find_map(|record| {
+        let revisions = record.abandoned_revisions.as_ref()?;
+        let cluster = &revisions.cluster_id;
+        let is_replaced = records
+            .iter()
+            .any(|other| recorded_lineage(other).replaces(cluster));
+        (record.cluster_id.as_ref() == Some(cluster) && !is_replaced)
+            .then(|| revisions.after.saturating_add(1)..revisions.before)
+    })
 }
 
 /// Publishes a mismatch that only strict restores refuse.
@@ -169,6 +189,34 @@ mod tests {
                 .unwrap()
                 .is_none()
         );
+    }
+
+    #[test]
+    fn a_history_that_was_given_up_is_refused_until_its_successor_has_backups() {
+        let given_up = json!({"clusterID": "b", "after": 10, "before": 1000});
+        let rewound = json!({"clusterID": "b", "abandonedRevisions": given_up});
+        for (records, end, is_refused) in [
+            (json!([{"clusterID": "a"}, rewound]), 11, true),
+            (json!([rewound]), 10, false),
+            (json!([rewound]), 1000, false),
+            // The rewind was aborted.
+            (
+                json!([{"clusterID": "a", "abandonedRevisions": given_up}]),
+                11,
+                false,
+            ),
+            (
+                json!([rewound, {"clusterID": "c", "lineage": ["c", "b", "a"]}]),
+                11,
+                false,
+            ),
+        ] {
+            let refusal = expected(records.clone(), "lab/main")
+                .compare(Some(end), None)
+                .err();
+            let abandoned = Mismatch::Abandoned { found: end, kept: 10 };
+            assert_eq!(refusal, is_refused.then_some(abandoned), "{records} {end}");
+        }
     }
 
     #[test]
