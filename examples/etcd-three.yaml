@@ -17,7 +17,7 @@ spec:
   replicas: 3
   labels:
     app: etcd-three
-  storageCapacity: 16Gi
+  storageCapacity: 17Gi
   # storageClass: fast-ssd
   etcd:
     quota: 8Gi

@@ -231,8 +231,8 @@ pub struct EtcdSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
     pub storage_class: Option<String>,
-    /// Size of each member's volume. Default: 16Gi. It can be increased if the storage class allows it. At least `etcd.quota`; twice that leaves room for
-    /// defragmentation and restore.
+    /// Size of each member's volume. Default: 16Gi. It can be increased if the storage class allows it. At least `etcd.quota`. Twice that plus 512Mi leaves
+    /// room for etcd's write-ahead log, and for defragmentation and restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
     pub storage_capacity: Option<Quantity>,

@@ -15,7 +15,7 @@ pub struct Destination {
     pub replaces: Replaces,
     /// etcd's quota in bytes.
     pub quota: Option<u64>,
-    /// Bytes of a member's volume, if the data is restored elsewhere.
+    /// Bytes of a member's volume that etcd's log leaves to the database, if the data is restored elsewhere.
     pub volume: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl Destination {
         let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
         if self.volume.is_some_and(|volume| size > volume) {
             return Err(Refusal::VolumeTooSmall(format!(
-                "a database of {} MiB",
+                "a database of {} MiB beside etcd's log",
                 size >> 20
             )));
         }

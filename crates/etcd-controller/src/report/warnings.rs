@@ -24,8 +24,8 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
         (
             "storageCapacity",
             capacity,
-            256 << 20,
-            "etcd's write-ahead log alone takes 128 MB",
+            EtcdSpec::LOG_SIZE,
+            "etcd's write-ahead log alone grows to that size",
         ),
         (
             "backup.deltaSnapshotMemoryLimit",
@@ -43,10 +43,11 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
             ));
         }
     }
-    if let Some((_, capacity)) = quota.zip(capacity).filter(|(quota, capacity)| quota > capacity) {
-        let capacity = from_bytes(capacity).0;
+    let room = spec.room_for_database().ok();
+    if let Some((quota, _)) = quota.zip(room).filter(|(quota, room)| quota > room) {
+        let advised = from_bytes(EtcdSpec::advised_storage_capacity(quota)).0;
         warnings.push(format!(
-            "spec.etcd.quota exceeds the volumes of {capacity}: set spec.storageCapacity to twice the quota"
+            "spec.etcd.quota doesn't fit the volumes beside etcd's write-ahead log: set spec.storageCapacity to {advised}"
         ));
     }
     if spec
@@ -71,10 +72,18 @@ mod tests {
         for (mut spec, field) in [
             (json!({}), None),
             (
-                json!({"storageCapacity": "256Mi", "backup": {"deltaSnapshotMemoryLimit": 0}}),
+                json!({"storageCapacity": "512Mi", "backup": {"deltaSnapshotMemoryLimit": 0}}),
                 None,
             ),
             (json!({"etcd": {"quota": "20Gi"}}), Some("spec.etcd.quota")),
+            (
+                json!({"storageCapacity": "1Gi", "etcd": {"quota": "512Mi"}}),
+                None,
+            ),
+            (
+                json!({"storageCapacity": "512Mi", "etcd": {"quota": "256Mi"}}),
+                Some("spec.etcd.quota"),
+            ),
             (json!({"etcd": {"quota": "8Mi"}}), Some("spec.etcd.quota")),
             (json!({"storageCapacity": "200Mi"}), Some("spec.storageCapacity")),
             (

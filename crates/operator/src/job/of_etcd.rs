@@ -109,7 +109,7 @@ fn destination(etcd: &Etcd) -> Vec<EnvVar> {
     };
     let sizes = [
         ("RESTORE_QUOTA", config.quota()),
-        ("RESTORE_VOLUME_SIZE", etcd.spec.storage_capacity()),
+        ("RESTORE_VOLUME_SIZE", etcd.spec.room_for_database()),
     ];
     let sizes = sizes
         .into_iter()

@@ -126,7 +126,7 @@ edits:
 # --- volumes and databases --------------------------------------------------------------------------------
 - edit: {spec: {etcd: {quota: 32Gi}}}
   field: spec.storageCapacity
-  advice: twice the quota leaves room for defragmentation and restore
+  advice: twice the quota plus 512Mi leaves room
   instead: [{spec: {storageCapacity: 64Gi, etcd: {quota: 32Gi}}}, {spec: {etcd: {quota: 4Gi}}}]
 - edit: {spec: {storageCapacity: 30GB}}
   field: spec.storageCapacity

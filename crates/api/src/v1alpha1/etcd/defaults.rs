@@ -32,6 +32,19 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
 impl EtcdSpec {
+    /// What etcd's write-ahead log takes of a volume: five files of 64 MB, the next one, and those that wait to be purged.
+    pub const LOG_SIZE: u64 = 512 * MIB;
+
+    /// The size of volumes for a quota. Defragmentations and restores write a second copy of the database.
+    pub fn advised_storage_capacity(quota: u64) -> u64 {
+        quota.saturating_mul(2).saturating_add(Self::LOG_SIZE)
+    }
+
+    /// The bytes of each volume that the log leaves to the database. etcd stops if the database takes more.
+    pub fn room_for_database(&self) -> Result<u64, InvalidQuantity> {
+        Ok(self.storage_capacity()?.saturating_sub(Self::LOG_SIZE))
+    }
+
     /// Size of each volume in bytes.
     pub fn storage_capacity(&self) -> Result<u64, InvalidQuantity> {
         quantity_or(self.storage_capacity.as_ref(), 16 * GIB)

@@ -6,7 +6,8 @@
 
 use kube::core::{Message, Rule};
 
-use crate::{duration::is_duration, names::MAX_ETCD_NAME, port};
+use super::EtcdSpec;
+use crate::{duration::is_duration, names::MAX_ETCD_NAME, port, quantity::from_bytes};
 
 /// Names become labels and DNS names. They can't be changed, so only new objects are checked.
 pub(super) fn name_form() -> Rule {
@@ -181,10 +182,11 @@ pub(super) fn quota_fits_volume() -> Rule {
          || !quantity({capacity}).isLessThan(quantity({quota}))"
     ))
     .field_path(".storageCapacity")
-    .message(
-        "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for \
-         defragmentation and restore",
-    )
+    .message(Message::Message(format!(
+        "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota plus {} leaves room \
+         for etcd's log, defragmentation and restore",
+        from_bytes(EtcdSpec::LOG_SIZE).0
+    )))
 }
 
 /// For quantities. A text that isn't one is left to another rule, with its own message.
