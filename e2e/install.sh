@@ -1,5 +1,7 @@
 #!/bin/bash
 # Install or upgrade Druid in the cluster under test, from its chart. DRUID_VALUES names a file with other chart values.
+#
+#   install.sh [HELM_OPTION...]    such as --values deploy/helm/druid/values-gardener.yaml, on top of those
 # shellcheck source=cluster/lib.sh
 . "$(dirname "$0")/cluster/lib.sh"
 cd "$HERE/../.."
@@ -9,5 +11,5 @@ kubectl -n druid-system delete secret -l 'owner=helm,name=druid,status in (pendi
 digest=$({ cat "$CACHE"/images/*_druid_*.digest 2>/dev/null || true; } | sha256sum | cut -c1-16)
 sed "s|localhost/|$REGISTRY/|" "${DRUID_VALUES:-$HERE/values.yaml}" |
   helm upgrade --install druid deploy/helm/druid --namespace druid-system --create-namespace \
-    --values - --set-string "podAnnotations.images=$digest" --wait --timeout 180s >/dev/null
+    --values - "$@" --set-string "podAnnotations.images=$digest" --wait --timeout 180s >/dev/null
 kubectl -n druid-system get deployments

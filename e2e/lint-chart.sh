@@ -5,6 +5,7 @@
 chart=$HERE/../../deploy/helm/druid
 "$HERE/build.sh" helm
 helm lint --strict --quiet "$chart"
+helm lint --strict --quiet "$chart" --values "$chart/values-gardener.yaml"
 "$HERE/../monitoring/check.sh"
 for controller in etcd-controller custodian compaction-controller opstask-controller; do
   objects=$(helm template druid "$chart" --kube-version 1.36 --set "controllers.$controller.enabled=false")

@@ -1,0 +1,34 @@
+# For a seed or the runtime cluster of Gardener. Install into the namespace `garden`: the namespaces of shoots admit no
+# other. See docs/usage/gardener.md.
+
+# All traffic is denied there, but for what these labels allow.
+podLabels:
+  networking.gardener.cloud/to-dns: allowed
+  networking.gardener.cloud/to-runtime-apiserver: allowed
+  networking.resources.gardener.cloud/to-all-shoots-etcd-main-client-tcp-8080: allowed
+  networking.resources.gardener.cloud/to-all-shoots-etcd-events-client-tcp-8080: allowed
+  networking.resources.gardener.cloud/to-virtual-garden-etcd-main-client-tcp-8080: allowed
+  networking.resources.gardener.cloud/to-virtual-garden-etcd-events-client-tcp-8080: allowed
+
+# Members report in Leases, and renew those of the snapshots, as under etcd-druid.
+featureGates:
+  EtcdMember: false
+
+protection:
+  children: true
+  secrets: true
+  # Kubernetes' garbage collector is always exempt. If the seed is a shoot itself, Gardener rewrites all its Secrets with this
+  # account when it rotates their encryption key.
+  exemptServiceAccounts: ["system:serviceaccount:kube-system:gardener-internal"]
+
+controllers:
+  etcd-controller:
+    config:
+      # Gardener asks for each reconcile. So an update of Druid reaches the pods of a shoot in its maintenance window.
+      autoReconcile: false
+      # Many shoots share a maintenance window, and Gardener waits only five minutes for each.
+      maxConcurrentRollouts: 50
+      # The etcd for a shoot's events has no backups, and nobody is there to consent to its empty start.
+      startEmptyWithoutStore: true
+      # A member that is taken out of bootstrapWithExistingCluster leaves the cluster, as under etcd-druid.
+      removeOldMembers: true
