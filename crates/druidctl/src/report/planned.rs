@@ -122,7 +122,7 @@ impl PlannedChange {
         // One member that is down for no planned cause makes it a fault.
         let causes: Vec<_> = summaries(etcd)
             .filter(|summary| summary.status != MemberStatus::Ready)
-            .map(|summary| Self::of_member(summary, members))
+            .map(|summary| Self::of_member(summary, members).or_else(|| Self::of_latecomer(summary, etcd)))
             .collect::<Option<_>>()?;
         let is_resized = is_processing && status.replicas.is_some_and(|pods| pods != etcd.spec.replicas);
         let is_outdated = (is_observed || is_processing)
@@ -176,6 +176,16 @@ impl PlannedChange {
             .as_ref()
             .and_then(|status| find_condition(&status.conditions, member::RESTARTING));
         (is_replaced || restarting.is_some_and(Condition::is_true)).then_some(Self::Updating)
+    }
+
+    /// A cluster that forms or wakes up has a quorum before its last members serve.
+    fn of_latecomer(summary: &EtcdMemberSummary, etcd: &Etcd) -> Option<Self> {
+        let quorum = etcd.condition(ready::TYPE).filter(|ready| ready.is_true())?;
+        let (down, since) = summary
+            .last_transition_time
+            .as_ref()
+            .zip(quorum.last_transition_time.as_ref())?;
+        (down <= since).then_some(Self::Starting)
     }
 
     /// Whether this reason is a normal part of the change.

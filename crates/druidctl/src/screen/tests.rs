@@ -169,6 +169,14 @@ fn a_planned_change_is_no_fault() {
         "/etcd/status/members",
         json!([rollout()["etcd"]["status"]["members"][2]]),
     );
+    let since = |cluster, path: &str| {
+        with(
+            cluster,
+            &format!("/etcd/status/{path}/lastTransitionTime"),
+            json!(now()),
+        )
+    };
+    let late = since(since(down("ContainersNotReady"), "members/2"), "conditions/0");
     let stopping = with(down("PodTerminating"), "/etcd/status/replicas", json!(3));
     for (expected, cluster) in [
         ("Updating", rollout()),
@@ -187,6 +195,7 @@ fn a_planned_change_is_no_fault() {
         ),
         ("Scaling", ordered("ScaledIn", annotation::LEAVES_CLUSTER)),
         ("Starting", with_false(down("NotReported"), "Ready", "Starting")),
+        ("Starting", late),
         (
             "TakingOver",
             with_false(down("PodMissing"), "TakenOver", "TakingOver"),
