@@ -556,7 +556,7 @@ sections:
   - reasons: [DataOfOtherCluster]
     with: "False"
     meaning: The data is intact, but doesn't belong to the cluster that this Etcd has recorded, or that is running; or a restore, a rewind or a recovery has replaced its cluster. It isn't changed. The message names both clusters.
-    next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, give the store another prefix, and delete the EtcdMembers, and `identity.json` on the volumes."
+    next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, [recover from it](../usage/repairs.md#volumes-of-a-replaced-cluster)."
   - reasons: [FirstMemberRestoring]
     with: "False"
     meaning: The member with ordinal 0 restores first.
@@ -592,7 +592,7 @@ sections:
   - reasons: [DataStale]
     with: "False"
     meaning: "The volume was put back to an earlier state: it has less of the Raft log than the member had stored according to its Lease (annotation `druid.gardener.cloud/raft-index`), or it is from before a scale-out of a single member; and no quorum of the others serves."
-    next: Mount the newest volume, or [bring other members back](../usage/repairs.md#volumes-in-an-earlier-state).
+    next: Mount the newest volume, bring other members back, or [recover from what is left](../usage/repairs.md#volumes-in-an-earlier-state).
   - reasons: [DataAhead]
     with: "False"
     meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were put back to an earlier state. Or they run a cluster that this member's has replaced."

@@ -299,8 +299,7 @@ async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
             "its data was set aside"
         );
     }
-    // As the message advises. The member with the newest data becomes the leader, and the third one joins
-    // again.
+    // The member with the newest data becomes the leader, and the third one joins again.
     api.delete_lease("t1-1");
     rig.wait_until_ready().await?;
     for member in &rig.members {

@@ -101,7 +101,7 @@ impl fmt::Display for RefusalReason {
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \
                  etcd wasn't started on it. Mount the right volume; or, if this data is the right one, \
-                 delete the EtcdMember of this pod and identity.json on the volume, which contain the record"
+                 recover from it with `druidctl recover`, or, without Kubernetes, delete identity.json on the volume"
             }
             Self::DataAhead => {
                 "this member has committed entries that a quorum of the others doesn't have: their volumes \
@@ -112,8 +112,8 @@ impl fmt::Display for RefusalReason {
             Self::DataStale => {
                 "the volume was put back to an earlier state: this member has acknowledged entries that its \
                  log doesn't contain any more. Nothing was changed. Mount its newest volume; or start the \
-                 others: once they have a quorum, this member rejoins them. If all of that is lost, delete \
-                 this member's Lease to go on with the older data"
+                 others: once they have a quorum, this member rejoins them. If all of that is lost, choose \
+                 among the older data and the backups with `druidctl recover`"
             }
             Self::DataLost => {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
