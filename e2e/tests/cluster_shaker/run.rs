@@ -194,12 +194,11 @@ impl Run {
             self.heal().await?;
         }
         let replicas = u8::try_from(self.etcd.replicas())?;
-        self.history.records().is_switched_off = true;
-        self.etcd.edit(&[Edit::Replicas(0)]).await?;
         if let Waking::After(time) = waking {
+            self.begin_hibernation().await?;
             sleep(time).await;
         } else {
-            self.wait_until_no_pods().await?;
+            self.switch_off().await?;
             self.check_backups().await?;
         }
         if let Waking::FromBackups = waking {
@@ -236,7 +235,15 @@ impl Run {
         Ok(())
     }
 
-    async fn wait_until_no_pods(&self) -> anyhow::Result<()> {
+    async fn begin_hibernation(&mut self) -> anyhow::Result<()> {
+        self.history.records().is_switched_off = true;
+        self.etcd.edit(&[Edit::Replicas(0)]).await?;
+        Ok(())
+    }
+
+    /// Hibernates the Etcd, and waits until its pods are gone.
+    async fn switch_off(&mut self) -> anyhow::Result<()> {
+        self.begin_hibernation().await?;
         eventually(async || {
             ensure!(
                 self.ns.pods(ETCD).await?.is_empty(),

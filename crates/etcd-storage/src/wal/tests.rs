@@ -25,13 +25,7 @@ fn a_new_log_is_read_as_written() {
     assert!(!contents.torn_tail);
 }
 
-/// Length of the log without the zeros that follow.
-fn used(bytes: &[u8]) -> usize {
-    bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
-}
-
-#[test]
-fn finds_altered_records() {
+fn new_log() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_members();
     create(
@@ -40,6 +34,17 @@ fn finds_altered_records() {
         cluster.member("n0").unwrap(),
     )
     .unwrap();
+    dir
+}
+
+/// Length of the log without the zeros that follow.
+fn used(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
+}
+
+#[test]
+fn finds_altered_records() {
+    let dir = new_log();
     let good = fs::read(file(dir.path())).unwrap();
     let good = &good[..used(&good).next_multiple_of(8)];
     let intact = read(&SafePath::in_trusted_parent(dir.path())).unwrap();
@@ -61,14 +66,7 @@ fn finds_altered_records() {
 
 #[test]
 fn a_torn_write_is_accepted_only_at_the_end() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = three_members();
-    create(
-        &SafePath::in_trusted_parent(dir.path()),
-        &cluster,
-        cluster.member("n0").unwrap(),
-    )
-    .unwrap();
+    let dir = new_log();
     let good = fs::read(file(dir.path())).unwrap();
     let keep = used(&good) - 20;
     fs::write(file(dir.path()), &good[..keep]).unwrap();

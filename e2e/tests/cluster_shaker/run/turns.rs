@@ -162,12 +162,6 @@ impl Run {
         self.etcd.edit(&[Edit::Replicas(replicas)]).await?;
         self.heal().await
     }
-
-    async fn switch_off(&mut self) -> anyhow::Result<()> {
-        self.history.records().is_switched_off = true;
-        self.etcd.edit(&[Edit::Replicas(0)]).await?;
-        self.wait_until_no_pods().await
-    }
 }
 
 async fn replace_folder(folder: &Path, with: &Path) -> anyhow::Result<()> {

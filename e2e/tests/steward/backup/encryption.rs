@@ -32,6 +32,16 @@ fn start_with_keys(rig: &mut Rig, keys: &Path) -> anyhow::Result<()> {
     rig.restart_stewards()
 }
 
+async fn encrypted_cluster(keys: &Path) -> anyhow::Result<Rig> {
+    let mut rig = Rig::new(Setup {
+        backup: backup(),
+        ..Setup::single()
+    })?;
+    start_with_keys(&mut rig, keys)?;
+    rig.wait_until_reported(1).await?;
+    Ok(rig)
+}
+
 fn shows_data(bytes: &[u8]) -> bool {
     let has = |text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
     ["/private/", "value "]
@@ -52,12 +62,7 @@ async fn wait_for_full_with(rig: &Rig, key: &str) -> anyhow::Result<()> {
 async fn backups_show_no_data_open_with_age_and_restore_after_a_rotation() -> anyhow::Result<()> {
     let (keys, first) = (tempfile::tempdir()?, age::new_key()?);
     fs::write(keys.path().join("k1"), &first)?;
-    let mut rig = Rig::new(Setup {
-        backup: backup(),
-        ..Setup::single()
-    })?;
-    start_with_keys(&mut rig, keys.path())?;
-    rig.wait_until_reported(1).await?;
+    let mut rig = encrypted_cluster(keys.path()).await?;
     rig.wait_until_reported(rig.put("/private/a", 5).await?).await?;
     rig.take_full_snapshot().await?;
     // The next owner continues the chain only if it can read the event in the manifest.
@@ -157,12 +162,7 @@ async fn encryption_is_switched_on_and_its_only_key_is_replaced() -> anyhow::Res
 async fn a_snapshot_waits_until_the_callers_key_has_reached_the_pod() -> anyhow::Result<()> {
     let (keys, new) = (tempfile::tempdir()?, age::new_key()?);
     fs::write(keys.path().join("key"), age::new_key()?)?;
-    let mut rig = Rig::new(Setup {
-        backup: backup(),
-        ..Setup::single()
-    })?;
-    start_with_keys(&mut rig, keys.path())?;
-    rig.wait_until_reported(1).await?;
+    let mut rig = encrypted_cluster(keys.path()).await?;
     rig.wait_until_reported(rig.put("/private/", 5).await?).await?;
     let secrets = BackupSecrets::new(&serde_json::from_value(backup())?, |role| match role {
         SecretRole::Encryption => SecretData::from([("key".to_owned(), new.clone().into())]),

@@ -1,5 +1,7 @@
 //! Members are removed on request, when an Etcd is scaled in.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use testkit::rig::{Rig, Setup, put_key};
 
@@ -87,6 +89,26 @@ async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
     })
     .await?;
     put_key(&mut rig.members[0].client().await?, "/kept", "1").await?;
+    Ok(())
+}
+
+/// An etcd refuses a removal unless its own peers have been connected for five seconds, so one that has just started refuses
+/// although all members serve.
+#[tokio::test]
+async fn the_leaving_member_is_asked_if_the_own_etcd_refuses() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::without_backups(4, "3.6").with_steady_leader()).await?;
+    rig.move_leader_to(1).await?;
+    rig.members[3].kill_steward();
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    rig.members[0].kill_etcd()?;
+    let answer = rig.wait_until("it has asked for the removal", async || {
+        match rig.members[0].remove_member("t1-3").await? {
+            Err(status) if !status.message().contains("unhealthy cluster") => Err(status.into()),
+            answer => Ok(answer),
+        }
+    });
+    answer.await??;
+    ensure!(names(&rig, 0).await? == ["t1-0", "t1-1", "t1-2"]);
     Ok(())
 }
 

@@ -83,3 +83,32 @@ async fn a_rewind_whose_snapshots_are_gone_keeps_the_old_data() -> anyhow::Resul
     ensure!(rig.members[0].count_keys("/").await? == 8);
     Ok(())
 }
+
+#[tokio::test]
+async fn the_abandoned_history_does_not_come_back_by_itself() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    let (mut rig, _) = rehearsed(&api).await?;
+    let stored = |rig: &Rig| -> anyhow::Result<Vec<_>> {
+        let entries = fs::read_dir(rig.store().join("v2"))?;
+        Ok(entries.flatten().map(|entry| entry.path()).collect())
+    };
+    let before = stored(&rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.kill_all();
+    api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
+    // The rewound cluster is lost before it has stored anything.
+    for path in stored(&rig)?.iter().filter(|path| !before.contains(path)) {
+        fs::remove_file(path)?;
+    }
+    rig.members[0].wipe_volume()?;
+    // The refusal outlasts the report of the attempt that has failed.
+    for _ in 0..2 {
+        rig.start_all()?;
+        rig.wait_for_condition("Initialized", "has given up all after revision")
+            .await?;
+        ensure!(rig.members[0].etcd_pid().is_none(), "etcd runs");
+        rig.kill_all();
+    }
+    Ok(())
+}

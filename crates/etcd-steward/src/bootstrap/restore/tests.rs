@@ -30,12 +30,15 @@ pub(super) fn member(volume: &Path) -> MemberContext {
 /// The only member of an Etcd, with a data directory.
 pub(super) async fn member_with_data(volume: &Path) -> MemberContext {
     let (context, source) = (member(volume), backups("etcd36"));
-    Box::pin(run(&context, Some(&source), Occasion::NoData(None), async {
+    restore_lost_data(&context, &source).await.unwrap();
+    context
+}
+
+async fn restore_lost_data(context: &MemberContext, source: &BackupSource) -> Result<(), RestoreError> {
+    Box::pin(run(context, Some(source), Occasion::NoData(None), async {
         Some(Vec::new())
     }))
     .await
-    .unwrap();
-    context
 }
 
 /// Backups of a real etcd.
@@ -64,11 +67,7 @@ async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
         0,
         "something was written"
     );
-    run(&context, Some(&source), Occasion::NoData(None), async {
-        Some(Vec::new())
-    })
-    .await
-    .unwrap();
+    restore_lost_data(&context, &source).await.unwrap();
     assert!(context.data_dir.join("member/snap/db").exists());
 }
 
@@ -81,14 +80,7 @@ async fn old_data_gives_way_on_a_full_volume() {
     let (context, aside) = (member(volume.path()), volume.path().join("new.aside-1"));
     fs::create_dir(&aside).unwrap();
     SmallVolume::fill(&aside.join("db"));
-    run(
-        &context,
-        Some(&backups("etcd36")),
-        Occasion::NoData(None),
-        async { Some(Vec::new()) },
-    )
-    .await
-    .unwrap();
+    restore_lost_data(&context, &backups("etcd36")).await.unwrap();
     assert!(!aside.exists());
 }
 
@@ -97,14 +89,7 @@ async fn old_data_gives_way_on_a_full_volume() {
 async fn leases_without_a_known_ttl_are_reported() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
-    run(
-        &context,
-        Some(&backups("leases")),
-        Occasion::NoData(None),
-        async { Some(Vec::new()) },
-    )
-    .await
-    .unwrap();
+    restore_lost_data(&context, &backups("leases")).await.unwrap();
     let message = context
         .status
         .read(|status| status.last_restoration.clone()?.message);
@@ -122,11 +107,7 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
         ..backups("etcd36")
     };
     let restore = async |source: &BackupSource| {
-        run(&context, Some(source), Occasion::NoData(None), async {
-            Some(Vec::new())
-        })
-        .await
-        .unwrap();
+        restore_lost_data(&context, source).await.unwrap();
     };
     restore(&source).await;
     let restored = || {
@@ -154,10 +135,7 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
     restore(&source).await;
     assert_eq!(restored().revision, Some(55), "{:?}", restored().message);
     record_cluster(&context, "123", &[], None).await.unwrap();
-    let unproven = run(&context, Some(&source), Occasion::NoData(None), async {
-        Some(Vec::new())
-    })
-    .await;
+    let unproven = restore_lost_data(&context, &source).await;
     assert_eq!(unproven.unwrap_err().reason(), "NewerDatabase");
 }
 
@@ -165,10 +143,7 @@ async fn a_database_that_is_newer_than_the_backups_is_restored() {
 async fn a_failed_restore_is_a_transition() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
-    let failed = run(&context, Some(&backups("gap")), Occasion::NoData(None), async {
-        Some(Vec::new())
-    })
-    .await;
+    let failed = restore_lost_data(&context, &backups("gap")).await;
     assert_eq!(failed.unwrap_err().reason(), "ChainDamaged");
     let status = context.status.read(Clone::clone);
     let reasons: Vec<_> = status.transitions.iter().map(|to| &to.reason).collect();
@@ -203,14 +178,7 @@ async fn a_recovery_reaches_the_revision_that_the_check_has_found() {
 async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
-    run(
-        &context,
-        Some(&backups("etcd36")),
-        Occasion::NoData(None),
-        async { Some(Vec::new()) },
-    )
-    .await
-    .unwrap();
+    restore_lost_data(&context, &backups("etcd36")).await.unwrap();
     fs::remove_dir_all(context.data_dir.join("member/wal")).unwrap();
     let summary = DatabaseSummary::read(&context.data_dir).unwrap();
     let check = async || check_database(context.data_dir.clone(), summary).await;
