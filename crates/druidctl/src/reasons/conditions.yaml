@@ -378,6 +378,23 @@ sections:
   - reasons: [HandedBack]
     with: "False"
     meaning: The label leaves the cluster to etcd-druid.
+  - reasons: [MembersExternallyManaged]
+    with: "False"
+    meaning: The Etcd has `spec.externallyManagedMemberAddresses`. Druid creates nothing for it, and rejects its tasks.
+    next: Run it with etcd-druid, in a Kubernetes cluster without Druid.
+
+- title: SoleOperator
+  subject: Etcd
+  conditions: [SoleOperator]
+  about: This condition is absent until etcd-druid writes the status of a cluster that Druid runs.
+  entries:
+  - reasons: [EtcdDruidRuns]
+    with: "False"
+    meaning: etcd-druid has written the status within the last 45 seconds. Its next reconcile replaces the pods with its own.
+    next: Stop etcd-druid, as [the runbook](../runbooks/EtcdDruidRuns.md) says.
+  - reasons: [EtcdDruidStopped]
+    with: "True"
+    meaning: etcd-druid no longer writes the status.
 
 - title: ImagesAsSpecified
   subject: Etcd

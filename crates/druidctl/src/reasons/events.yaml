@@ -10,6 +10,13 @@ sections:
   - reasons: [Repaired]
     with: Normal
     meaning: Missing child objects were created again.
+  - reasons: [MetadataRestored]
+    with: Normal
+    meaning: Labels or annotations that were removed are [put back](../usage/migration.md#if-a-tool-rewrites-the-etcd).
+  - reasons: [CrdIncomplete]
+    with: Warning
+    meaning: The CRD lacks Druid's fields, so the controllers see no changes of the Etcd, and its status is out of date.
+    next: Apply Druid's CRDs, as [the runbook](../runbooks/DruidCrdIncomplete.md) says.
   - reasons: [PodReplaced]
     with: Normal
     meaning: A pod with an outdated template is replaced. The message shows why it is its turn.
