@@ -199,6 +199,23 @@ tests:
     exp_samples:
     - {labels: '{alertname="EtcdTaskStuck", etcd="a"}', value: 1}
 
+- name: a CRD that stays incomplete alerts, and so does etcd-druid
+  interval: 1m
+  input_series:
+  - series: etcddruid_pruned_answers_total{job="druid/druid-controllers", namespace="druid"}
+    values: 0 0 3 3 3 3 3 3 3 3 3+2x10
+  - series: etcddruid_etcd_condition{job="druid/druid-controllers", namespace="ns", etcd="a", type="SoleOperator", status="False"}
+    values: _x9 1+0x10
+  promql_expr_test:
+  - expr: &beside 'count by (alertname) (ALERTS{alertstate="firing", alertname=~"DruidCrdIncomplete|EtcdDruidRuns"})'
+    eval_time: 8m
+    exp_samples: []
+  - expr: *beside
+    eval_time: 17m
+    exp_samples:
+    - {labels: '{alertname="DruidCrdIncomplete"}', value: 1}
+    - {labels: '{alertname="EtcdDruidRuns"}', value: 1}
+
 - name: one controller only stands by, and one runs only in another installation
   interval: 1m
   input_series:

@@ -1,9 +1,11 @@
 //! The CustomResourceDefinitions of all kinds, as in the Helm chart.
 
+pub mod foreign;
 mod stored;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    CustomResourceDefinition, CustomResourceDefinitionVersion, JSONSchemaProps, JSONSchemaPropsOrArray,
+    JSONSchemaPropsOrBool,
 };
 use kube::CustomResourceExt;
 
@@ -23,13 +25,11 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     for crd in &mut crds {
         let annotations = crd.metadata.annotations.get_or_insert_default();
         annotations.insert(CRD_VERSION.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
-    }
-    for version in crds.iter_mut().flat_map(|crd| &mut crd.spec.versions) {
-        if let Some(schema) = version
-            .schema
-            .as_mut()
-            .and_then(|schema| schema.open_api_v3_schema.as_mut())
-        {
+        let is_shared = foreign::SHARED_RESOURCES.contains(&crd.spec.names.plural.as_str());
+        for schema in crd.spec.versions.iter_mut().filter_map(root) {
+            if is_shared {
+                foreign::add_witness(schema);
+            }
             visit(schema, &forbid_null);
             visit(schema, &unwrap_paragraphs);
             stored::accept_stored_values(schema);
@@ -43,6 +43,10 @@ pub fn all() -> Vec<CustomResourceDefinition> {
         }
     }
     crds
+}
+
+fn root(version: &mut CustomResourceDefinitionVersion) -> Option<&mut JSONSchemaProps> {
+    version.schema.as_mut()?.open_api_v3_schema.as_mut()
 }
 
 /// Removes the default. In a status it comes only from tolerant decoding, and the API server would fill in

@@ -6,12 +6,13 @@
 pub mod annotation;
 mod key;
 
-use std::collections::BTreeMap;
+use std::{any::Any, collections::BTreeMap};
 
-use kube::{Resource, ResourceExt as _};
+use kube::{Resource, ResourceExt as _, core::DeserializeGuard};
 
 use self::key::keys;
 pub use self::key::{Actor, Key};
+use crate::v1alpha1::Etcd;
 
 /// All of Druid's metadata keys, by their kind.
 pub const ALL_KEYS: [(&str, &[Key]); 4] = [
@@ -37,12 +38,12 @@ keys! {
     /// The name of the Etcd that the member belongs to.
     OWNED_BY = "gardener.cloud/owned-by",
         on "EtcdMember", by [EtcdController], for [Controllers, Druidctl];
-    /// The installation of Druid that manages the object.
+    /// The installation of Druid that manages the object. Empty: the one without a class.
     CLASS = "druid.gardener.cloud/class",
-        on "Etcd, tasks", by [User, OpstaskController], for [Controllers, Chart];
+        on "Etcd, tasks", by [User, EtcdController, OpstaskController], for [Controllers, Chart];
     /// The operator that is to run the cluster: `druid` or `etcd-druid`.
     OPERATOR_LABEL = "druid.gardener.cloud/operator",
-        on "Etcd", by [User, Druidctl], for [Controllers];
+        on "Etcd", by [User, Druidctl, EtcdController], for [Controllers];
     /// The members stop, or have stopped. No pod has this label, so a Service that selects it leads clients to no member.
     HIBERNATED = "druid.gardener.cloud/hibernated",
         on "selector of the client Service; under Gardener, the Service", by [EtcdController], for [EtcdController, Kubernetes];
@@ -130,9 +131,16 @@ pub fn is_member_of(member: &impl Resource, namespace: &str, etcd: &str) -> bool
         && member.labels().get(OWNED_BY).is_some_and(|owner| owner == etcd)
 }
 
-/// The value of [`CLASS`]. The default class is empty.
-pub fn class_of(object: &impl Resource) -> &str {
-    object.labels().get(CLASS).map_or("", String::as_str)
+/// The value of [`CLASS`]. The default class is empty. An Etcd that has lost the label keeps its class, or another
+/// installation would take it before its own has put the label back.
+pub fn class_of(object: &(impl Resource + Any)) -> &str {
+    let any: &dyn Any = object;
+    let watched = || any.downcast_ref::<DeserializeGuard<Etcd>>()?.0.as_ref().ok();
+    let class = match any.downcast_ref::<Etcd>().or_else(watched) {
+        Some(etcd) => etcd.retained_label(CLASS),
+        None => object.labels().get(CLASS).map(String::as_str),
+    };
+    class.unwrap_or_default()
 }
 
 /// A label selector in text form, keys in ascending order: `a=1,b=2`.

@@ -19,6 +19,7 @@ pub mod names;
 pub mod port;
 pub mod quantity;
 pub mod quorum;
+pub mod retained;
 pub mod retention;
 pub mod schedule;
 pub mod startup;

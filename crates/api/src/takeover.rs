@@ -1,7 +1,11 @@
 //! Clusters that move between etcd-druid and Druid: how users ask for it, and how controllers tell whose a cluster is.
 
+use std::time::Duration;
+
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
 
 pub use crate::labels::{OPERATOR_LABEL, annotation::ALLOW_UPGRADE};
 use crate::{
@@ -17,6 +21,9 @@ pub const CONFIG_FILE: &str = "etcd.conf.yaml";
 pub const WRAPPER_IMAGE: &str = "etcd-wrapper";
 const SIDECAR_IMAGES: [&str; 2] = ["etcdbrctl", "etcd-backup-restore"];
 
+/// Three of the periods in which etcd-druid, by default, sets `lastUpdateTime` of its conditions.
+pub const STOPPED_AFTER: Duration = Duration::from_secs(45);
+
 /// Whether Druid runs a cluster that etcd-druid has created. Absent for other clusters.
 pub mod taken_over {
     pub const TYPE: &str = "TakenOver";
@@ -28,6 +35,14 @@ pub mod taken_over {
     pub const HAND_BACK_BLOCKED: &str = "HandBackBlocked";
     pub const HANDING_BACK: &str = "HandingBack";
     pub const HANDED_BACK: &str = "HandedBack";
+    pub const EXTERNAL: &str = "MembersExternallyManaged";
+}
+
+/// Whether etcd-druid keeps away from a cluster of Druid. Absent until it hasn't.
+pub mod sole_operator {
+    pub const TYPE: &str = "SoleOperator";
+    pub const RUNS: &str = "EtcdDruidRuns";
+    pub const STOPPED: &str = "EtcdDruidStopped";
 }
 
 /// Only present, and false, while the spec names images of etcd-druid.
@@ -36,7 +51,9 @@ pub mod images_as_specified {
     pub const REPLACED: &str = "DefaultImagesUsed";
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The values of [`OPERATOR_LABEL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Operator {
     Druid,
     EtcdDruid,
@@ -52,8 +69,19 @@ impl Etcd {
         }
     }
 
-    /// Whether members run in pods of etcd-druid, or would. Tasks and Jobs leave such a cluster and its backups alone.
+    /// Whether etcd-druid runs, as far as this Etcd's status shows. Druid sets no `lastUpdateTime` there.
+    pub fn is_watched_by_etcd_druid(&self, now: Timestamp) -> bool {
+        let conditions = self.status.iter().flat_map(|status| &status.conditions);
+        let mut updates = conditions.filter_map(|condition| condition.last_update_time.as_ref());
+        updates.any(|time| now.duration_since(time.0).as_secs_f64() < STOPPED_AFTER.as_secs_f64())
+    }
+
+    /// Whether members run in pods of etcd-druid, or would, or are managed externally. Tasks and Jobs leave such a
+    /// cluster and its backups alone.
     pub fn is_of_etcd_druid(&self) -> bool {
+        if self.spec.has_external_members() {
+            return true;
+        }
         if let Some(condition) = self.condition(taken_over::TYPE) {
             return condition.is_false();
         }
@@ -72,6 +100,11 @@ impl Etcd {
 }
 
 impl EtcdSpec {
+    /// Whether somebody else runs the members, for example as static pods. Only etcd-druid can configure those.
+    pub fn has_external_members(&self) -> bool {
+        !self.externally_managed_member_addresses.is_empty()
+    }
+
     /// `etcd.image`, unless it is etcd-druid's. That has no program `etcd`, so it stands for the default.
     pub fn etcd_image(&self) -> Option<&str> {
         self.etcd

@@ -213,6 +213,9 @@ impl Reconciler for Custodian {
     const SETTLE_TIME: Duration = Duration::from_millis(500);
 
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, StatusNotWritten> {
+        if etcd.spec.has_external_members() {
+            return Ok(Action::await_change());
+        }
         let now = Timestamp::now();
         if let Some(remaining) = creation_time_left(&etcd, now).or_else(|| deletion_time_left(&etcd, now)) {
             return Ok(Action::requeue(remaining));

@@ -200,7 +200,7 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
         .as_ref()
         .and_then(|status| status.takeover_awaits_upgrade_consent);
     let lifts_blockage = args.allow_etcd_upgrade && awaits_consent == Some(true);
-    if before.reason == blocked && !lifts_blockage {
+    if (before.reason == blocked && !lifts_blockage) || before.reason == taken_over::EXTERNAL {
         return Ok(Outcome::Failure);
     }
     let mut patch = json!({"metadata": {"labels": {OPERATOR_LABEL: operator}}});

@@ -2,7 +2,10 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use api::{labels, member_record, v1alpha1::EtcdMember};
+use api::{
+    labels, member_record,
+    v1alpha1::{Etcd, EtcdMember},
+};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Client, Resource,
@@ -91,6 +94,19 @@ impl Scope {
         Ok(listed
             .map_err(request_error(format!("list {}s", K::kind(&()))))?
             .items)
+    }
+
+    /// The resources whose CRDs are etcd-druid's. Those of each release of Druid have a category, which anybody may read.
+    pub(crate) async fn foreign_crds(&self) -> Vec<String> {
+        let served = self
+            .client
+            .list_api_group_resources(&Etcd::api_version(&()))
+            .await;
+        let resources = served.into_iter().flat_map(|served| served.resources);
+        resources
+            .filter(|resource| resource.categories.is_none() && !resource.name.contains('/'))
+            .map(|resource| resource.name)
+            .collect()
     }
 
     pub(crate) fn not_found(&self, kind: &'static str, name: &str) -> CtlError {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     cluster::{Connection, Selection},
-    error::{Outcome, Result},
+    error::{Outcome, Result, refuse},
     output::{
         self, Format,
         page::{Page, Tone},
@@ -109,7 +109,14 @@ impl Args {
 }
 
 async fn read(connection: &Connection, scope: &Scope, selection: &Selection) -> Result<Vec<Report>> {
-    let targets = connection.select(scope, selection).await?;
+    let (targets, foreign) = tokio::join!(connection.select(scope, selection), scope.foreign_crds());
+    let targets = targets?;
+    if !foreign.is_empty() {
+        return refuse(format!(
+            "the CRD of {} lacks Druid's fields, so the status is out of date: run `druidctl explain CrdIncomplete`",
+            foreign.join(" and ")
+        ));
+    }
     if selection.names.is_empty() && !targets.is_empty() {
         return reports_of(&scope.or_all(selection.all_namespaces), None, &targets).await;
     }

@@ -1,16 +1,23 @@
 //! The configuration of this controller.
 
+use api::takeover::Operator;
 use k8s_openapi::api::{core::v1::LocalObjectReference, networking::v1::NetworkPolicyPeer};
 use serde::{Deserialize, Serialize};
 
 /// Configuration of this controller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Config {
     /// Images of Etcds that don't name their own.
     pub images: Images,
     /// An image of etcd 3.5, for clusters that are taken over from etcd-druid.
     pub takeover_image: String,
+    /// What all clusters of etcd-druid are asked to do.
+    pub takeover: Takeover,
+    /// Completes the CRDs whenever etcd-druid's are put in their place.
+    #[serde(rename = "keepCRDs")]
+    pub keep_crds: bool,
     /// Reconciles every change of a spec at once. If off, the annotation `druid.gardener.cloud/operation:
     /// reconcile` requests it.
     pub auto_reconcile: bool,
@@ -29,6 +36,8 @@ impl Default for Config {
         Self {
             images: Images::default(),
             takeover_image: "registry.k8s.io/etcd:3.5.35-0".to_owned(),
+            takeover: Takeover::default(),
+            keep_crds: false,
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,
@@ -36,6 +45,16 @@ impl Default for Config {
             network_policy: None,
         }
     }
+}
+
+/// Settings for all clusters that come from etcd-druid.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Takeover {
+    /// Gives the Etcds this label `druid.gardener.cloud/operator`, `maxConcurrentRollouts` at a time. Default: none.
+    pub move_all_to: Option<Operator>,
+    /// Stands for the annotation `druid.gardener.cloud/allow-etcd-upgrade` on each Etcd.
+    pub allow_etcd_upgrade: bool,
 }
 
 /// Who may connect to members, besides the pods of their Etcd and the controllers.

@@ -1,7 +1,7 @@
 //! The driver. Each Etcd takes the same steps, whether its spec is valid, has failed or is suspended, and whichever
 //! operator runs its cluster.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use api::v1alpha1::Etcd;
 use async_trait::async_trait;
@@ -12,9 +12,12 @@ use steward_client::StewardCalls;
 use crate::{
     certificates::certificates, config::Config, context::StepContext, deletion::finalize,
     error::ReconcileError, execute::Executor, observation::observe, observe::caches::Caches,
-    operation::requested_operation, ownership::has_finalizer, plan::plan, report::report, target::target,
-    tls::metrics::CertificateMetrics,
+    operation::requested_operation, ownership::has_finalizer, plan::plan, report::report, retained::retain,
+    target::target, tls::metrics::CertificateMetrics,
 };
+
+/// The time after which the cache has an Etcd that was changed during a reconcile. Not each change wakes the controller.
+const CACHE_DELAY: Duration = Duration::from_millis(200);
 
 /// The reconciler of Etcds.
 pub(crate) struct EtcdController {
@@ -46,6 +49,9 @@ impl Reconciler for EtcdController {
             self.forget(&etcd);
             return finalize(ctx, &etcd).await;
         }
+        let Some(etcd) = retain(ctx, etcd).await? else {
+            return Ok(Action::requeue(CACHE_DELAY));
+        };
         if requested_operation(&etcd).is_some() {
             // Whoever asks for a reconcile may just have changed a Secret.
             self.caches.recent_secrets.forget(&etcd);

@@ -37,6 +37,7 @@ mod raft_snapshots;
 mod report;
 mod requests;
 mod requeue;
+mod retained;
 mod rollout;
 mod snapshot;
 mod snapshot_attempts;
@@ -49,6 +50,7 @@ use std::sync::Arc;
 use api::names;
 use operator::{Context, reconcile};
 use steward_client::{StewardCalls, StewardClient};
+use tokio::task::JoinSet;
 
 use crate::{
     controller::EtcdController,
@@ -61,7 +63,7 @@ use crate::{
 };
 
 pub use crate::{
-    config::{Config, Images, NetworkPeers},
+    config::{Config, Images, NetworkPeers, Takeover},
     observe::dereference,
 };
 
@@ -78,6 +80,11 @@ pub async fn run_with(
     config: Config,
     stewards: Arc<dyn StewardCalls>,
 ) -> anyhow::Result<()> {
+    // These tasks end when the set is dropped.
+    let mut background = JoinSet::new();
+    if config.keep_crds {
+        background.spawn(operator::crds::keep(context.clone()));
+    }
     let druid_ca = DruidCa::load_or_create(context.client.clone(), &context.namespace).await?;
     let (controller, caches) = watches(&context);
     let controller = controller.reconcile_all_on(druid_ca.changes());
@@ -86,7 +93,11 @@ pub async fn run_with(
         caches: caches.clone(),
         context: context.clone(),
     };
-    let rotation = tokio::spawn(rotation.run());
+    background.spawn(rotation.run());
+    if let Some(to) = config.takeover.move_all_to {
+        let limit = config.max_concurrent_rollouts;
+        background.spawn(takeover::move_all(context.clone(), caches.clone(), to, limit));
+    }
     let copy_grants = grants::copies::run(context.clone(), caches.clone());
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
@@ -101,7 +112,6 @@ pub async fn run_with(
         Box::pin(copy_grants),
         Box::pin(backup_secrets::run(&context))
     );
-    rotation.abort();
     Ok(())
 }
 

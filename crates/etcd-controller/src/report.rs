@@ -86,7 +86,8 @@ pub(crate) async fn report(
         let delay = |progress: Progress| requeue_after(etcd, &progress, has_tls_fault, next_step);
         no_later_than(done.result.map(delay), diagnosis.recheck_after)
     };
-    no_later_than(no_later_than(delay.await, regrant), reread).map(Action::requeue)
+    let limits = [regrant, reread, seen.takeover.recheck_after()];
+    no_later_than(delay.await, limits.into_iter().flatten().min()).map(Action::requeue)
 }
 
 /// Unless the spec `is_due`, the status keeps the outcome of the last one, and only the rollout has news.

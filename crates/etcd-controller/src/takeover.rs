@@ -6,14 +6,19 @@
 mod checks;
 mod decision;
 mod field_managers;
+mod fleet;
 mod objects;
 mod record;
 mod snapshot;
 mod steps;
 
+use std::time::Duration;
+
 use api::{
-    Namespaced, names,
-    takeover::{Operator, object_name, taken_over},
+    Namespaced,
+    labels::annotation::{ALLOW_UPGRADE, USE_DEFAULT_VERSION},
+    names,
+    takeover::{Operator, STOPPED_AFTER, object_name, sole_operator, taken_over},
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
 use jiff::Timestamp;
@@ -26,10 +31,13 @@ use operator::{
 use serde_json::json;
 use service::error_chain;
 
-pub(crate) use self::decision::{Move, Stage};
 use self::{
-    checks::{ETCD_3_5, Situation},
+    checks::{ETCD_3_5, Situation, consents},
     record::{Phase, Record},
+};
+pub(crate) use self::{
+    decision::{Move, Stage},
+    fleet::move_all,
 };
 use crate::{
     context::StepContext,
@@ -41,13 +49,14 @@ use crate::{
     validate::validate,
 };
 
-/// Owns the condition `TakenOver`, which is also written while the rest of the status is still etcd-druid's.
+/// Owns the conditions `TakenOver` and `SoleOperator`, which are also written while the rest of the status is still etcd-druid's.
 const FIELD_MANAGER: &str = "etcd-controller-takeover";
 
 /// What [`assess`] has found besides the stage.
 #[derive(Default)]
 pub(crate) struct Findings {
-    condition: Option<Condition>,
+    taken_over: Option<Condition>,
+    sole_operator: Option<Condition>,
     awaits_upgrade_consent: bool,
     /// A record that would hold a cluster whose EtcdMembers are lost at a version that can't read its data.
     outdated_record: Option<ConfigMap>,
@@ -63,20 +72,25 @@ pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, 
         || Record::cached(ctx.caches, etcd).is_some()
         || cached.is_some_and(|set| set.0.as_ref().is_ok_and(has_template_of_etcd_druid));
     if !is_concerned {
-        return Ok((Stage::Own, Findings::default()));
+        let findings = Findings {
+            sole_operator: decision::sole_operator(etcd, true, Timestamp::now()),
+            ..Findings::default()
+        };
+        return Ok((Stage::Own, findings));
     }
     let seen = Box::pin(observe(ctx, etcd)).await?;
-    let (stage, condition) = decision::decide(etcd, &seen);
+    let (stage, taken_over) = decision::decide(etcd, &seen);
+    let is_druids = matches!(stage, Stage::Own) || seen.record.is_some();
     let awaits_upgrade_consent = matches!(stage, Stage::Watched(_))
-        && seen
-            .new_record(etcd)
-            .is_some_and(|record| checks::lacks_upgrade_consent(etcd, &record));
+        && !seen.may_upgrade
+        && seen.new_record(etcd).is_some_and(|record| record.upgrades);
     let is_upgraded = seen
         .versions
         .is_some_and(|running| running.lowest.release() > ETCD_3_5);
     let record = seen.record.filter(|_| is_upgraded && matches!(stage, Stage::Own));
     let findings = Findings {
-        condition,
+        taken_over,
+        sole_operator: decision::sole_operator(etcd, is_druids, seen.now),
         awaits_upgrade_consent,
         outdated_record: record.map(|record| record.config_map(etcd)),
     };
@@ -89,6 +103,7 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
         set: ctx.caches.stateful_set(etcd),
         record: Record::cached(ctx.caches, etcd),
         versions: MemberVersions::of(&ctx.caches.formed_members(etcd)),
+        may_upgrade: ctx.config.takeover.allow_etcd_upgrade || consents(etcd, ALLOW_UPGRADE),
         now: Timestamp::now(),
         ..Situation::default()
     };
@@ -106,7 +121,9 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
     let set: Option<StatefulSet> = get(ctx.client(), etcd, &names::stateful_set(&name)).await?;
     seen.set = set.filter(|set| controller_of(set).is_none() || is_controlled_by(set, etcd));
     let record: Option<ConfigMap> = get(ctx.client(), etcd, &object_name(&name)).await?;
-    seen.record = record.and_then(|record| Record::decode(&record, etcd));
+    seen.record = record
+        .and_then(|record| Record::decode(&record, etcd))
+        .map(|record| record.with_certificates_of(&etcd.spec));
     if seen.record.is_some() {
         seen.pods = list_pods(ctx.client(), etcd).await?;
     }
@@ -132,14 +149,19 @@ impl Findings {
         if let Some(record) = &self.outdated_record {
             delete(ctx.client(), record).await?;
         }
-        let Some(condition) = self.condition.clone() else {
-            return Ok(());
-        };
         let previous = etcd.status.as_ref().map_or(&[][..], |status| &status.conditions);
-        let condition = condition
-            .observed(etcd.metadata.generation)
-            .since(previous, Timestamp::now());
-        let mut status = json!({"conditions": [condition]});
+        let found = self.taken_over.iter().chain(&self.sole_operator).cloned();
+        let conditions: Vec<_> = found
+            .map(|found| {
+                found
+                    .observed(etcd.metadata.generation)
+                    .since(previous, Timestamp::now())
+            })
+            .collect();
+        if conditions.is_empty() {
+            return Ok(());
+        }
+        let mut status = json!({"conditions": conditions});
         if self.awaits_upgrade_consent {
             status["takeoverAwaitsUpgradeConsent"] = json!(true);
         }
@@ -147,27 +169,42 @@ impl Findings {
         applier
             .apply_status(etcd, &status, &["conditions", "takeoverAwaitsUpgradeConsent"])
             .await?;
-        let is_news = etcd
-            .condition(taken_over::TYPE)
-            .is_some_and(|last| last.reason != condition.reason);
-        if is_news && condition.status != ConditionStatus::Unknown {
-            let events = &ctx.operator.events;
-            events
-                .normal(etcd, "Takeover", &condition.reason, condition.message.clone())
-                .await;
+        let events = &ctx.operator.events;
+        for Condition {
+            type_,
+            status,
+            reason,
+            message,
+            ..
+        } in &conditions
+        {
+            let last = etcd.condition(type_).map(|last| &last.reason);
+            if last == Some(reason) || *status == ConditionStatus::Unknown {
+                continue;
+            }
+            if [sole_operator::RUNS, taken_over::EXTERNAL].contains(&reason.as_str()) {
+                events.warning(etcd, "Takeover", reason, message).await;
+            } else if last.is_some() {
+                events.normal(etcd, "Takeover", reason, message).await;
+            }
         }
         Ok(())
+    }
+
+    /// When to look whether etcd-druid has stopped: no watch reports that.
+    pub(crate) fn recheck_after(&self) -> Option<Duration> {
+        self.sole_operator.as_ref()?.is_false().then_some(STOPPED_AFTER)
     }
 }
 
 /// The image of etcd 3.5, if a cluster from etcd-druid has to run it in place of the image that it would get. Data that no
-/// steward has seen may be of 3.4, and a later default would close the way back, which the label keeps open.
+/// steward has seen may be of 3.4, and a later default would close the way back, which only users may do.
 pub(crate) fn held_image<'a>(ctx: StepContext<'a>, etcd: &Etcd) -> Option<&'a str> {
     let StepContext { caches, config, .. } = ctx;
     Record::cached(caches, etcd)?;
     let own = etcd.spec.etcd_image();
     let is_held = if let Some(running) = MemberVersions::of(&caches.formed_members(etcd)) {
-        running.highest.release() <= ETCD_3_5 && own.is_none() && etcd.wanted_operator().is_some()
+        running.highest.release() <= ETCD_3_5 && own.is_none() && !consents(etcd, USE_DEFAULT_VERSION)
     } else {
         let applied = caches
             .stateful_set(etcd)

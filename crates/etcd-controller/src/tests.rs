@@ -18,6 +18,7 @@ mod policy;
 mod preflight;
 mod release;
 mod restore_source;
+mod retained;
 mod rollout_stages;
 mod rollouts;
 mod scaling;

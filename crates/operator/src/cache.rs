@@ -198,12 +198,12 @@ pub fn trim_last_applied<K: Resource>(object: &mut K) {
 }
 
 /// The class stays whatever `trim` removes: it decides whether the object is reconciled at all.
-fn trim_guarded<K: Resource>(object: &mut Guarded<K>, trim: fn(&mut K)) {
+fn trim_guarded<K: Resource + 'static>(object: &mut Guarded<K>, trim: fn(&mut K)) {
     object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {
-        let class = object.labels().get(labels::CLASS).cloned();
+        let class = labels::class_of(object).to_owned();
         trim(object);
-        if let Some(class) = class {
+        if labels::class_of(object) != class {
             object.labels_mut().insert(labels::CLASS.to_owned(), class);
         }
     }

@@ -6,7 +6,7 @@ pub mod apply;
 pub mod cache;
 pub mod children;
 pub mod config;
-mod crds;
+pub mod crds;
 pub mod feature_gates;
 pub mod fence;
 pub mod finalizers;

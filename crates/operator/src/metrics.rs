@@ -17,6 +17,7 @@ pub struct ControllerMetrics {
     reconciles: Family<ReconcileLabels, Counter>,
     durations: Family<ControllerLabels, Histogram, fn() -> Histogram>,
     leader: Gauge,
+    pub(crate) pruned_answers: Counter,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -48,6 +49,11 @@ impl Default for ControllerMetrics {
                 "etcddruid_leader",
                 "1 while this replica is the active one",
                 Gauge::default(),
+            ),
+            pruned_answers: registry.add(
+                "etcddruid_pruned_answers",
+                "Answers of the API server that were refused, because a CRD lacks Druid's fields",
+                Counter::default(),
             ),
             registry,
         }

@@ -25,7 +25,7 @@ use tracing::{error, info, warn};
 use crate::{
     apply::Applier,
     config::{self, Config, Flags},
-    crds,
+    crds::{self, pruned::RefusePruned},
     feature_gates::FeatureGates,
     fence::Fence,
     leader::Elector,
@@ -167,14 +167,21 @@ where
     } else {
         Fence::open()
     };
-    let clients = Clients::infer(&fence)?;
     let instance =
         std::env::var("POD_NAME").unwrap_or_else(|_| format!("{component}-{}", std::process::id()));
+    let metrics = ControllerMetrics::default();
+    let clients = Clients::infer(&fence, |client| {
+        RefusePruned::new(
+            metrics.pruned_answers.clone(),
+            Events::new(client, component, &instance),
+        )
+    })?;
     let namespace = own_namespace(&clients.unfenced);
     let readiness = Readiness::default();
     let context = Context {
         scope: Scope::start(config.scope, &clients.watching, &readiness),
         readiness,
+        metrics,
         shutdown: signal::shutdown()?,
         watch_client: clients.watching,
         feature_gates: config.feature_gates,
@@ -220,25 +227,33 @@ struct Clients {
 }
 
 impl Clients {
-    fn infer(fence: &Fence) -> anyhow::Result<Self> {
+    fn infer(fence: &Fence, pruned: impl FnOnce(Client) -> RefusePruned) -> anyhow::Result<Self> {
         let config = kube_access::config::infer().context("find the Kubernetes API server")?;
-        Self::new(config, fence).context("make a Kubernetes client")
+        Self::new(config, fence, pruned).context("make a Kubernetes client")
     }
 
-    fn new(mut config: kube::Config, fence: &Fence) -> kube::Result<Self> {
+    /// `pruned` gets the client for its Events.
+    fn new(
+        mut config: kube::Config,
+        fence: &Fence,
+        pruned: impl FnOnce(Client) -> RefusePruned,
+    ) -> kube::Result<Self> {
         // Repeated behind the fence, a write could be sent when another replica leads. Reconciles are repeated instead.
         config.default_retry = false;
         config.read_timeout = Some(WATCH_TIMEOUT);
-        let watching = Client::try_from(config.clone())?;
+        let watching = ClientBuilder::try_from(config.clone())?;
         config.read_timeout = Some(CALL_TIMEOUT);
         config.reset_reader_on_write = true;
+        let unfenced = Client::try_from(config.clone())?;
+        let pruned = pruned(unfenced.clone());
         Ok(Self {
-            unfenced: Client::try_from(config.clone())?,
+            unfenced,
             fenced: ClientBuilder::try_from(config)?
+                .with_layer(&pruned)
                 .with_layer(&MapResponseLayer::new(log_warnings::<Box<DynBody>>))
                 .with_layer(fence)
                 .build(),
-            watching,
+            watching: watching.with_layer(&pruned).build(),
         })
     }
 }
@@ -298,6 +313,7 @@ fn own_namespace(client: &Client) -> String {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::ConfigMap;
+    use prometheus_client::metrics::counter::Counter;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::{TcpListener, TcpStream},
@@ -318,7 +334,8 @@ mod tests {
                 sender.send(connection).unwrap();
             }
         });
-        let clients = Clients::new(kube::Config::new(url.parse().unwrap()), &Fence::open());
+        let pruned = |client| RefusePruned::new(Counter::default(), Events::new(client, "test", "test"));
+        let clients = Clients::new(kube::Config::new(url.parse().unwrap()), &Fence::open(), pruned);
         (clients.unwrap().fenced, connections)
     }
 

@@ -79,7 +79,7 @@ impl Scope {
     }
 
     /// Whether the installation manages an Etcd from one of its caches.
-    pub fn contains(&self, etcd: &impl Resource) -> bool {
+    pub fn contains(&self, etcd: &(impl Resource + 'static)) -> bool {
         labels::class_of(etcd) == self.class() && self.selects(&etcd.namespace_any())
     }
 

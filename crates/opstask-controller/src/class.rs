@@ -16,8 +16,8 @@ use serde_json::json;
 /// The class of a task. A cache could lack an Etcd that was created together with it.
 pub(crate) async fn of_task(client: &Client, task: &Guarded<EtcdOpsTask>) -> Result<String, RequestError> {
     if let Some(name) = etcd_name(task) {
-        let etcds = Api::<Etcd>::namespaced(client.clone(), &task.namespace_any());
-        let etcd = etcds.get_metadata_opt(name).await;
+        let etcds = Api::<Guarded<Etcd>>::namespaced(client.clone(), &task.namespace_any());
+        let etcd = etcds.get_opt(name).await;
         if let Some(etcd) = etcd.map_err(request_error("read the class of the Etcd"))? {
             return Ok(class_of(&etcd).to_owned());
         }

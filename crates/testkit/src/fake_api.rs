@@ -24,7 +24,7 @@ pub struct Server {
     /// By URL path.
     objects: Mutex<BTreeMap<String, Value>>,
     requests: Mutex<Vec<ReceivedRequest>>,
-    /// What was last applied with server-side apply, by URL path.
+    /// What was last applied with server-side apply, by URL path and query, which has the field manager.
     applied: Mutex<BTreeMap<String, Value>>,
     /// Why no object could be created.
     pub refusal: Mutex<Option<&'static str>>,
@@ -152,7 +152,9 @@ impl Server {
                     .to_owned();
                 self.write(&format!("{path}/{name}"), body)
             }
-            Method::PATCH if header(header::CONTENT_TYPE).contains("apply-patch") => self.apply(&path, body),
+            Method::PATCH if header(header::CONTENT_TYPE).contains("apply-patch") => {
+                self.apply(&path, query, body)
+            }
             Method::PATCH => self.write(path.trim_end_matches("/status"), body),
             _ => (405, json!({})),
         };
@@ -203,7 +205,7 @@ impl Server {
 
     /// Server-side apply, which removes what was applied before and isn't any more. The resource version only counts for
     /// an object that exists.
-    fn apply(&self, path: &str, wanted: &Value) -> (u16, Value) {
+    fn apply(&self, path: &str, query: &str, wanted: &Value) -> (u16, Value) {
         let (mut wanted, object) = (wanted.clone(), path.trim_end_matches("/status"));
         let metadata = wanted["metadata"].as_object_mut().unwrap();
         if metadata.remove("resourceVersion").is_some() && self.objects.lock().unwrap().contains_key(object) {
@@ -211,7 +213,7 @@ impl Server {
         }
         let mut applied = self.applied.lock().unwrap();
         let before = applied
-            .insert(path.to_owned(), wanted.clone())
+            .insert(format!("{path}?{query}"), wanted.clone())
             .unwrap_or_default();
         if let Some(live) = self.objects.lock().unwrap().get_mut(object) {
             remove_dropped(live, &before, &wanted);

@@ -99,6 +99,15 @@ monitoring:
 
 # Update the CRDs with a Job if the cluster has other ones than this chart. Switch it off if you apply them yourself.
 upgradeCRDs: true
+# Complete the CRDs whenever a tool puts etcd-druid's back, and refuse writes to Etcds and tasks until then.
+keepCRDs: false
+
+# For all clusters of etcd-druid. See docs/usage/migration.md.
+takeover:
+  # `druid` takes them over, and `etcd-druid` hands them back, a few at a time. Empty: the label of each Etcd decides.
+  moveAllTo: ""
+  # Let a takeover go from etcd 3.4 to 3.5, which closes the way back.
+  allowEtcdUpgrade: false
 
 # Each controller has its own Deployment and roles, and can be disabled.
 controllers:

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod authority;
+mod crds;
 mod jobs;
 mod kept_pods;
 mod limits;

@@ -13,7 +13,7 @@ use e2e::{
     tasks::snapshot,
 };
 use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
+use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -85,12 +85,24 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
     let task: EtcdOpsTask = late.api().get("t1-snapshot").await?;
     ensure!(api::labels::class_of(&task) == "canary");
 
-    plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
+    // Without its label, the Etcd stays where it is.
     plane.kubectl("label namespace late druid=first").await?;
+    plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
+    let has_class = |etcd: &Etcd| etcd.labels().get(CLASS).is_some_and(|class| class == "canary");
+    late.wait_until("t1", "get its label back", has_class).await?;
+    let written = written_by(&plane, "first")?;
+    ensure!(
+        !written.iter().any(|name| name.starts_with("late/")),
+        "{written:?}"
+    );
+
+    plane
+        .kubectl(&format!("-n late label --overwrite etcd t1 {CLASS}="))
+        .await?;
     wait_until_managed(&late, "t1", "first").await?;
     // The second installation must not rely on what it has applied before.
     plane
-        .kubectl(&format!("-n late label etcd t1 {CLASS}=canary"))
+        .kubectl(&format!("-n late label --overwrite etcd t1 {CLASS}=canary"))
         .await?;
     wait_until_managed(&late, "t1", "second").await?;
     plane

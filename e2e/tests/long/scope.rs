@@ -24,7 +24,7 @@ async fn move_and_return(ns: &TestNamespace) -> Result<()> {
     ns.start_with_store(3, &ns.store(Store::S3, "backup").await?)
         .await?;
     let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(ns, "t1").await?);
-    for (class, task) in [(Some("canary"), "there"), (None, "back")] {
+    for (class, task) in [("canary", "there"), ("", "back")] {
         let label = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
         ns.api::<Etcd>()
             .patch("t1", &PatchParams::default(), &label)

@@ -28,6 +28,12 @@ keys! {
     /// With `true`: a takeover may go from etcd 3.4 to 3.5, which closes the way back.
     ALLOW_UPGRADE = "druid.gardener.cloud/allow-etcd-upgrade",
         on "Etcd", by [User, Druidctl], for [EtcdController];
+    /// With `true`: a cluster that was taken over goes from etcd 3.5 to Druid's default version, which closes the way back.
+    USE_DEFAULT_VERSION = "druid.gardener.cloud/use-default-etcd-version",
+        on "Etcd", by [User], for [EtcdController];
+    /// If it is missing, a tool has replaced all annotations, and those in `status.retained` are put back.
+    RETAINED = "druid.gardener.cloud/retained",
+        on "Etcd", by [EtcdController], for [EtcdController];
     /// A setting of etcd-druid that Druid lacks. A cluster that has it isn't taken over.
     DISABLE_RUNTIME_COMPONENTS = "druid.gardener.cloud/disable-etcd-runtime-component-creation",
         on "Etcd", by [User], for [EtcdController];

@@ -23,7 +23,9 @@ fn round_trip(kind: &str, object: &Value) -> serde_json::Result<Value> {
 fn samples() -> Vec<(String, Value, Value)> {
     let sample = |crd: k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition| {
         let kind = crd.spec.names.kind;
-        let schema = serde_json::to_value(&crd.spec.versions[0].schema).unwrap()["openAPIV3Schema"].take();
+        let mut schema = serde_json::to_value(&crd.spec.versions[0].schema).unwrap()["openAPIV3Schema"].take();
+        // The API server sets it again at each write.
+        schema["properties"].as_object_mut().unwrap().remove(api::crd::foreign::WITNESS);
         let mut object = sample_of(&schema);
         object["apiVersion"] = json!("druid.gardener.cloud/v1alpha1");
         object["kind"] = json!(kind);

@@ -6,7 +6,7 @@ use api::{
         cluster_id_mismatch, compaction, data_volumes_ready, member as member_condition, members_spread,
         policy_met, ready, shared, tls_ready,
     },
-    takeover::taken_over,
+    takeover::{sole_operator, taken_over},
     v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberSummary, MemberStatus},
 };
 use kube::ResourceExt as _;
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Conditions that concern the health of an Etcd, with the status of a healthy one.
-const HEALTHY_CONDITIONS: [(&str, ConditionStatus); 15] = [
+const HEALTHY_CONDITIONS: [(&str, ConditionStatus); 16] = [
     (ready::TYPE, ConditionStatus::True),
     (all_members_ready::TYPE, ConditionStatus::True),
     (all_members_updated::TYPE, ConditionStatus::True),
@@ -35,6 +35,7 @@ const HEALTHY_CONDITIONS: [(&str, ConditionStatus); 15] = [
     (bootstrapped_with_existing_cluster::TYPE, ConditionStatus::True),
     (compaction::TYPE, ConditionStatus::True),
     (tls_ready::TYPE, ConditionStatus::True),
+    (sole_operator::TYPE, ConditionStatus::True),
 ];
 
 /// Conditions that are worth knowing if they are false, and leave the Etcd healthy.

@@ -8,6 +8,7 @@ use api::{
         Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
     },
 };
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Resource as _, ResourceExt,
@@ -77,7 +78,10 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         meta.annotations.clone(),
         meta.labels.clone(),
         meta.deletion_timestamp.clone(),
-        status.and_then(|status| status.version.clone()),
+        status.map(|status| (status.version.clone(), status.retained.clone())),
+        etcd.0
+            .as_ref()
+            .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(Timestamp::now())),
         status.and_then(|status| status.recovery.clone()),
         step,
         // Only the custodian watches the claims.

@@ -9,7 +9,7 @@ use api::{
     takeover::{ALLOW_UPGRADE, CONFIG_FILE, SIDECAR, WRAPPER_IMAGE, is_pod_of_etcd_druid, name_and_tag},
     v1alpha1::{CompressionPolicy, Etcd},
 };
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod, PodTemplateSpec},
@@ -36,15 +36,9 @@ pub(super) const ETCD_3_5: EtcdVersion = EtcdVersion {
     patch: None,
 };
 
-/// Three of the periods in which etcd-druid, by default, sets `lastUpdateTime` of its conditions.
-const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(45);
-
-pub(super) fn lacks_upgrade_consent(etcd: &Etcd, record: &Record) -> bool {
-    record.upgrades
-        && etcd
-            .annotations()
-            .get(ALLOW_UPGRADE)
-            .is_none_or(|value| value != "true")
+/// Whether an annotation gives its consent.
+pub(super) fn consents(etcd: &Etcd, key: &str) -> bool {
+    etcd.annotations().get(key).is_some_and(|value| value == "true")
 }
 
 /// What exists of a cluster.
@@ -60,6 +54,8 @@ pub(super) struct Situation {
     pub(super) spec_error: Option<String>,
     /// What stewards have reported.
     pub(super) versions: Option<MemberVersions>,
+    /// Whether the Etcd or the installation lets a takeover go from etcd 3.4 to 3.5.
+    pub(super) may_upgrade: bool,
     pub(super) now: Timestamp,
 }
 
@@ -72,22 +68,21 @@ impl Situation {
     pub(super) fn new_record(&self, etcd: &Etcd) -> Option<Record> {
         let template = self.set.as_ref()?.spec.as_ref()?.template.clone();
         let config = serde_saphyr::from_str(self.config.as_ref()?.data.as_ref()?.get(CONFIG_FILE)?).ok()?;
-        Some(Record {
+        let record = Record {
             phase: Phase::TakingOver,
             upgrades: !runs_3_5(etcd, &template, &config),
             spec: etcd.spec.clone(),
             template,
             config,
-        })
+        };
+        Some(record.with_certificates_of(&etcd.spec))
     }
 
     /// What halts a move in either direction.
     pub(super) fn interference(&self, etcd: &Etcd) -> Vec<String> {
-        let conditions = etcd.status.iter().flat_map(|status| &status.conditions);
-        let mut updates = conditions.filter_map(|condition| condition.last_update_time.as_ref());
         those_that_hold([
             (
-                updates.any(|time| self.now.duration_since(time.0) < STOPPED_AFTER),
+                etcd.is_watched_by_etcd_druid(self.now),
                 "etcd-druid has written the status within the last 45 seconds: scale it to 0",
             ),
             (
@@ -129,10 +124,10 @@ impl Situation {
                 "the members run a later etcd than 3.5: move the data with a backup",
             ),
             (
-                lacks_upgrade_consent(etcd, record),
+                record.upgrades && !self.may_upgrade,
                 &format!(
                     "the members run etcd 3.4, or their image doesn't tell, and going to 3.5 closes the way back: agree \
-                     with the annotation {ALLOW_UPGRADE}=true"
+                     with the annotation {ALLOW_UPGRADE}=true, or the chart value takeover.allowEtcdUpgrade"
                 ),
             ),
         ]);
@@ -256,10 +251,7 @@ pub(super) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
             "there is no store, so no snapshot is taken first",
         ),
         (true, "the container backup-restore becomes etcd-steward"),
-        (
-            true,
-            "the containers' ports named server become peer and steward, and the client Service loses that port",
-        ),
+        (true, "the containers' ports named server become peer and steward"),
         (
             true,
             &format!(

@@ -1,15 +1,16 @@
-//! Decides whether a cluster stays with its operator or moves, and makes the condition `TakenOver`. Pure.
+//! Decides whether a cluster stays with its operator or moves, and makes the conditions that say so. Pure.
 
 use std::time::Duration;
 
 use api::{
-    takeover::{OPERATOR_LABEL, Operator, is_pod_of_etcd_druid, taken_over as reason},
+    takeover::{OPERATOR_LABEL, Operator, is_pod_of_etcd_druid, sole_operator, taken_over as reason},
     v1alpha1::{
         Condition,
         ConditionStatus::{self, False, True, Unknown},
         Etcd,
     },
 };
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 
 use super::{
@@ -45,10 +46,19 @@ type Decision = (Stage, Option<Condition>);
 pub(super) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
     let wants_back = etcd.wanted_operator() == Some(Operator::EtcdDruid);
     match (&seen.set, &seen.record) {
+        _ if etcd.spec.has_external_members() => {
+            let message =
+                "Druid doesn't support spec.externallyManagedMemberAddresses, and does nothing for this Etcd";
+            (
+                Stage::Watched(RESYNC_INTERVAL),
+                Some(condition(False, reason::EXTERNAL, message)),
+            )
+        }
         (Some(set), Some(record)) if record.phase != Phase::TakenOver => under_way(etcd, seen, set, record),
         (Some(set), _) if seen.has_their_template() && !wants_back => before_takeover(etcd, seen, set),
         (Some(_), _) if seen.has_their_template() => left_alone(),
-        (None, None) if wants_back => left_alone(),
+        // Druid's own StatefulSet is missing while its volumes are enlarged.
+        (None, None) if wants_back && !is_complete(etcd) => left_alone(),
         (Some(set), Some(record)) if wants_back => before_hand_back(etcd, seen, set, record),
         (Some(_), None) if wants_back => {
             let message =
@@ -78,6 +88,23 @@ pub(super) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
             )),
         ),
     }
+}
+
+/// The condition `SoleOperator`, if etcd-druid runs beside Druid or has done so. `is_druids` unless the cluster was left to it.
+pub(super) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Option<Condition> {
+    let (status, why, message) = if is_druids && etcd.is_watched_by_etcd_druid(now) {
+        let message =
+            "etcd-druid runs, and replaces the pods at its next reconcile of this Etcd: scale it to 0";
+        (False, sole_operator::RUNS, message)
+    } else {
+        etcd.condition(sole_operator::TYPE).filter(|_| is_druids)?;
+        (
+            True,
+            sole_operator::STOPPED,
+            "etcd-druid no longer writes the status",
+        )
+    };
+    Some(Condition::new(sole_operator::TYPE, status, why, message))
 }
 
 fn before_takeover(etcd: &Etcd, seen: &Situation, set: &StatefulSet) -> Decision {

@@ -1,5 +1,7 @@
 //! The ConfigMap that says where a cluster moves, and keeps what etcd-druid's pods need for the way back.
 
+use std::collections::BTreeMap;
+
 use api::{
     labels::component,
     takeover::object_name,
@@ -60,6 +62,24 @@ impl Record {
         }
     }
 
+    /// The record with the Secrets that a spec names in place of its own. etcd-druid would change nothing else for new
+    /// certificates, and whoever renews them under new names deletes the old ones.
+    pub(super) fn with_certificates_of(mut self, spec: &EtcdSpec) -> Self {
+        let mut spec = spec.clone();
+        let (mut wanted, mut recorded) = (secrets_by_volume(&mut spec), secrets_by_volume(&mut self.spec));
+        let pod = self.template.spec.iter_mut();
+        for volume in pod.flat_map(|pod| pod.volumes.iter_mut().flatten()) {
+            let name = volume.name.as_str();
+            if let (Some(source), Some(wanted), Some(recorded)) =
+                (&mut volume.secret, wanted.remove(name), recorded.remove(name))
+            {
+                source.secret_name.clone_from(wanted);
+                recorded.clone_from(wanted);
+            }
+        }
+        self
+    }
+
     pub(super) fn config_map(&self, etcd: &Etcd) -> ConfigMap {
         ConfigMap {
             metadata: child_meta(etcd, component::TAKEOVER, object_name),
@@ -67,4 +87,40 @@ impl Record {
             ..ConfigMap::default()
         }
     }
+}
+
+/// The names of the Secrets with certificates, by the volumes in which etcd-druid mounts them.
+fn secrets_by_volume(spec: &mut EtcdSpec) -> BTreeMap<&'static str, &mut Option<String>> {
+    let mut names = Vec::new();
+    if let Some(tls) = &mut spec.etcd.client_url_tls {
+        names.extend([
+            tls.tls_ca_secret_ref.as_mut().map(|ca| ("etcd-ca", &mut ca.name)),
+            tls.server_tls_secret_ref
+                .as_mut()
+                .map(|server| ("etcd-server-tls", &mut server.name)),
+            tls.client_tls_secret_ref
+                .as_mut()
+                .map(|client| ("etcd-client-tls", &mut client.name)),
+        ]);
+    }
+    if let Some(tls) = &mut spec.etcd.peer_url_tls {
+        names.extend([
+            tls.tls_ca_secret_ref
+                .as_mut()
+                .map(|ca| ("etcd-peer-ca", &mut ca.name)),
+            tls.server_tls_secret_ref
+                .as_mut()
+                .map(|server| ("etcd-peer-server-tls", &mut server.name)),
+        ]);
+    }
+    if let Some(tls) = &mut spec.backup.tls {
+        names.extend([
+            Some(("backup-restore-ca", &mut tls.tls_ca_secret_ref.name)),
+            Some(("backup-restore-server-tls", &mut tls.server_tls_secret_ref.name)),
+            tls.client_tls_secret_ref
+                .as_mut()
+                .map(|client| ("backup-restore-client-tls", &mut client.name)),
+        ]);
+    }
+    names.into_iter().flatten().collect()
 }

@@ -1,7 +1,7 @@
 //! What is checked and written before a cluster of etcd-druid moves. Scenarios with real pods test the moves.
 
 use api::{
-    takeover::{ALLOW_UPGRADE, CONFIG_FILE, OPERATOR_LABEL, taken_over},
+    takeover::{ALLOW_UPGRADE, CONFIG_FILE, OPERATOR_LABEL, sole_operator, taken_over},
     v1alpha1::Condition,
 };
 use jiff::Timestamp;
@@ -33,7 +33,7 @@ pub(super) fn label(operator: &str) -> Value {
 }
 
 /// Changes and reconciles the Etcd. Returns the image of etcd in the pod template.
-async fn after(server: &Arc<Server>, patch: &Value) -> String {
+pub(super) async fn after(server: &Arc<Server>, patch: &Value) -> String {
     server.patch::<Etcd>("main", patch);
     reconcile(server, "main", Config::default()).await.unwrap();
     let pod = server
@@ -175,4 +175,105 @@ async fn a_new_etcd_that_pins_images_of_etcd_druid_gets_the_defaults() {
             .to_string()
             .contains("etcdbrctl")
     );
+}
+
+#[tokio::test]
+async fn etcd_stays_at_3_5_until_a_user_releases_it() {
+    let server = cluster("etcd-wrapper:v0.8.0", 0);
+    for _ in 0..3 {
+        after(&server, &label("druid")).await;
+    }
+    let mut serving = member(0, "u2");
+    serving["status"]["etcdVersion"] = json!("3.5.35");
+    server.put::<EtcdMember>(serving);
+    // As for an Etcd that is created again from its manifest.
+    server.patch::<Etcd>(
+        "main",
+        &json!({"metadata": {"labels": null}, "status": {"retained": null}}),
+    );
+    let released = json!({"metadata": {"annotations": {annotation::USE_DEFAULT_VERSION: "true"}}});
+    for (patch, target) in [(json!({}), None), (released, Some("3.6.16"))] {
+        after(&server, &patch).await;
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        assert_eq!(status.target_version.as_deref(), target);
+    }
+}
+
+#[tokio::test]
+async fn the_installation_can_consent_to_the_upgrade() {
+    let (server, mut config) = (cluster("etcd-wrapper:v0.6.2", 1), Config::default());
+    config.takeover.allow_etcd_upgrade = true;
+    reconcile(&server, "main", config).await.unwrap();
+    assert_eq!(condition(&server).reason, taken_over::POSSIBLE);
+}
+
+/// Gardener renews certificates under new names, also while no operator applies the spec.
+#[tokio::test]
+async fn both_moves_follow_renamed_secrets() {
+    let server = cluster("etcd-wrapper:v0.8.0", 0);
+    put_certificates(&server, "b2xk");
+    let volume = |name: &str| json!({"name": name, "secret": {"secretName": "deleted"}});
+    let pod = json!({"volumes": [volume("etcd-peer-ca"), volume("etcd-peer-server-tls")]});
+    server.patch::<StatefulSet>("main", &json!({"spec": {"template": {"spec": pod}}}));
+    let config = "listen-client-urls: http://0.0.0.0:2379\nlisten-peer-urls: https://0.0.0.0:2380";
+    server.patch::<ConfigMap>("main-config", &json!({"data": {CONFIG_FILE: config}}));
+    server.patch::<Etcd>("main", &json!({"spec": {"etcd": {"peerUrlTls": tls()}}}));
+    assert_eq!(
+        after(&server, &label("druid")).await,
+        Config::default().takeover_image
+    );
+
+    let mut renewed: Secret = server.get("server").unwrap();
+    renewed.metadata.name = Some("renewed".to_owned());
+    server.put::<Secret>(json!(renewed));
+    let tls = json!({"serverTLSSecretRef": {"name": "renewed"}});
+    server.patch::<Etcd>("main", &json!({"spec": {"etcd": {"peerUrlTls": tls}}}));
+    assert_eq!(after(&server, &label("etcd-druid")).await, "etcd-wrapper:v0.8.0");
+    let set = json!(server.get::<StatefulSet>("main"));
+    let volumes = set["spec"]["template"]["spec"]["volumes"].as_array().unwrap();
+    assert!(
+        volumes
+            .iter()
+            .map(|volume| &volume["secret"]["secretName"])
+            .eq(["ca", "renewed"]),
+        "{volumes:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_etcd_with_external_members_is_left_alone() {
+    let server = Server::new();
+    let mut manifest = etcd("main", 1);
+    manifest["spec"]["externallyManagedMemberAddresses"] = json!(["192.0.2.1"]);
+    manifest["metadata"]["labels"] = json!({OPERATOR_LABEL: "druid"});
+    server.put::<Etcd>(manifest);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    assert_eq!(condition(&server).reason, taken_over::EXTERNAL);
+    assert_eq!(written(&server), [""; 0]);
+    assert_eq!(server.get::<Etcd>("main").unwrap().finalizers(), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_etcd_druid_that_runs_again_is_reported_until_it_stops() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 1));
+    after(&server, &json!({})).await;
+    let (mut reported, now) = (Value::Null, Timestamp::now());
+    for (time, reason) in [
+        (now, sole_operator::RUNS),
+        (Timestamp::UNIX_EPOCH, sole_operator::STOPPED),
+    ] {
+        let ready = json!({"type": "Ready", "status": "True", "lastUpdateTime": time});
+        let conditions: Vec<_> = [ready, reported].into_iter().filter(Value::is_object).collect();
+        after(&server, &json!({"status": {"conditions": conditions}})).await;
+        let requests = server.requests();
+        let mut applied = requests
+            .iter()
+            .map(|request| &request.body["status"]["conditions"][0]);
+        reported = applied
+            .find(|first| first["type"] == sole_operator::TYPE)
+            .unwrap()
+            .clone();
+        assert_eq!(reported["reason"], reason);
+    }
 }

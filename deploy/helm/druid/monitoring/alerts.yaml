@@ -95,6 +95,21 @@ EtcdTaskStuck:
   expr: |
     time() - max by (namespace, etcd, task) (etcddruid_operator_unfinished_task_created_timestamp_seconds{$controllers})
     > $threshold
+# One alert for all Etcds, which notice it together.
+EtcdDruidRuns:
+  severity: critical
+  for: 1m
+  summary: etcd-druid runs, and may replace the pods of {{ $value }} clusters of Druid.
+  expr: |
+    count(max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="SoleOperator", status="False"}))
+# A watch is tried again at least once a minute.
+DruidCrdIncomplete:
+  severity: critical
+  for: 5m
+  window: 3m
+  summary: The controllers in {{ $labels.namespace }} wait, because a CRD lacks Druid's fields.
+  expr: |
+    sum by (namespace) (increase(etcddruid_pruned_answers_total{$controllers}[$window])) > 0
 DruidControllerDown:
   severity: critical
   for: 5m

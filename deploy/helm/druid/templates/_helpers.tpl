@@ -44,6 +44,12 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 {{- with .root.Values.etcd.takeoverImage }}
 {{- $config = merge $config (dict "takeoverImage" .) }}
 {{- end }}
+{{- range $key, $value := .root.Values.takeover }}
+{{- if $value }}{{ $config = merge $config (dict "takeover" (dict $key $value)) }}{{ end }}
+{{- end }}
+{{- if .root.Values.keepCRDs }}
+{{- $config = merge $config (dict "keepCRDs" true) }}
+{{- end }}
 {{- end }}
 {{- if eq .name "opstask-controller" }}
 {{- $images = merge $images (dict "pullSecrets" .root.Values.image.pullSecrets) }}

@@ -19,6 +19,11 @@
 {{- end }}
 {{- end }}
 
+{{/* An expression: the class of this Etcd, also while it has lost the label. */}}
+{{- define "druid.classOf" -}}
+{{ . }}.metadata.?labels[?'druid.gardener.cloud/class'].or(dyn({{ . }}).?status.?retained.?labels[?'druid.gardener.cloud/class']).orValue('')
+{{- end }}
+
 {{/* Not empty if no Etcd can be in both of two scopes. */}}
 {{- define "druid.disjoint" -}}
 {{- $one := first . }}

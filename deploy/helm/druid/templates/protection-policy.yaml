@@ -37,7 +37,7 @@ spec:
     expression: params.metadata.?annotations.orValue({})
   - name: unprotected
     expression: >-
-      params.metadata.?labels[?'druid.gardener.cloud/class'].orValue('') != {{ (.Values.scope).class | default "" | quote }}
+      {{ include "druid.classOf" "params" }} != {{ (.Values.scope).class | default "" | quote }}
       || 'druid.gardener.cloud/disable-etcd-component-protection' in variables.annotations
       || request.kind.kind == 'Scale' && 'druid.gardener.cloud/suspend-etcd-spec-reconcile' in variables.annotations
       || 'druid.gardener.cloud/recovery' in oldObject.metadata.?annotations.orValue({})

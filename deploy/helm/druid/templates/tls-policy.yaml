@@ -3,7 +3,7 @@
 {{- $name := include "druid.clusterRole" $ctx }}
 {{- $isRestricted := ne (include "druid.restricted" $) "" }}
 {{- $profile := ternary "the restricted profile" "accepted, but the restricted profile" $isRestricted }}
-{{- $hasClass := printf "metadata.?labels[?'druid.gardener.cloud/class'].orValue('') == '%s'" ((.Values.scope).class | default "") }}
+{{- $class := (.Values.scope).class | default "" | squote }}
 {{- $fields := list "clientUrlTls" "peerUrlTls" }}
 # Only an Etcd that this release has had without TLS may stay without.
 apiVersion: admissionregistration.k8s.io/v1
@@ -21,13 +21,13 @@ spec:
       resources: [etcds]
   matchConditions:
   - name: class
-    expression: object.{{ $hasClass }}
+    expression: {{ include "druid.classOf" "object" }} == {{ $class }}
   variables:
   {{- range $fields }}
   - name: {{ . }}
     expression: >-
       object.?spec.?etcd.?{{ . }}.hasValue()
-      || (oldObject != null && oldObject.{{ $hasClass }} && !oldObject.?spec.?etcd.?{{ . }}.hasValue())
+      || (oldObject != null && {{ include "druid.classOf" "oldObject" }} == {{ $class }} && !oldObject.?spec.?etcd.?{{ . }}.hasValue())
   {{- end }}
   validations:
   - expression: variables.clientUrlTls && variables.peerUrlTls
@@ -59,7 +59,7 @@ spec:
       resources: [etcds]
   matchConditions:
   - name: class
-    expression: object.{{ $hasClass }}
+    expression: {{ include "druid.classOf" "object" }} == {{ $class }}
   # A cluster that exists wouldn't trust the new CA.
   - name: new-cluster
     expression: object.?spec.?etcd.hasValue() && !has(object.spec.etcd.bootstrapWithExistingCluster)

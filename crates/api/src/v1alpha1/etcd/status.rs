@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     open_enum::open_enum,
+    retained::Retained,
     schema::embedded,
     tolerant::null_as_default,
     v1alpha1::{
@@ -20,7 +21,7 @@ use crate::{
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
 /// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
-/// `takeoverAwaitsUpgradeConsent`),
+/// `takeoverAwaitsUpgradeConsent`, `retained`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -115,6 +116,9 @@ pub struct EtcdStatus {
     /// True while a takeover from etcd-druid needs the annotation `druid.gardener.cloud/allow-etcd-upgrade`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover_awaits_upgrade_consent: Option<bool>,
+    /// Druid's labels and annotations of this Etcd, which are put back if a tool replaces them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained: Option<Retained>,
     /// The reason of the condition that needs attention most; that of `Ready` if none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]

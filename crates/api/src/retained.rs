@@ -1,0 +1,118 @@
+//! Labels and annotations of an Etcd that outlive a tool which replaces all of them, as Gardener does. Pure.
+
+use std::collections::BTreeMap;
+
+use kube::ResourceExt as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    labels::{
+        Actor, CLASS, OPERATOR_LABEL,
+        annotation::{self, RETAINED},
+    },
+    takeover::{Operator, taken_over},
+    v1alpha1::{Condition, Etcd},
+};
+
+/// What users have told Druid in the metadata of the Etcd.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct Retained {
+    /// These come back whenever they are removed, unless their value is empty.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// These come back if they are removed together with `druid.gardener.cloud/retained`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+impl Retained {
+    pub fn is_empty(&self) -> bool {
+        self.labels.is_empty() && self.annotations.is_empty()
+    }
+
+    /// The keys of both kinds.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.labels
+            .keys()
+            .chain(self.annotations.keys())
+            .map(String::as_str)
+    }
+}
+
+impl Etcd {
+    /// The value of a label, or the last one if it was removed.
+    pub fn retained_label(&self, key: &str) -> Option<&str> {
+        let last = || self.retained()?.labels.get(key);
+        self.labels().get(key).or_else(last).map(String::as_str)
+    }
+
+    /// What has to be put back. Removing a single annotation is how users take it back, so only the missing marker
+    /// tells of a loss.
+    pub fn lost_metadata(&self) -> Retained {
+        let mut lost = self.retained().cloned().unwrap_or_default();
+        lost.labels
+            .retain(|key, value| !value.is_empty() && !self.labels().contains_key(key));
+        let present = self.annotations();
+        lost.annotations
+            .retain(|key, _| !present.contains_key(RETAINED) && !present.contains_key(key));
+        lost
+    }
+
+    /// What `status.retained` is to have, once nothing is lost.
+    pub fn metadata_to_retain(&self) -> Retained {
+        let label = |key: &str| Some((key.to_owned(), self.retained_label(key)?.to_owned()));
+        let mut labels: BTreeMap<_, _> = [CLASS, OPERATOR_LABEL].into_iter().filter_map(label).collect();
+        if self.is_only_reserved() {
+            labels.insert(OPERATOR_LABEL.to_owned(), String::new());
+        }
+        // An operation is no setting, and isn't on Etcds alone.
+        let settings = annotation::KEYS
+            .iter()
+            .filter(|key| key.object == "Etcd" && matches!(key.writers, [Actor::User, ..]));
+        let annotations = settings
+            .filter_map(|key| self.annotations().get_key_value(key.name))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        Retained { labels, annotations }
+    }
+
+    fn retained(&self) -> Option<&Retained> {
+        self.status.as_ref()?.retained.as_ref()
+    }
+
+    /// Whether the label leaves a cluster to etcd-druid that never was Druid's. Nothing moves without that label either, so
+    /// it is enough to know that the Etcd had one: no setting of the installation takes the cluster over then.
+    fn is_only_reserved(&self) -> bool {
+        let last = self.retained().and_then(|last| last.labels.get(OPERATOR_LABEL));
+        self.wanted_operator() == Some(Operator::EtcdDruid)
+            && last.is_none_or(String::is_empty)
+            && self.condition(taken_over::TYPE).is_none_or(Condition::is_false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::core::DeserializeGuard;
+    use serde_json::json;
+
+    use super::*;
+    use crate::labels::class_of;
+
+    #[test]
+    fn the_class_is_the_last_one_until_the_label_names_another() {
+        for (labels, class) in [
+            (json!({}), "canary"),
+            (json!({CLASS: "other"}), "other"),
+            (json!({CLASS: ""}), ""),
+        ] {
+            let manifest = json!({
+                "metadata": {"labels": labels}, "spec": {"replicas": 1},
+                "status": {"retained": {"labels": {CLASS: "canary"}}},
+            });
+            let watched: DeserializeGuard<Etcd> = serde_json::from_value(manifest).unwrap();
+            assert_eq!(class_of(&watched), class);
+            assert_eq!(class_of(&watched.0.unwrap()), class);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Puts back the labels and annotations that an Etcd has lost, and remembers those that it has. It comes before the steps
+//! of a reconcile, so that those can rely on the metadata.
+
+use std::sync::Arc;
+
+use api::{labels::annotation::RETAINED, v1alpha1::Etcd};
+use kube::{
+    ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use operator::{apply::Applier, request_error};
+use serde_json::json;
+
+use crate::{context::StepContext, error::ReconcileError, requests::beside};
+
+/// Owns `status.retained`, which is also written while the rest of the status is etcd-druid's.
+const FIELD_MANAGER: &str = "etcd-controller-retained";
+
+/// Returns the Etcd with all of its metadata, or `None` if it has changed since it was read.
+pub(crate) async fn retain(
+    ctx: StepContext<'_>,
+    mut etcd: Arc<Etcd>,
+) -> Result<Option<Arc<Etcd>>, ReconcileError> {
+    let mut missing = etcd.lost_metadata();
+    let lost = missing.keys().collect::<Vec<_>>().join(", ");
+    // The marker comes before the status: without it, an annotation that is taken back would count as lost.
+    let needs_marker = !missing.annotations.is_empty() || !etcd.metadata_to_retain().annotations.is_empty();
+    if needs_marker && !etcd.annotations().contains_key(RETAINED) {
+        missing.annotations.insert(RETAINED.to_owned(), String::new());
+    }
+    if !missing.is_empty() {
+        let mut metadata = json!(missing);
+        metadata["resourceVersion"] = json!(etcd.resource_version());
+        let (api, patch) = (
+            beside::<Etcd>(ctx.client(), &*etcd),
+            json!({"metadata": metadata}),
+        );
+        etcd = match api
+            .patch(&etcd.name_any(), &PatchParams::default(), &Patch::Merge(patch))
+            .await
+        {
+            Ok(patched) => Arc::new(patched),
+            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {
+                return Ok(None);
+            }
+            Err(error) => return Err(request_error("put back labels and annotations")(error).into()),
+        };
+    }
+    if !lost.is_empty() {
+        let (events, note) = (&ctx.operator.events, format!("put back what was removed: {lost}"));
+        events.normal(&*etcd, "Reconcile", "MetadataRestored", note).await;
+    }
+    let retained = etcd.metadata_to_retain();
+    let status = if retained.is_empty() {
+        json!({})
+    } else {
+        json!({"retained": retained})
+    };
+    let applier = Applier::new(ctx.client().clone(), FIELD_MANAGER);
+    applier.apply_status(&*etcd, &status, &["retained"]).await?;
+    Ok(Some(etcd))
+}

@@ -1,0 +1,69 @@
+{{- if .Values.keepCRDs }}
+{{- if not (index .Values.controllers "etcd-controller").enabled }}
+{{- fail "keepCRDs needs the etcd-controller: set it in the release that has that controller" }}
+{{- end }}
+{{- $ctx := dict "root" $ "name" "keep-crds" }}
+{{- $name := include "druid.clusterRole" $ctx }}
+{{- $message := "the CRD lacks Druid's fields, and this write would delete them: try again, the etcd-controller completes the CRD" }}
+# The etcd-controller completes the CRDs that etcd-druid has too.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+rules:
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions]
+  resourceNames: [etcds.druid.gardener.cloud, etcdopstasks.druid.gardener.cloud, etcdcopybackupstasks.druid.gardener.cloud]
+  verbs: [get, list, watch, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
+subjects:
+- {kind: ServiceAccount, name: etcd-controller, namespace: {{ .Release.Namespace }}}
+---
+# Until then, nobody writes their objects. Only Druid's schema gives an object the field `druidSchema`. The CRDs are those of
+# all installations, so this holds in each namespace.
+{{ include "druid.admissionPolicy" $ctx }}
+spec:
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [druid.gardener.cloud]
+      apiVersions: [v1alpha1]
+      operations: [CREATE, UPDATE, DELETE]
+      resources: [etcds, etcds/status, etcdopstasks, etcdopstasks/status, etcdcopybackupstasks, etcdcopybackupstasks/status]
+  validations:
+  - expression: "has(dyn(oldObject == null ? object : oldObject).druidSchema)"
+    reason: Forbidden
+    message: {{ quote $message }}
+---
+# A Scale shows nothing of its Etcd, so this policy looks at the CRD.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}-scale
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+spec:
+  policyName: {{ $name }}-scale
+  validationActions: [Deny]
+  paramRef: {name: etcds.druid.gardener.cloud, parameterNotFoundAction: Allow}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ $name }}-scale
+  labels: {{- include "druid.labels" $ctx | nindent 4 }}
+spec:
+  paramKind: {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition}
+  matchConstraints:
+    resourceRules:
+    - {apiGroups: [druid.gardener.cloud], apiVersions: [v1alpha1], operations: [UPDATE], resources: [etcds/scale]}
+  validations:
+  - expression: params.spec.versions.exists(version, has(version.schema.openAPIV3Schema.properties.druidSchema))
+    reason: Forbidden
+    message: {{ quote $message }}
+{{- end }}

@@ -1,0 +1,146 @@
+//! A tool puts a CRD of Etcds in place that lacks Druid's fields, and has one that Druid lacks.
+
+use anyhow::{Context as _, Result, ensure};
+use api::{crd::foreign::WITNESS, v1alpha1::Etcd};
+use e2e::{
+    TestNamespace,
+    api_server::install_crds,
+    installation::{ControlPlane, eventually},
+    namespace::{etcd, observed},
+};
+use k8s_openapi::{
+    api::core::v1::ConfigMap, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
+use kube::{
+    Api,
+    api::{Patch, PatchParams},
+};
+use serde_json::{Value, json};
+
+const CRD: &str = "etcds.druid.gardener.cloud";
+/// Stands for the fields of the spec that only Druid knows.
+const OPTION: &str = "max-txn-ops";
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
+    let (plane, ns) = start("keepCRDs=true,scope.namespaces={team}").await?;
+    let controllers = plane.start_controllers("druid").await?;
+    ns.wait_until("t1", "be reconciled", observed).await?;
+    drop(controllers);
+
+    replace_crd(&plane).await?;
+    for write in [
+        "label --overwrite etcd t1 a=b",
+        r#"patch etcd t1 --subresource=status --type=merge -p {"status":{"ready":true}}"#,
+        "scale etcd t1 --replicas=3",
+        "delete etcd t1",
+    ] {
+        eventually(async || {
+            let answer = plane.kubectl(&format!("-n team {write} --dry-run=server")).await;
+            ensure!(
+                format!("{answer:?}").contains("lacks Druid's fields"),
+                "{write}: {answer:?}"
+            );
+            Ok(())
+        })
+        .await?;
+    }
+
+    let _controllers = plane.start_controllers("druid").await?;
+    eventually(async || {
+        plane
+            .kubectl(r#"-n team patch etcd t1 --type=merge -p {"spec":{"later":7}}"#)
+            .await
+    })
+    .await?;
+    // Now under running controllers.
+    replace_crd(&plane).await?;
+    eventually(async || plane.kubectl("-n team scale etcd t1 --replicas=0").await).await?;
+    ns.wait_until("t1", "be reconciled", |etcd: &Etcd| {
+        etcd.spec.replicas == 0 && observed(etcd)
+    })
+    .await?;
+    let stored = stored(&plane).await?;
+    ensure!(
+        stored["spec"]["later"] == 7 && stored["spec"]["etcd"]["extraOptions"][OPTION] == "256",
+        "{stored:#}"
+    );
+    let labels = plane.kubectl(&format!("get crd {CRD} --show-labels")).await?;
+    ensure!(labels.contains("protected=true"), "{labels}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn controllers_report_an_incomplete_crd_and_act_on_no_pruned_etcd() -> Result<()> {
+    let (plane, ns) = start("profile=default").await?;
+    let _controllers = plane.start_controllers("druid").await?;
+    ns.wait_until("t1", "be reconciled", observed).await?;
+
+    replace_crd(&plane).await?;
+    ns.wait_for_events("CrdIncomplete", "t1", 1).await?;
+    plane.kubectl("-n team delete configmap t1-config").await?;
+    let repaired = ns
+        .wait_until("t1-config", "be created again", |_: &ConfigMap| true)
+        .await?;
+    ensure!(json!(repaired.data).to_string().contains(OPTION), "{repaired:?}");
+
+    install_crds(&ns.client).await?;
+    eventually(async || {
+        ensure!(stored(&plane).await?[WITNESS] == true);
+        Ok(())
+    })
+    .await?;
+    plane.kubectl("-n team scale etcd t1 --replicas=0").await?;
+    let is_done = |etcd: &Etcd| etcd.spec.replicas == 0 && observed(etcd);
+    ns.wait_until("t1", "be reconciled", is_done).await.map(drop)
+}
+
+async fn start(values: &str) -> Result<(ControlPlane, TestNamespace)> {
+    let plane = ControlPlane::start().await?;
+    let ns = TestNamespace::create(&plane.api.client().await?, "team").await?;
+    plane.install("druid", values).await?;
+    let mut manifest = etcd("t1", 1, &json!({}));
+    manifest["spec"]["etcd"]["extraOptions"] = json!({OPTION: "256"});
+    ns.apply::<Etcd>(&manifest).await?;
+    Ok((plane, ns))
+}
+
+async fn stored(plane: &ControlPlane) -> Result<Value> {
+    Ok(serde_json::from_str(
+        &plane.kubectl("-n team get etcd t1 -o json").await?,
+    )?)
+}
+
+/// Replaces labels, annotations and the schema, as Gardener does.
+async fn replace_crd(plane: &ControlPlane) -> Result<()> {
+    let mut versions = json!(api::crd::all().swap_remove(0).spec.versions);
+    let root = &mut versions[0]["schema"]["openAPIV3Schema"];
+    remove_rules(root);
+    for (parent, field) in [
+        ("/properties", WITNESS),
+        ("/properties/spec/properties/etcd/properties", "extraOptions"),
+        ("/properties/status/properties", "memberRefs"),
+        ("/properties/status/properties", "recovery"),
+    ] {
+        let fields = root.pointer_mut(parent).and_then(Value::as_object_mut);
+        fields.and_then(|fields| fields.remove(field)).context(field)?;
+    }
+    root["properties"]["spec"]["properties"]["later"] = json!({"type": "integer"});
+    let patch = Patch::Merge(json!({
+        "metadata": {"annotations": null, "labels": {"protected": "true"}},
+        "spec": {"names": {"categories": null}, "versions": versions},
+    }));
+    let crds = Api::<CustomResourceDefinition>::all(plane.api.client().await?);
+    crds.patch(CRD, &PatchParams::default(), &patch).await?;
+    Ok(())
+}
+
+/// Rules may name the fields that are removed.
+fn remove_rules(schema: &mut Value) {
+    if let Some(keys) = schema.as_object_mut() {
+        keys.remove("x-kubernetes-validations");
+        keys.values_mut().for_each(remove_rules);
+    }
+}
