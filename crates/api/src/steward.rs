@@ -194,6 +194,9 @@ pub struct StewardConfig {
     /// Whether the members report in their Leases, and not in EtcdMembers: see [`crate::member_record`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_in_leases: bool,
+    /// Whether `/snapshot/full` is served without a client certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub anonymous_snapshots: bool,
 }
 
 /// `spec.restoreFrom` as a steward gets it, in the flag `--restore-from`.

@@ -331,6 +331,8 @@ pub struct EtcdOptions {
 pub struct StewardOptions {
     /// Where the stewards send their traces.
     pub otlp_endpoint: Option<String>,
+    /// Whether the stewards take full snapshots for callers without a certificate.
+    pub anonymous_snapshots: bool,
     pub backup: BackupSpec,
     pub defragmentation_schedule: Option<CronSchedule>,
     pub defragmentation_timeout: Option<GoDuration>,

@@ -27,6 +27,8 @@ pub struct Config {
     pub protect_secrets: bool,
     /// The default of `spec.backup.startEmptyIfDataLost` for Etcds without a store.
     pub start_empty_without_store: bool,
+    /// Stewards take a full snapshot for anybody who reaches them, within a rate limit. Gardener calls without a certificate.
+    pub anonymous_snapshots: bool,
     /// Gives each Etcd a NetworkPolicy. Default: none.
     pub network_policy: Option<NetworkPeers>,
 }
@@ -42,6 +44,7 @@ impl Default for Config {
             max_concurrent_rollouts: 10,
             protect_secrets: false,
             start_empty_without_store: false,
+            anonymous_snapshots: false,
             network_policy: None,
         }
     }

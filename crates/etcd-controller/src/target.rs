@@ -74,6 +74,8 @@ async fn of_mandate<'a>(
             .start_empty_if_data_lost
             .get_or_insert(true);
     }
+    cluster.steward.anonymous_snapshots =
+        ctx.config.anonymous_snapshots && matches!(etcd.spec.backup_store(), Ok(Some(_)));
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match moving {

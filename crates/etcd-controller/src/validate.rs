@@ -159,6 +159,7 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
     }
     StewardOptions {
         otlp_endpoint: None,
+        anonymous_snapshots: false,
         backup,
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),
         defragmentation_timeout: config.etcd_defrag_timeout.clone(),

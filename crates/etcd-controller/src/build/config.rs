@@ -82,6 +82,7 @@ fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
         heartbeat: options.heartbeat,
         learner_timeout: None,
         reports_in_leases: layout.member_objects.are_leases(),
+        anonymous_snapshots: options.anonymous_snapshots,
     }
 }
 
