@@ -99,3 +99,24 @@ async fn an_installation_can_let_etcds_without_a_store_start_empty() {
         assert_eq!(steward.backup.start_empty_if_data_lost, expected);
     }
 }
+
+/// A steward restarts when its file changes.
+#[tokio::test]
+async fn only_stewards_that_serve_anonymous_snapshots_get_the_key() {
+    for (anonymous_snapshots, backup, expected) in [
+        (false, json!({"store": store()}), false),
+        (true, json!({}), false),
+        (true, json!({"store": store()}), true),
+    ] {
+        let (server, mut manifest) = (Server::new(), etcd("main", 1));
+        manifest["spec"]["backup"] = backup;
+        server.put::<Etcd>(manifest);
+        let config = Config {
+            anonymous_snapshots,
+            ..Config::default()
+        };
+        reconcile(&server, "main", config).await.unwrap();
+        let files = server.get::<ConfigMap>("main-config").unwrap().data.unwrap();
+        assert_eq!(files[FILE].contains("anonymousSnapshots"), expected);
+    }
+}
