@@ -1,7 +1,8 @@
 //! Options of etcd that `spec.etcd.extraOptions` can't set.
 
 /// Options that have a field of their own in the spec.
-pub const WITH_FIELD: [(&str, &str); 11] = [
+pub const WITH_FIELD: [(&str, &str); 12] = [
+    ("advertise-client-urls", "spec.etcd.additionalAdvertisedURLs"),
     ("auto-compaction-mode", "spec.sharedConfig.autoCompactionMode"),
     (
         "auto-compaction-retention",
@@ -16,7 +17,7 @@ pub const WITH_FIELD: [(&str, &str); 11] = [
     ("enable-pprof", "spec.backup.enableProfiling"),
     (
         "initial-advertise-peer-urls",
-        "spec.etcd.additionalAdvertisePeerURLs",
+        "spec.etcd.additionalAdvertisedURLs",
     ),
     ("metrics", "spec.etcd.metrics"),
     ("peer-transport-security", "spec.etcd.peerUrlTls"),
@@ -25,8 +26,7 @@ pub const WITH_FIELD: [(&str, &str); 11] = [
 ];
 
 /// Options that Druid depends on, or that could lose data.
-pub const MANAGED: [&str; 18] = [
-    "advertise-client-urls",
+pub const MANAGED: [&str; 17] = [
     "data-dir",
     "discovery",
     "discovery-proxy",

@@ -8,8 +8,8 @@ use api::{
     schedule::CronSchedule,
     steward::{ClusterConfig, RestoreSourceConfig},
     v1alpha1::{
-        AdditionalAdvertisePeerUrls, BackupSpec, BootstrapWithExistingClusterSpec, ClientServiceConfig,
-        CompactionMode, FreelistType, MetricsLevel, SchedulingConstraints,
+        AdditionalUrls, BackupSpec, BootstrapWithExistingClusterSpec, ClientServiceConfig, CompactionMode,
+        FreelistType, MetricsLevel, SchedulingConstraints,
     },
 };
 use k8s_openapi::{
@@ -22,6 +22,7 @@ use k8s_openapi::{
 };
 use operator::{
     platform::{Admission, Platform},
+    pod::{add_default_env, additions::Additions},
     store::StoreMounts,
 };
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl ValidatedCluster {
         self.images.steward = platform.image(&self.images.steward);
         self.launcher_image = platform.image(&self.launcher_image);
         if self.steward.backup.store.is_some() || self.steward.restore_source.is_some() {
-            self.store.env.extend(platform.proxy_env());
+            add_default_env(&mut self.pod.additions.steward.env, platform.proxy_env());
         }
         self.steward
             .otlp_endpoint
@@ -317,7 +318,8 @@ pub struct EtcdOptions {
     pub quota: u64,
     pub auto_compaction_mode: CompactionMode,
     pub auto_compaction_retention: String,
-    pub additional_peer_urls: Vec<AdditionalAdvertisePeerUrls>,
+    pub additional_client_urls: AdditionalUrls,
+    pub additional_peer_urls: AdditionalUrls,
     /// `None`: etcd's own default.
     pub freelist_type: Option<FreelistType>,
     /// Whether etcd serves profiling data to its clients.
@@ -354,6 +356,7 @@ pub struct PodOptions {
     pub run_as_root: bool,
     pub etcd_resources: Option<ResourceRequirements>,
     pub steward_resources: Option<ResourceRequirements>,
+    pub additions: Additions,
 }
 
 /// Defaults that are chosen before the first pod runs, and then kept. Etcds of earlier versions have none.

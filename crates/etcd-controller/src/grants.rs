@@ -12,7 +12,7 @@ use api::{
 };
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
-use operator::{Context, children::delete_orphans};
+use operator::{Context, children::delete_orphans, pod::additions::Additions};
 use service::error_chain;
 use tracing::warn;
 
@@ -63,10 +63,12 @@ impl Grant {
         let Ok(Some((_, store))) = etcd.spec.backup_store() else {
             return Self::default();
         };
+        let mut mounted = mounted_secrets(etcd);
+        mounted.extend(Additions::of_jobs(&etcd.spec).secrets().cloned());
         Self {
             controllers: &["compaction-controller", "opstask-controller"],
             readable: local_secret(store).into_iter().collect(),
-            mounted: mounted_secrets(etcd),
+            mounted,
             accounts: [names::service_account(&etcd.name_any())].into(),
         }
     }

@@ -15,6 +15,7 @@ use k8s_openapi::api::{
 };
 use operator::{
     Context,
+    pod::additions::Additions,
     policy::{Refusal, Review},
 };
 
@@ -93,6 +94,7 @@ fn new_review<'a>(context: &'a Context, etcd: &'a Etcd) -> Review<'a> {
 fn review_spec<'a>(context: &'a Context, defaults: &Images, etcd: &'a Etcd, is_moving: bool) -> Review<'a> {
     let (mut review, cluster_domain) = (new_review(context, etcd), &context.platform.cluster_domain);
     review_pods(&mut review, &etcd.spec, defaults);
+    review.additions(&Additions::of_members(&etcd.spec));
     review_scheduling(&mut review, &etcd.spec);
     review_metadata(&mut review, &etcd.spec);
     options::review(&mut review, &etcd.spec.etcd, cluster_domain);

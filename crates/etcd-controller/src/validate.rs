@@ -1,6 +1,6 @@
 //! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
 
-mod peer_urls;
+mod member_urls;
 mod quota;
 mod restore_source;
 mod steward;
@@ -9,6 +9,7 @@ pub(crate) mod version;
 
 use api::{Namespaced, v1alpha1::Etcd};
 use kube::{Resource as _, ResourceExt as _};
+use operator::pod::additions::Additions;
 use serde_json::{Map, Value};
 
 use crate::{
@@ -35,6 +36,10 @@ pub fn validate(
     }
     let mut cluster = complete(etcd, referenced, images)?;
     compat::keep_etcd_options(&mut cluster.etcd, etcd, referenced.applied_config.as_ref());
+    cluster
+        .pod
+        .additions
+        .check(&cluster.volume.claim_template, &cluster.store)?;
     quota::check_change(referenced, cluster.etcd.quota)?;
     Ok(cluster)
 }
@@ -49,8 +54,8 @@ fn complete(
     let replicas = u32::try_from(spec.replicas).unwrap_or(0);
     let etcd_image = spec.etcd_image().unwrap_or(&images.etcd);
     steward::check_settings(etcd)?;
-    if compat::gets_newer_checks(etcd) {
-        peer_urls::check(&spec.etcd)?;
+    if compat::gets_newer_checks(etcd) || spec.etcd.additional_advertised_urls.is_some() {
+        member_urls::check(&spec.etcd)?;
     }
     Ok(ValidatedCluster {
         name: etcd.name_any(),
@@ -115,7 +120,8 @@ fn etcd_options(etcd: &Etcd, image: &str) -> Result<EtcdOptions, ValidateError> 
         quota: config.quota().map_err(invalid_quantity("spec.etcd.quota"))?,
         auto_compaction_mode: spec.auto_compaction_mode(),
         auto_compaction_retention: spec.auto_compaction_retention().to_owned(),
-        additional_peer_urls: config.additional_advertise_peer_urls.clone(),
+        additional_client_urls: config.additional_client_urls(),
+        additional_peer_urls: config.additional_peer_urls(),
         freelist_type: Some(config.freelist_type()),
         serves_profiles: spec.backup.enable_profiling == Some(true),
         extra: extra_options(etcd, image)?,
@@ -150,8 +156,8 @@ fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, Validat
 fn steward_options(etcd: &Etcd) -> StewardOptions {
     let config = &etcd.spec.etcd;
     let mut backup = etcd.spec.backup.clone();
-    // Stewards don't need this, and would restart for each change of it.
-    backup.proof = None;
+    // Stewards don't need these, and would restart for each change of them.
+    (backup.proof, backup.env, backup.volume_mounts) = (None, Vec::new(), Vec::new());
     backup.full_snapshot_schedule = portable(backup.full_snapshot_schedule.as_ref());
     let secondary = backup.secondary.as_mut().map(|secondary| &mut secondary.store);
     for store in backup.store.iter_mut().chain(secondary) {
@@ -181,6 +187,7 @@ fn pod_options(etcd: &Etcd) -> PodOptions {
         run_as_root: spec.runs_as_root(),
         etcd_resources: spec.etcd.resources.clone(),
         steward_resources: spec.backup.resources.clone(),
+        additions: Additions::of_members(spec),
     }
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::admission::Admission;
 use crate::{
-    pod::{containers_mut, env_var},
+    pod::{add_default_env, containers_mut, env_var},
     request::RequestError,
 };
 
@@ -146,7 +146,7 @@ impl Platform {
             admission.adapt(pod);
             for container in containers_mut(pod) {
                 container.image = container.image.as_deref().map(|image| self.image(image));
-                container.env.get_or_insert_default().extend(self.proxy_env());
+                add_default_env(container.env.get_or_insert_default(), self.proxy_env());
             }
         }
         Ok(job)

@@ -1,5 +1,7 @@
 //! What all pods that run the steward's image have in common. Pure.
 
+pub mod additions;
+
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, EnvVar, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
 };
@@ -29,6 +31,12 @@ pub fn env_var(name: &str, value: &str) -> EnvVar {
         value: Some(value.to_owned()),
         ..EnvVar::default()
     }
+}
+
+/// Adds the variables that `env` lacks: an Etcd may have its own proxy, for example.
+pub fn add_default_env(env: &mut Vec<EnvVar>, mut defaults: Vec<EnvVar>) {
+    defaults.retain(|default| env.iter().all(|own| own.name != default.name));
+    env.extend(defaults);
 }
 
 /// Limits glibc's malloc to two arenas. By default it has eight for each core, which keep freed memory: under

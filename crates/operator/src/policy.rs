@@ -1,6 +1,7 @@
 //! What tenants may ask for. Druid makes pods and certificates with its own rights, so the platform has to say which wishes
 //! of an Etcd or a task it passes on. The profile `restricted` refuses all others, and `warn` reports them. Pure.
 
+mod additions;
 mod patterns;
 mod review;
 
@@ -46,6 +47,10 @@ pub struct Policy {
     pub labels: Patterns,
     /// Annotations, in the same way as labels.
     pub annotations: Patterns,
+    /// Kinds of `spec.volumes`, like `configMap`, besides `emptyDir` and `secret`. `hostPath` is never allowed.
+    pub volumes: Patterns,
+    /// Names in `spec.etcd.env` and `spec.backup.env`, besides those that only tune a program.
+    pub env: Patterns,
     /// Hosts of peers and of collectors of traces, besides the Services of the Etcd's namespace.
     pub hosts: Patterns,
     /// Issuers of cert-manager as `Kind/name`, external ones as `Kind.group/name`.
@@ -70,6 +75,8 @@ impl Default for Policy {
             tolerations: Patterns::default(),
             labels: Patterns::default(),
             annotations: Patterns::default(),
+            volumes: Patterns::default(),
+            env: Patterns::default(),
             hosts: Patterns::default(),
             issuers: Patterns::of("Issuer/*"),
             certificate_names: Patterns::default(),

@@ -19,6 +19,11 @@ impl HttpUrl {
         &self.0
     }
 
+    /// All that follows the scheme.
+    pub fn address(&self) -> &str {
+        self.0.split_once("://").map_or(&self.0, |(_, address)| address)
+    }
+
     /// Whether only a host and a port follow the scheme. URLs also allow `,` and `=`, which are syntax in etcd's lists,
     /// and `*`, which is a wildcard in a certificate.
     pub fn is_plain_address(&self) -> bool {

@@ -98,15 +98,11 @@ pub(crate) fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember 
     let host = names::pod_host(&cluster.name, &cluster.namespace, ordinal);
     let name = cluster.member_name(ordinal);
     let (peers, clients) = (scheme(serves_peers_with_tls(cluster)), scheme(cluster.tls.client));
-    let mut peer_urls = vec![format!("{peers}://{host}:{}", cluster.ports.peer)];
-    let additional = cluster.etcd.additional_peer_urls.iter();
-    let own = additional.filter(|extra| extra.member_name == name);
-    for url in own.flat_map(|extra| &extra.urls) {
-        // While TLS is being switched, the spec has the new scheme already.
-        let url = url.as_str();
-        let address = url.split_once("://").map_or(url, |(_, address)| address);
-        peer_urls.push(format!("{peers}://{address}"));
-    }
+    let own = format!("{host}:{}", cluster.ports.peer);
+    let peer_urls = cluster
+        .etcd
+        .additional_peer_urls
+        .advertised_by(&name, peers, &own);
     ClusterMember {
         pod: names::pod(&cluster.name, ordinal),
         client_urls: vec![format!("{clients}://{host}:{}", cluster.ports.client)],
@@ -114,6 +110,16 @@ pub(crate) fn member(cluster: &ValidatedCluster, ordinal: u32) -> ClusterMember 
         peer_urls,
         name,
     }
+}
+
+/// What a member tells its clients. Druid's own programs use only the address of its pod.
+pub(crate) fn advertised_client_urls(cluster: &ValidatedCluster, ordinal: u32) -> Vec<String> {
+    let host = names::pod_host(&cluster.name, &cluster.namespace, ordinal);
+    cluster.etcd.additional_client_urls.advertised_by(
+        &cluster.member_name(ordinal),
+        scheme(cluster.tls.client),
+        &format!("{host}:{}", cluster.ports.client),
+    )
 }
 
 /// The first `replicas` members with their peer URLs, in the form of etcd's option. A new cluster gets its ID from
@@ -148,7 +154,7 @@ fn etcd(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Value {
         "initial-cluster-token": cluster.uid,
         "initial-cluster": initial_cluster(cluster, layout.replicas),
         "initial-advertise-peer-urls": this.peer_urls.join(","),
-        "advertise-client-urls": this.client_urls.join(","),
+        "advertise-client-urls": advertised_client_urls(cluster, ordinal).join(","),
         "listen-peer-urls": format!("{}://0.0.0.0:{}", scheme(serves_peers_with_tls(cluster)), cluster.ports.peer),
         "listen-client-urls": format!("{}://0.0.0.0:{}", scheme(cluster.tls.client), cluster.ports.client),
         "listen-metrics-urls": format!("http://0.0.0.0:{}", port::ETCD_METRICS),

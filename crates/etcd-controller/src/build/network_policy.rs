@@ -35,7 +35,7 @@ pub(crate) fn network_policy(
     });
     // The addresses from which members elsewhere connect aren't known, and the quorum may depend on them.
     let has_all_members =
-        cluster.etcd.additional_peer_urls.is_empty() && cluster.steward.existing_cluster.is_none();
+        cluster.etcd.additional_peer_urls.members.is_empty() && cluster.steward.existing_cluster.is_none();
     let mut ingress = vec![
         rule(
             &[ports.peer],

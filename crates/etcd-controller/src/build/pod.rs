@@ -16,7 +16,9 @@ use k8s_openapi::{
     },
     apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
 };
-use operator::pod::{env_var, literal, malloc_arena_env, pod_security, restricted_container};
+use operator::pod::{
+    additions::API_TOKEN, env_var, literal, malloc_arena_env, pod_security, restricted_container,
+};
 use serde_json::json;
 
 use crate::{
@@ -25,7 +27,6 @@ use crate::{
 };
 
 const LAUNCHER: &str = "etcd-launcher";
-const API_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// With one probe a second the launcher has a day to prepare the data directory: a restore must not be
 /// interrupted.
 const MAX_STARTUP_FAILURES: i32 = 86_400;
@@ -87,7 +88,8 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         mount("druid-temp", path::TEMP, false),
         mount("druid-api-token", API_TOKEN, true),
     ];
-    mounts.extend(cluster.store.mounts.clone());
+    let added = cluster.pod.additions.steward.clone();
+    mounts.extend(cluster.store.mounts.iter().cloned().chain(added.mounts));
     let mut env = vec![
         EnvVar {
             name: POD_NAME_ENV.to_owned(),
@@ -105,7 +107,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         env_var("TMPDIR", path::TEMP),
     ];
     env.extend(super::scratch::limit_env(cluster));
-    env.extend(cluster.store.env.clone());
+    env.extend(cluster.store.env.iter().cloned().chain(added.env));
     let collector = cluster
         .steward
         .otlp_endpoint
@@ -145,7 +147,16 @@ fn steward_args(cluster: &ValidatedCluster) -> Vec<String> {
 }
 
 fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
+    let added = cluster.pod.additions.etcd.clone();
+    let mounts = [
+        data_mount(cluster),
+        mount("druid-etcd-tls", path::ETCD_TLS, true),
+        mount("druid-bin", path::BIN, true),
+        mount("druid-run", path::RUN, false),
+    ];
     Container {
+        // The launcher passes its environment on to etcd.
+        env: Some(added.env).filter(|env| !env.is_empty()),
         command: Some(vec![format!("{}/{LAUNCHER}", path::BIN)]),
         args: Some(vec![
             "run".to_owned(),
@@ -172,12 +183,7 @@ fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
             ..probe("/readyz", cluster.ports.launcher)
         }),
         resources: Some(resources(cluster.pod.etcd_resources.as_ref())),
-        volume_mounts: Some(vec![
-            data_mount(cluster),
-            mount("druid-etcd-tls", path::ETCD_TLS, true),
-            mount("druid-bin", path::BIN, true),
-            mount("druid-run", path::RUN, false),
-        ]),
+        volume_mounts: Some(mounts.into_iter().chain(added.mounts).collect()),
         ..container(cluster, "etcd", &layout.etcd_image)
     }
 }
@@ -235,6 +241,7 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
         api_token(),
     ];
     volumes.extend(cluster.store.volumes.clone());
+    volumes.extend(cluster.pod.additions.volumes.clone());
     volumes
 }
 

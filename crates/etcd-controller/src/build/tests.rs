@@ -1,5 +1,7 @@
 //! Checks what other components rely on in the objects of small clusters.
 
+mod additions;
+
 use std::collections::BTreeMap;
 
 use api::{steward::StewardConfig, v1alpha1::Etcd};

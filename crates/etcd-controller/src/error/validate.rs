@@ -46,8 +46,10 @@ pub enum ValidateError {
         member: String,
         size: String,
     },
-    #[error("spec.etcd.{field}: {url:?} must have only a host and a port, like https://10.0.0.1:2380")]
-    PeerUrl { field: &'static str, url: String },
+    #[error("{field}: {url:?} must have only a host and a port, like https://10.0.0.1:2380")]
+    MemberUrl { field: &'static str, url: String },
+    #[error(transparent)]
+    Addition(#[from] operator::pod::additions::AdditionError),
     #[error("{0}: not a port number")]
     Port(&'static str),
     /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete them.

@@ -40,7 +40,8 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
         .filter_map(|key| token_setting(token?, key));
     if let Some(file) = files.find(|file| !may_exist(Path::new(file), spec)) {
         let rule = format!(
-            "names {file}, which etcd's container doesn't have. If an image or a webhook adds it, set spec.etcd.image"
+            "names {file}, which etcd's container doesn't have: add it with spec.etcd.volumeMounts. If an image or a webhook \
+             adds it, set spec.etcd.image"
         );
         return refuse("auth-token", rule);
     }
@@ -49,7 +50,13 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
 
 fn may_exist(file: &Path, spec: &EtcdSpec) -> bool {
     let Ok(name) = file.strip_prefix(path::ETCD_TLS) else {
-        return spec.etcd_image().is_some() || file.starts_with(path::DATA) || file.starts_with(path::RUN);
+        let mounts = spec
+            .etcd
+            .volume_mounts
+            .iter()
+            .map(|mount| mount.mount_path.as_str());
+        let mut folders = mounts.chain([path::DATA, path::RUN]);
+        return spec.etcd_image().is_some() || folders.any(|folder| file.starts_with(folder));
     };
     match name.to_str().unwrap_or_default() {
         tls::CLIENT_CA | tls::CLIENT_SERVER_CERT | tls::CLIENT_SERVER_KEY => {
@@ -70,7 +77,8 @@ mod tests {
     #[test]
     fn options_have_to_suit_the_pod() {
         let tls = json!({"tlsCASecretRef": {"name": "ca"}, "serverTLSSecretRef": {"name": "server"}});
-        let specs = [json!({}), json!({"clientUrlTls": tls}), json!({"image": "own"})]
+        let mounts = json!({"volumeMounts": [{"name": "jwt", "mountPath": "/mnt/jwt"}]});
+        let specs = [mounts, json!({"clientUrlTls": tls}), json!({"image": "own"})]
             .map(|etcd| serde_json::from_value::<EtcdSpec>(json!({"replicas": 1, "etcd": etcd})).unwrap());
         for (name, value, expected) in [
             (
@@ -80,6 +88,7 @@ mod tests {
             ),
             ("cipher-suites", HTTP2_SUITES[0], [true; 3]),
             ("auth-token", "jwt,priv-key=/typo", [false, false, true]),
+            ("auth-token", "jwt,priv-key=/mnt/jwt/key", [true, false, true]),
             ("auth-token", "jwt,pub-key=/var/etcd/tls/typo", [false; 3]),
             (
                 "auth-token",

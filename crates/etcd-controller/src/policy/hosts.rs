@@ -2,17 +2,23 @@
 
 use std::net::Ipv6Addr;
 
-use api::v1alpha1::{Etcd, EtcdConfig, HttpUrl, IssuerReference};
+use api::v1alpha1::{AdditionalUrls, Etcd, EtcdConfig, HttpUrl, IssuerReference};
 use kube::ResourceExt as _;
 use operator::policy::Review;
 
 use crate::pki::server_hosts;
 
-const PEER_URLS: &str = "spec.etcd.additionalAdvertisePeerURLs";
-
 pub(super) fn review_peers(review: &mut Review<'_>, config: &EtcdConfig, cluster_domain: &str) {
-    for url in additional_peer_urls(config) {
-        review_address(review, PEER_URLS, address(url), cluster_domain);
+    for (field, urls) in [
+        (
+            EtcdConfig::ADDITIONAL_CLIENT_URLS,
+            config.additional_client_urls(),
+        ),
+        (config.additional_peer_urls_field(), config.additional_peer_urls()),
+    ] {
+        for url in urls.all() {
+            review_address(review, field, address(url), cluster_domain);
+        }
     }
     if let Some(existing) = &config.bootstrap_with_existing_cluster {
         let peers = existing.members.iter().flat_map(|member| &member.peer_urls);
@@ -48,6 +54,13 @@ pub(super) fn review_certificates(review: &mut Review<'_>, etcd: &Etcd, cluster_
             review.listed(field, name, &review.policy.certificate_names, "certificateNames");
         }
     };
+    let review_hosts = |review: &mut Review<'_>, field: &str, urls: AdditionalUrls| {
+        for url in urls.all() {
+            if let Some(host) = plain_host(review, field, address(url)) {
+                review_name(review, field, host);
+            }
+        }
+    };
     if let Some(tls) = &config.client_url_tls {
         review_issuer(
             review,
@@ -57,6 +70,13 @@ pub(super) fn review_certificates(review: &mut Review<'_>, etcd: &Etcd, cluster_
         for name in &tls.additional_names {
             review_name(review, "spec.etcd.clientUrlTls.additionalNames", name);
         }
+        if tls.managed.is_some() || tls.issuer_ref.is_some() {
+            review_hosts(
+                review,
+                EtcdConfig::ADDITIONAL_CLIENT_URLS,
+                config.additional_client_urls(),
+            );
+        }
     }
     if let Some(tls) = config
         .peer_url_tls
@@ -64,11 +84,11 @@ pub(super) fn review_certificates(review: &mut Review<'_>, etcd: &Etcd, cluster_
         .filter(|tls| tls.managed.is_some() || tls.issuer_ref.is_some())
     {
         review_issuer(review, "spec.etcd.peerUrlTls.issuerRef", tls.issuer_ref.as_ref());
-        for url in additional_peer_urls(config) {
-            if let Some(host) = plain_host(review, PEER_URLS, address(url)) {
-                review_name(review, PEER_URLS, host);
-            }
-        }
+        review_hosts(
+            review,
+            config.additional_peer_urls_field(),
+            config.additional_peer_urls(),
+        );
     }
 }
 
@@ -95,18 +115,8 @@ fn review_issuer(review: &mut Review<'_>, field: &str, issuer: Option<&IssuerRef
     );
 }
 
-fn additional_peer_urls(config: &EtcdConfig) -> impl Iterator<Item = &HttpUrl> {
-    config
-        .additional_advertise_peer_urls
-        .iter()
-        .flat_map(|member| &member.urls)
-}
-
 fn address(url: &HttpUrl) -> &str {
-    let url = url.as_str();
-    url.split_once("://")
-        .map_or(url, |(_, rest)| rest)
-        .trim_end_matches('/')
+    url.address().trim_end_matches('/')
 }
 
 /// The host in `host` or `host:port`. Any other form is a violation, because etcd may find another host in it.

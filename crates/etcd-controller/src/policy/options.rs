@@ -17,8 +17,11 @@ pub(super) fn review(review: &mut Review<'_>, config: &EtcdConfig, cluster_domai
             "log-outputs" if !value.split(',').all(is_standard_stream) => {
                 review.refuse(&field, "only stdout and stderr are allowed");
             }
-            "auth-token" if value.split(',').any(names_foreign_key) => {
-                review.refuse(&field, format!("only the keys in {ETCD_TLS} are allowed"));
+            "auth-token" if value.split(',').any(|setting| names_foreign_key(setting, config)) => {
+                review.refuse(
+                    &field,
+                    format!("only the keys in {ETCD_TLS} and in spec.etcd.volumeMounts are allowed"),
+                );
             }
             "max-request-bytes" if value.parse::<u64>().is_ok_and(|bytes| bytes > MAX_REQUEST_BYTES) => {
                 review.refuse(
@@ -36,10 +39,13 @@ fn is_standard_stream(output: &str) -> bool {
     matches!(output.trim(), "default" | "stdout" | "stderr")
 }
 
-fn names_foreign_key(setting: &str) -> bool {
+fn names_foreign_key(setting: &str, config: &EtcdConfig) -> bool {
     match setting.split_once('=') {
         Some(("priv-key" | "pub-key", file)) => {
-            !file.is_empty() && Path::new(file).parent() != Some(Path::new(ETCD_TLS))
+            let mounts = config.volume_mounts.iter().map(|mount| mount.mount_path.as_str());
+            let mut folders = mounts.chain([ETCD_TLS]).map(Path::new);
+            let path = Path::new(file);
+            !file.is_empty() && !folders.any(|folder| path == folder || path.parent() == Some(folder))
         }
         _ => false,
     }

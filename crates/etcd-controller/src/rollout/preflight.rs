@@ -2,6 +2,7 @@
 //! them. A dry run involves neither the scheduler nor a kubelet. In a larger cluster, the first new pod is that trial.
 
 mod placement;
+mod sources;
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use operator::{
     children::{delete, is_controlled_by},
 };
 
+use self::sources::Sources;
 use super::successor::POD_NAME_LABEL;
 use crate::{
     diagnose::pod_fault,
@@ -54,11 +56,12 @@ pub(super) async fn check(
     let (Some(before), Some(after)) = (&old.spec, &new.spec) else {
         return Ok(Verdict::Clear);
     };
+    let sources = Sources::new(&etcd.spec.volumes, before, after);
     // etcd-druid's images lack the commands, and its template has run before.
-    if demands(before) == demands(after) || has_sidecar(after) {
+    if (demands(before) == demands(after) && sources.is_empty()) || has_sidecar(after) {
         return Ok(Verdict::Clear);
     }
-    let anywhere = spec(&old.name_any(), before, after);
+    let anywhere = sources.add_to(spec(&old.name_any(), before, after));
     let with = |spec| Pod {
         metadata: metadata(etcd, old, new),
         spec: Some(spec),

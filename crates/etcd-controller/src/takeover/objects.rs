@@ -48,7 +48,7 @@ pub(super) fn for_both(
 fn their_config(cluster: &ValidatedCluster, layout: &Layout, record: &Record) -> Map<String, Value> {
     let mut options = record.config.clone();
     if record.phase == Phase::HandingBack {
-        let members = || (0..layout.replicas).map(|ordinal| config::member(cluster, ordinal));
+        let members = (0..layout.replicas).map(|ordinal| config::member(cluster, ordinal));
         let current = [
             (
                 "initial-cluster",
@@ -56,12 +56,17 @@ fn their_config(cluster: &ValidatedCluster, layout: &Layout, record: &Record) ->
             ),
             (
                 "initial-advertise-peer-urls",
-                members().map(|member| (member.name, member.peer_urls)).collect(),
+                members.map(|member| (member.name, member.peer_urls)).collect(),
             ),
             (
                 "advertise-client-urls",
-                members()
-                    .map(|member| (member.name, member.client_urls))
+                (0..layout.replicas)
+                    .map(|ordinal| {
+                        (
+                            cluster.member_name(ordinal),
+                            config::advertised_client_urls(cluster, ordinal),
+                        )
+                    })
                     .collect(),
             ),
             ("quota-backend-bytes", json!(cluster.etcd.quota)),

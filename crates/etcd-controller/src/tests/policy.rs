@@ -77,7 +77,15 @@ async fn the_default_profile_reports_no_violation_and_ends_an_earlier_report() {
 #[tokio::test]
 async fn an_ordinary_etcd_needs_no_allowance() {
     let image = Config::default().images.etcd + "-patched";
-    let server = with_spec(&json!({"etcd": {"image": image, "extraOptions": {"log-outputs": "stdout"}}}));
+    let server = with_spec(&json!({
+        "etcd": {
+            "image": image,
+            "extraOptions": {"log-outputs": "stdout", "auth-token": "jwt,sign-method=RS256,priv-key=/mnt/jwt/key"},
+            "env": [{"name": "GOGC", "value": "50"}],
+            "volumeMounts": [{"name": "jwt", "mountPath": "/mnt/jwt"}],
+        },
+        "volumes": [{"name": "jwt", "secret": {"secretName": "jwt"}}],
+    }));
     assert_eq!(verdict(&server, "restricted", json!({})).await, None);
     assert!(server.get::<StatefulSet>("main").is_some());
 }

@@ -21,6 +21,17 @@
 - [{etcd: {clientService: {labels: {a.example/b: c}}}}, clientService.labels, {labels: [a.example/b]}]
 - [{etcd: {clientService: {annotations: {a.example/b: c}}}}, clientService.annotations, {annotations: [a.example/b]}]
 - [{serviceAccount: {annotations: {a.example/b: ns}}}, spec.serviceAccount, {annotations: ["a.example/b={namespace}"]}]
+- [{volumes: [{name: a, hostPath: {path: /backups/ns/a}}]}, hostPath is only allowed, null]
+- [{volumes: [{name: a, projected: {sources: [{serviceAccountToken: {path: a}}]}}]}, policy.volumes, {volumes: [projected]}]
+- [{volumes: [{name: a, persistentVolumeClaim: {claimName: a}}]}, policy.volumes, {volumes: [persistentVolumeClaim]}]
+- - volumes: [{name: a, ephemeral: {volumeClaimTemplate: {spec: {storageClassName: fast}}}}]
+  - policy.storageClasses
+  - {volumes: [ephemeral], storageClasses: [fast]}
+- [{volumes: [{name: a, emptyDir: {}}], etcd: {volumeMounts: [{name: a, mountPath: /usr/local/bin}]}}, /usr belongs to the image, null]
+- [{volumes: [{name: a, emptyDir: {}}], backup: {volumeMounts: [{name: a, mountPath: /etc/ssl}]}}, spec.backup.volumeMounts, null]
+- [{etcd: {env: [{name: PATH, value: /mnt}]}}, spec.etcd.env, {env: [PATH]}]
+- [{backup: {env: [{name: HTTPS_PROXY, value: "http://a.example"}]}}, spec.backup.env, {env: ["*_PROXY"]}]
+- [{backup: {env: [{name: AWS_ROLE_ARN, value: admin}]}}, policy.env, {env: [AWS_ROLE_ARN]}]
 - [{etcd: {extraOptions: {log-outputs: "stderr,/var/etcd/data/log"}}}, log-outputs, null]
 - [{etcd: {extraOptions: {auth-token: "jwt,sign-method=HS256,priv-key=/var/etcd/tls/../data/key"}}}, auth-token, null]
 - [{etcd: {extraOptions: {max-request-bytes: "67108865"}}}, max-request-bytes, null]
@@ -33,6 +44,12 @@
   - old.other.svc
   - hosts: ["*.other.svc"]
 - - etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["https://webhook.ns.svc:2380"]}]}
+  - policy.certificateNames
+  - certificateNames: ["*.{namespace}.svc"]
+- - etcd: {additionalAdvertisedURLs: {peerURLs: {members: [{name: main-0, urls: ["https://a.example:2380"]}]}}}
+  - policy.hosts
+  - {hosts: [a.example], certificateNames: [a.example]}
+- - etcd: {additionalAdvertisedURLs: {clientURLs: {members: [{name: main-0, urls: ["https://webhook.ns.svc:2379"]}]}}}
   - policy.certificateNames
   - certificateNames: ["*.{namespace}.svc"]
 - [{etcd: {clientUrlTls: {additionalNames: [a.example]}}}, additionalNames, {certificateNames: [a.example]}]

@@ -8,7 +8,7 @@ use api::{
     labels::{annotation::FULFILLED_OPERATION, component},
     names,
     steward::tls,
-    v1alpha1::Etcd,
+    v1alpha1::{AdditionalUrls, Etcd},
 };
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
@@ -141,7 +141,8 @@ pub(crate) fn server_certificate(etcd: &Etcd, cluster_domain: &str) -> Certifica
         .client_url_tls
         .iter()
         .flat_map(|tls| &tls.additional_names);
-    for host in additional.map(|host| canonical(host)) {
+    let advertised = hosts_in(&etcd.spec.etcd.additional_client_urls());
+    for host in additional.map(|host| canonical(host)).chain(advertised) {
         if !names.contains(&host) {
             names.push(host);
         }
@@ -177,14 +178,15 @@ fn peer_hosts(etcd: &Etcd, cluster_domain: &str) -> Vec<String> {
     let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let mut hosts = pod_hosts(&name, &namespace, cluster_domain).to_vec();
     hosts.extend((0..MAX_MEMBERS).map(|ordinal| names::pod_host(&name, &namespace, ordinal)));
-    let additional = etcd.spec.etcd.additional_advertise_peer_urls.iter();
-    let additional = additional
-        .flat_map(|member| &member.urls)
-        .filter(|url| url.is_plain_address());
-    hosts.extend(additional.filter_map(|url| host(url.as_str())));
+    hosts.extend(hosts_in(&etcd.spec.etcd.additional_peer_urls()));
     hosts.sort();
     hosts.dedup();
     hosts
+}
+
+fn hosts_in(urls: &AdditionalUrls) -> Vec<String> {
+    let plain = urls.all().filter(|url| url.is_plain_address());
+    plain.filter_map(|url| host(url.as_str())).collect()
 }
 
 /// The host in a URL.

@@ -28,7 +28,8 @@ pub(crate) fn only_tls_settings(etcd: &Etcd) -> Etcd {
                 client_url_tls: config.client_url_tls.clone(),
                 peer_url_tls: config.peer_url_tls.clone(),
                 auth_secret_ref: config.auth_secret_ref.clone(),
-                // Managed certificates of the peers name their hosts.
+                // Managed certificates name the hosts of these URLs.
+                additional_advertised_urls: config.additional_advertised_urls.clone(),
                 additional_advertise_peer_urls: config.additional_advertise_peer_urls.clone(),
                 ..EtcdConfig::default()
             },

@@ -12,6 +12,7 @@ use service::Reason;
 use crate::{
     account,
     platform::Platform,
+    pod::additions::AdditionError,
     policy::{Refusal, Review, Violations},
     request::{RequestError, request_error},
     runtime::Context,
@@ -22,6 +23,8 @@ use crate::{
 pub enum JobError {
     #[error(transparent)]
     Store(#[from] UnknownStoreProvider),
+    #[error(transparent)]
+    Addition(#[from] AdditionError),
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(
@@ -39,6 +42,7 @@ impl Reason for JobError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Store(_) => "UnknownStoreProvider",
+            Self::Addition(_) => "InvalidSpec",
             Self::Policy(_) => policy_met::REFUSED,
             Self::ForeignAccount(_) | Self::NoAccount(_) => "NotOurs",
             Self::Request(error) => error.reason(),

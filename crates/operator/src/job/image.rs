@@ -9,7 +9,10 @@ use api::{
 };
 use k8s_openapi::api::core::v1::{Container, PodSpec, VolumeMount};
 
-use crate::{pod::env_var, scratch};
+use crate::{
+    pod::{add_default_env, env_var},
+    scratch,
+};
 
 const VOLUME: &str = "druid-bin";
 
@@ -71,9 +74,10 @@ pub(super) fn move_to_image(pod: &mut PodSpec, image: String) {
     });
     main.image = Some(image);
     main.command = Some(vec![format!("{BIN}/etcd-steward")]);
-    main.env
-        .get_or_insert_default()
-        .push(env_var("SSL_CERT_DIR", &cas));
+    add_default_env(
+        main.env.get_or_insert_default(),
+        vec![env_var("SSL_CERT_DIR", &cas)],
+    );
     main.volume_mounts.get_or_insert_default().push(mount);
     pod.volumes
         .get_or_insert_default()

@@ -26,7 +26,8 @@ use super::{
 };
 use crate::{
     children::{create, delete},
-    policy::Violations,
+    pod::additions::Additions,
+    policy::{Review, Violations},
     request::RequestError,
     runtime::Context,
 };
@@ -85,9 +86,18 @@ impl JobRunner {
         store: &StoreSpec,
         command: &Command,
     ) -> Result<StewardJob, JobError> {
-        let client = &self.context.client;
-        let store = JobStore::resolve(client, &etcd.namespace_any(), store).await?;
+        let (client, namespace) = (&self.context.client, etcd.namespace_any());
+        let store = JobStore::resolve(client, &namespace, store).await?;
         let mut job = StewardJob::of_etcd(command, etcd, members, &store, &self.default_image)?;
+        // In the finished Job, these can't be told from Druid's own. The Etcd reports what is only warned of.
+        let additions = Additions::of_jobs(&etcd.spec);
+        let mut review = Review::new(&self.context.policy, &namespace);
+        review.additions(&additions);
+        review.verdict()?;
+        additions.check(etcd.volume_claim_template(), &job.stores)?;
+        job.stores.volumes.extend(additions.volumes);
+        job.stores.mounts.extend(additions.steward.mounts);
+        job.stores.env.extend(additions.steward.env);
         Box::pin(place_at_local_store(client, etcd, &mut job.pod)).await?;
         Ok(job)
     }

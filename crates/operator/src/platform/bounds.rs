@@ -14,7 +14,7 @@ use crate::pod::{containers_mut, env_var};
 pub(super) struct Bounds {
     /// For containers that have none, except a member's etcd: it reads no store, and no limit suits every cluster.
     pub(super) limits: Limits,
-    /// The `sizeLimit` of each `emptyDir` on the node's disk.
+    /// The largest `sizeLimit` of each `emptyDir` on the node's disk.
     pub(super) scratch: Quantity,
 }
 
@@ -35,7 +35,14 @@ impl Bounds {
             .flatten()
             .filter_map(|volume| volume.empty_dir.as_mut());
         for folder in folders.filter(|folder| folder.medium.is_none()) {
-            folder.size_limit = Some(self.scratch.clone());
+            let own = folder
+                .size_limit
+                .as_ref()
+                .and_then(|own| quantity::bytes(own).ok());
+            // To the kubelet, 0 is no limit.
+            if own.is_none_or(|own| own == 0 || Some(own) > quantity::bytes(&self.scratch).ok()) {
+                folder.size_limit = Some(self.scratch.clone());
+            }
         }
     }
 }
@@ -54,13 +61,14 @@ mod tests {
         let containers = json!([{"name": "etcd"}, own]);
         let pod = json!({
             "initContainers": [{"name": "etcd-steward"}], "containers": containers,
-            "volumes": [{"name": "scratch", "emptyDir": {}}],
+            "volumes": [{"name": "scratch", "emptyDir": {}}, {"name": "small", "emptyDir": {"sizeLimit": "1Ki"}}],
         });
         let mut pod = serde_json::from_value(pod).unwrap();
         bounds.apply(&mut pod);
         let pod = json!(pod);
         assert_eq!(pod["containers"], containers);
         assert_eq!(pod["volumes"][0]["emptyDir"]["sizeLimit"], "2Ki");
+        assert_eq!(pod["volumes"][1]["emptyDir"]["sizeLimit"], "1Ki");
         assert_eq!(pod["initContainers"][0]["resources"]["limits"]["memory"], "1Gi");
         assert_eq!(pod["initContainers"][0]["env"][1]["value"], "2048");
     }

@@ -65,18 +65,21 @@ impl AdditionalUrls {
         self.members.iter().flat_map(|member| &member.urls)
     }
 
-    /// All that a member advertises, whose own address is `default`.
-    pub fn advertised_by(&self, member: &str, default: String) -> Vec<String> {
-        let Some(listed) = self.members.iter().find(|listed| listed.name == member) else {
-            return vec![default];
-        };
-        let default = (self.override_default_url != Some(true)).then_some(default);
-        let additional = listed.urls.iter().map(ToString::to_string);
-        default.into_iter().chain(additional).collect()
+    /// All that a member advertises, whose own `host:port` is `own`. While TLS is being switched, the spec has the new
+    /// scheme already, so `scheme` takes its place.
+    pub fn advertised_by(&self, member: &str, scheme: &str, own: &str) -> Vec<String> {
+        let listed = self.members.iter().find(|listed| listed.name == member);
+        let own = (listed.is_none() || self.override_default_url != Some(true)).then_some(own);
+        let additional = listed.into_iter().flat_map(|listed| &listed.urls);
+        let addresses = own.into_iter().chain(additional.map(HttpUrl::address));
+        addresses.map(|address| format!("{scheme}://{address}")).collect()
     }
 }
 
 impl EtcdConfig {
+    /// The field of an Etcd that [`Self::additional_client_urls`] come from, for messages.
+    pub const ADDITIONAL_CLIENT_URLS: &str = "spec.etcd.additionalAdvertisedURLs.clientURLs";
+
     pub fn additional_client_urls(&self) -> AdditionalUrls {
         let urls = self.additional_advertised_urls.as_ref();
         urls.and_then(|urls| urls.client_urls.clone()).unwrap_or_default()
@@ -106,6 +109,27 @@ impl EtcdConfig {
             "spec.etcd.additionalAdvertisedURLs.peerURLs"
         } else {
             "spec.etcd.additionalAdvertisePeerURLs"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_listed_member_drops_its_own_address() {
+        for (overrides, member, expected) in [
+            (false, "main-0", "https://own:1 https://lb:2"),
+            (true, "main-0", "https://lb:2"),
+            (true, "main-1", "https://own:1"),
+        ] {
+            let members = json!([{"name": "main-0", "urls": ["http://lb:2"]}]);
+            let urls: AdditionalUrls =
+                from_value(json!({"overrideDefaultURL": overrides, "members": members})).unwrap();
+            assert_eq!(urls.advertised_by(member, "https", "own:1").join(" "), expected);
         }
     }
 }

@@ -90,6 +90,16 @@ fn hosts_of_additional_urls_stay() {
     );
 }
 
+#[test]
+fn the_server_is_certified_for_its_additional_client_urls() {
+    let mut config = all();
+    let members = json!([{"name": "main-0", "urls": ["https://lb.example.org:443"]}]);
+    config["additionalAdvertisedURLs"] = json!({"clientURLs": {"members": members}});
+    let (etcd, host) = (only_tls_settings(&etcd(&config)), "lb.example.org".to_owned());
+    assert!(server_certificate(&etcd, DOMAIN).names.contains(&host));
+    assert!(!peer_hosts(&etcd, DOMAIN).contains(&host));
+}
+
 /// The members leave a URL one after the other.
 #[test]
 fn a_host_that_was_replaced_stays_until_the_certificate_is_renewed() {

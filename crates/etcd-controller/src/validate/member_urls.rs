@@ -5,18 +5,28 @@ use api::v1alpha1::{EtcdConfig, HttpUrl};
 use crate::error::ValidateError;
 
 pub(super) fn check(config: &EtcdConfig) -> Result<(), ValidateError> {
-    for member in &config.additional_advertise_peer_urls {
-        check_urls("additionalAdvertisePeerURLs", &member.urls)?;
-    }
+    check_urls(
+        EtcdConfig::ADDITIONAL_CLIENT_URLS,
+        config.additional_client_urls().all(),
+    )?;
+    check_urls(
+        config.additional_peer_urls_field(),
+        config.additional_peer_urls().all(),
+    )?;
     let existing = config.bootstrap_with_existing_cluster.iter();
-    existing
-        .flat_map(|cluster| &cluster.members)
-        .try_for_each(|member| check_urls("bootstrapWithExistingCluster.members", &member.peer_urls))
+    let members = existing.flat_map(|cluster| &cluster.members);
+    check_urls(
+        "spec.etcd.bootstrapWithExistingCluster.members",
+        members.flat_map(|member| &member.peer_urls),
+    )
 }
 
-fn check_urls(field: &'static str, urls: &[HttpUrl]) -> Result<(), ValidateError> {
-    match urls.iter().find(|url| !url.is_plain_address()) {
-        Some(url) => Err(ValidateError::PeerUrl {
+fn check_urls<'a>(
+    field: &'static str,
+    mut urls: impl Iterator<Item = &'a HttpUrl>,
+) -> Result<(), ValidateError> {
+    match urls.find(|url| !url.is_plain_address()) {
+        Some(url) => Err(ValidateError::MemberUrl {
             field,
             url: url.to_string(),
         }),
@@ -42,7 +52,10 @@ mod tests {
             ("https://a@b:2380", false),
         ] {
             let existing = json!({"members": [{"name": "a", "peerUrls": [url]}], "clientEndpoints": []});
+            let urls = json!({"members": [{"name": "main-0", "urls": [url]}]});
             for config in [
+                json!({"additionalAdvertisedURLs": {"clientURLs": urls}}),
+                json!({"additionalAdvertisedURLs": {"peerURLs": urls}}),
                 json!({"additionalAdvertisePeerURLs": [{"memberName": "main-0", "urls": [url]}]}),
                 json!({"bootstrapWithExistingCluster": existing}),
             ] {
