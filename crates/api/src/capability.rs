@@ -33,6 +33,8 @@ pub enum Capability {
     RetainByTime,
     /// Refuses a snapshot until the Secrets that the caller has read have reached its pod.
     CompareSecrets,
+    /// Records the voters that are no members of its Etcd.
+    RecordForeignVoters,
 }
 
 impl Capability {
@@ -45,6 +47,7 @@ impl Capability {
             Self::ProveBackups,
             Self::RetainByTime,
             Self::CompareSecrets,
+            Self::RecordForeignVoters,
         ]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
@@ -64,6 +67,7 @@ impl Capability {
             Self::ProveBackups => "ProveBackups",
             Self::RetainByTime => "RetainByTime",
             Self::CompareSecrets => "CompareSecrets",
+            Self::RecordForeignVoters => "RecordForeignVoters",
         }
     }
 
@@ -94,7 +98,8 @@ impl EtcdMemberStatus {
         }
     }
 
-    fn reports(&self, capability: Capability) -> bool {
+    /// Whether the steward that has written this says that it has a capability.
+    pub fn reports(&self, capability: Capability) -> bool {
         self.capabilities.iter().any(|name| name == capability.name())
     }
 }

@@ -170,6 +170,8 @@ pub mod bootstrapped_with_existing_cluster {
     pub const TYPE: &str = "BootstrappedWithExistingCluster";
     /// True, for good: all members have joined.
     pub const SUCCEEDED: &str = "BootstrapSucceeded";
+    /// False: no member has found the cluster yet, so the spec can still be corrected.
+    pub const PENDING: &str = "BootstrapPending";
     /// False: not all members have joined yet.
     pub const IN_PROGRESS: &str = "BootstrapInProgress";
     /// Unknown: members have started on data that their volumes had already.

@@ -9,7 +9,7 @@ use crate::{
     Namespaced as _,
     labels::annotation::IGNORE_FOREIGN_VOTERS,
     names,
-    v1alpha1::{Etcd, EtcdMemberStatus, ForeignVoter},
+    v1alpha1::{BootstrapMember, Etcd, EtcdMemberStatus, ForeignVoter},
 };
 
 /// Whether the member that etcd lists under this name belongs to another Etcd than the member `own`, or to none. The number
@@ -29,6 +29,14 @@ pub fn recorded<'a>(statuses: impl IntoIterator<Item = &'a EtcdMemberStatus>) ->
         .into_iter()
         .flat_map(|status| &status.foreign_voters)
         .collect()
+}
+
+/// Whether the spec no longer names one of the members that the Etcd has joined. Its URLs may have been corrected there.
+pub fn is_dismissed(etcd: &Etcd, joined: &BootstrapMember) -> bool {
+    let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.iter();
+    existing
+        .flat_map(|cluster| &cluster.members)
+        .all(|member| member.name != joined.name)
 }
 
 /// Whether a person has stated that the foreign voters are gone, or may lose their quorum.

@@ -1,12 +1,14 @@
 //! Whether a new Etcd has got its data from where its spec says. The answer is final once it is given. Pure.
 
 use api::{
+    capability::Capability,
     conditions::{bootstrapped_with_existing_cluster as join, member, restored_from_source as restore},
     v1alpha1::{
         BootstrapDecision, BootstrapWithExistingClusterStatus, Condition,
         ConditionStatus::{False, True, Unknown},
-        EtcdStatus, RestorationStatus, find_condition,
+        EtcdMemberStatus, EtcdStatus, RestorationStatus, find_condition,
     },
+    voters,
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -21,7 +23,12 @@ pub(crate) fn joined(
     now: Timestamp,
 ) -> Option<BootstrapWithExistingClusterStatus> {
     if let Some(joined) = &previous.bootstrap_with_existing_cluster {
-        return Some(joined.clone());
+        // A member that has left may join again later, in a move back, and must not be removed then.
+        let mut joined = joined.clone();
+        joined
+            .members
+            .retain(|old| !voters::is_dismissed(&cluster.etcd, old) || may_vote(cluster, members, &old.name));
+        return Some(joined);
     }
     let existing = cluster.etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref()?;
     let has_joined = |member: &AssessedMember<'_>| {
@@ -36,11 +43,21 @@ pub(crate) fn joined(
     })
 }
 
+/// False only if all members serve, and none of them sees a foreign voter of this name.
+fn may_vote(cluster: &ObservedCluster, members: &[AssessedMember<'_>], name: &str) -> bool {
+    let may_see = |status: &EtcdMemberStatus| {
+        !status.reports(Capability::RecordForeignVoters)
+            || status.foreign_voters.iter().any(|voter| voter.name == name)
+    };
+    !all_serve(cluster, members) || members.iter().any(|member| member.reported.is_none_or(may_see))
+}
+
 /// `BootstrappedWithExistingCluster`.
 pub(crate) fn join_condition(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
     has_joined: bool,
+    has_cluster_id: bool,
 ) -> Option<Condition> {
     if has_joined {
         return Some(Condition::new(
@@ -60,7 +77,12 @@ pub(crate) fn join_condition(
             "not all members have joined yet{}",
             health::not_serving(cluster, members)
         );
-        Condition::new(join::TYPE, False, join::IN_PROGRESS, message)
+        let reason = if has_cluster_id {
+            join::IN_PROGRESS
+        } else {
+            join::PENDING
+        };
+        Condition::new(join::TYPE, False, reason, message)
     })
 }
 

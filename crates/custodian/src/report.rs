@@ -92,9 +92,15 @@ impl Report {
         let generation = cluster.etcd.metadata.generation;
         let checked = checked_conditions(cluster, previous);
         let joined = origin::joined(cluster, &members, previous, now_in_seconds);
+        let cluster_id = cluster_id(&members, previous);
         let conditions: Vec<_> = conditions(cluster, &members, backup.conditions, previous, now)
             .into_iter()
-            .chain(origin::join_condition(cluster, &members, joined.is_some()))
+            .chain(origin::join_condition(
+                cluster,
+                &members,
+                joined.is_some(),
+                cluster_id.is_some(),
+            ))
             .chain(origin::restore_condition(cluster, &members, previous))
             .map(|condition| condition.observed(generation).since(&checked, now_in_seconds))
             .collect();
@@ -117,7 +123,7 @@ impl Report {
                 health::ready_members(cluster, &members),
                 cluster.wanted_members()
             )),
-            cluster_id: cluster_id(&members, previous),
+            cluster_id,
             version: lowest_version(&members),
             last_backup_time: backup.covered_until,
             newest_backups: backup.newest,

@@ -29,6 +29,9 @@ pub struct Config {
     pub start_empty_without_store: bool,
     /// Stewards take a full snapshot for anybody who reaches them, within a rate limit. Gardener calls without a certificate.
     pub anonymous_snapshots: bool,
+    /// Removes the members that are taken out of `spec.etcd.bootstrapWithExistingCluster` from their cluster, as etcd-druid
+    /// does. The annotation `druid.gardener.cloud/remove-old-members` of an Etcd wins over this.
+    pub remove_old_members: bool,
     /// Gives each Etcd a NetworkPolicy. Default: none.
     pub network_policy: Option<NetworkPeers>,
 }
@@ -43,6 +46,7 @@ impl Default for Config {
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,
+            remove_old_members: false,
             start_empty_without_store: false,
             anonymous_snapshots: false,
             network_policy: None,

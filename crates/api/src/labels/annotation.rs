@@ -7,6 +7,10 @@ keys! {
     /// With `true`, voters that are no members of the Etcd hold up neither its deletion, nor a hibernation, a rewind or a recovery.
     IGNORE_FOREIGN_VOTERS = "druid.gardener.cloud/ignore-foreign-voters",
         on "Etcd", by [User], for [EtcdController, OpstaskController];
+    /// `true` or `false`: whether members that are taken out of `spec.etcd.bootstrapWithExistingCluster` are removed from
+    /// the cluster. Default: `removeOldMembers` of the etcd-controller's configuration.
+    REMOVE_OLD_MEMBERS = "druid.gardener.cloud/remove-old-members",
+        on "Etcd", by [User], for [EtcdController];
     /// Asks for one operation: `reconcile`, `rotate-ca` or `drop-old-ca`. It is removed after success.
     OPERATION = "druid.gardener.cloud/operation",
         on "Etcd, Secret `druid-ca`", by [User, Druidctl], for [EtcdController];

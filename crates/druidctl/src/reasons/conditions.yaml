@@ -321,9 +321,13 @@ sections:
   - reasons: [BootstrapSucceeded]
     with: "True"
     meaning: All members have joined. It stays so.
+  - reasons: [BootstrapPending]
+    with: "False"
+    meaning: No member has found the existing cluster yet.
+    next: Wait, or see `status.lastErrors`. You can still correct `spec.etcd.bootstrapWithExistingCluster`.
   - reasons: [BootstrapInProgress]
     with: "False"
-    meaning: Not all members serve yet.
+    meaning: Not all members serve yet. `spec.etcd.bootstrapWithExistingCluster` can't be changed meanwhile.
     next: Wait, or see `status.lastErrors`.
   - reasons: [HasOwnData]
     with: Unknown
@@ -592,8 +596,8 @@ sections:
     next: Bring the other members back.
   - reasons: [ScaledIn]
     with: "False"
-    meaning: The Etcd is scaled in or deleted, and this member leaves the cluster.
-    next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd."
+    meaning: The Etcd is scaled in or deleted, and this member leaves the cluster. Or it was removed while members of another Etcd vote.
+    next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd. After a move, delete the Etcd. To have the member join again instead, delete its claim and its pod."
   - reasons: [Recovering]
     with: "False"
     meaning: etcd is stopped for a [recovery](../usage/recovery.md). Meanwhile, this is also the reason of the Etcd.

@@ -27,6 +27,7 @@ const PASSING: &[&str] = &[
     all_members_updated::NOT_ALL_UPDATED,
     all_members_updated::STATEFUL_SET_NOT_FOUND,
     backup_ready::PENDING,
+    bootstrapped_with_existing_cluster::PENDING,
     bootstrapped_with_existing_cluster::IN_PROGRESS,
     cluster_id_mismatch::NO_CLUSTER_ID,
     data_volumes_ready::CLAIM_NOT_FOUND,

@@ -1,11 +1,14 @@
-//! Keeps an Etcd that stops its members from taking the quorum of voters that aren't its own, on either side of a join.
+//! Ends a join, on either side of it: removes the members that were joined, and keeps an Etcd that stops its members from
+//! taking the quorum of voters that aren't its own.
 
 use std::sync::Arc;
 
 use api::{
-    OrderChange, names,
+    OrderChange,
+    labels::annotation::REMOVE_OLD_MEMBERS,
+    names,
     quorum::majority,
-    v1alpha1::{Etcd, EtcdMember, LastOperationType},
+    v1alpha1::{BootstrapMember, Etcd, EtcdMember, LastOperationType},
     voters,
 };
 use jiff::{SignedDuration, Timestamp};
@@ -92,6 +95,60 @@ pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Opt
     ))
 }
 
+/// The members that the Etcd has joined, and that Druid is to remove. Taking them out of the spec isn't enough by default:
+/// that is also a step of the way back to them.
+pub(super) fn dismissed(etcd: &Etcd, removes_by_default: bool) -> Vec<&BootstrapMember> {
+    let asked = etcd.annotations().get(REMOVE_OLD_MEMBERS);
+    let removes = asked.map_or(removes_by_default, |value| value == "true");
+    let joined = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.bootstrap_with_existing_cluster.as_ref());
+    let members = joined
+        .filter(|_| removes)
+        .into_iter()
+        .flat_map(|joined| &joined.members);
+    members.filter(|old| voters::is_dismissed(etcd, old)).collect()
+}
+
+/// What to do about the dismissed members that etcd still lists.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Dismissal<'a> {
+    Remove(&'a str),
+    /// The cluster may need their copies of the data.
+    AwaitOwnMembers,
+}
+
+/// Silent members go first, since they only make the quorum larger, and the leader last.
+pub(super) fn next_dismissal<'a>(
+    etcd: &Etcd,
+    dismissed: &[&BootstrapMember],
+    listed: &'a [Member],
+) -> Option<Dismissal<'a>> {
+    let (own, foreign): (Vec<_>, Vec<_>) = listed.iter().partition(|member| is_own(etcd, member));
+    let next = foreign
+        .into_iter()
+        .filter(|member| {
+            dismissed
+                .iter()
+                .any(|old| old.is(&member.name, &member.peer_urls))
+        })
+        .min_by_key(|member| leaving_order(member))?;
+    let serving = own
+        .iter()
+        .filter(|member| member.error.is_empty() && member.role() != MemberRole::Learner);
+    let all_serve = i32::try_from(serving.count()).is_ok_and(|serving| serving >= etcd.spec.replicas);
+    Some(if all_serve || !next.error.is_empty() {
+        Dismissal::Remove(&next.name)
+    } else {
+        Dismissal::AwaitOwnMembers
+    })
+}
+
+fn leaving_order(member: &Member) -> (bool, bool) {
+    (member.error.is_empty(), member.role() == MemberRole::Leader)
+}
+
 /// Removes the next member of a deleted Etcd from its cluster.
 pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let members = ctx.caches.formed_members(etcd);
@@ -151,7 +208,7 @@ fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<
         return Some(Vec::new());
     }
     listed.retain(|member| is_own(etcd, member));
-    listed.sort_by_key(|member| (member.error.is_empty(), member.role() == MemberRole::Leader));
+    listed.sort_by_key(leaving_order);
     (answering > 0).then_some(listed)
 }
 
@@ -183,17 +240,73 @@ mod tests {
         }
     }
 
-    /// Members with a `?` don't answer.
+    /// A member with a `?` doesn't answer, one with a `!` leads, and one with a `+` is a learner.
+    fn member(word: &str) -> Member {
+        let (name, mark) = word.split_at(3);
+        let role = match mark {
+            "!" => MemberRole::Leader,
+            "+" => MemberRole::Learner,
+            _ => MemberRole::Follower,
+        };
+        Member {
+            name: name.to_owned(),
+            peer_urls: vec![format!("http://{name}:2380")],
+            role: role.into(),
+            error: mark.matches('?').collect(),
+            ..Member::default()
+        }
+    }
+
+    /// An Etcd of one member that has joined `b-0` to `b-2`, and `c-0` at another address. Its spec only names `b-2` now.
+    fn joined() -> Etcd {
+        let old = |name: &str| json!({"name": name, "peerUrls": [format!("http://b{}:2380", &name[1..])]});
+        let existing = json!({"members": [old("b-2")], "clientEndpoints": []});
+        let members = ["b-0", "b-1", "b-2", "c-0"].map(old);
+        from_value(json!({
+            "metadata": {"name": "a"},
+            "spec": {"replicas": 1, "etcd": {"bootstrapWithExistingCluster": existing}},
+            "status": {"bootstrapWithExistingCluster": {"members": members}},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn the_annotation_wins_over_the_installation() {
+        for (asked, by_default, expected) in [
+            (None, false, 0),
+            (None, true, 3),
+            (Some("true"), false, 3),
+            (Some("false"), true, 0),
+        ] {
+            let mut etcd = joined();
+            etcd.annotations_mut()
+                .extend(asked.map(|value| (REMOVE_OLD_MEMBERS.to_owned(), value.to_owned())));
+            assert_eq!(dismissed(&etcd, by_default).len(), expected, "{asked:?}");
+        }
+    }
+
+    #[test]
+    fn only_dismissed_members_are_removed_and_the_leader_last() {
+        let etcd = joined();
+        for (listed, expected) in [
+            ("a-0 b-0! b-1 b-2", Some(Dismissal::Remove("b-1"))),
+            ("a-0 b-0! b-2", Some(Dismissal::Remove("b-0"))),
+            ("a-0? b-0 b-1? b-2!", Some(Dismissal::Remove("b-1"))),
+            ("a-0? b-0 b-2!", Some(Dismissal::AwaitOwnMembers)),
+            ("a-0+ b-0!", Some(Dismissal::AwaitOwnMembers)),
+            ("a-0 b-2! c-0 d-0", None),
+        ] {
+            let members: Vec<_> = listed.split(' ').map(member).collect();
+            assert_eq!(
+                next_dismissal(&etcd, &dismissed(&etcd, true), &members),
+                expected,
+                "{listed}"
+            );
+        }
+    }
+
     #[test]
     fn members_leave_if_foreign_voters_need_them() {
-        let member = |word: &str| {
-            let (name, error) = word.split_at(3);
-            Member {
-                name: name.to_owned(),
-                error: error.to_owned(),
-                ..Member::default()
-            }
-        };
         for (listed, has_begun, expected) in [
             ("a-0 a-1", true, Some("")),
             ("a-0 b-0", false, Some("a-0")),

@@ -3,7 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use api::{Namespaced, names, quorum::majority, v1alpha1::Etcd};
+use api::{
+    Namespaced, names,
+    quorum::majority,
+    v1alpha1::{BootstrapMember, Etcd},
+};
 use kube::ResourceExt as _;
 use operator::children::delete;
 use service::error_chain;
@@ -15,7 +19,7 @@ use steward_client::{
 use steward_proto::v1::Member;
 use tracing::info;
 
-use super::foreign_voters::{UNKNOWN_VOTER, is_foreign_voter};
+use super::foreign_voters::{Dismissal, UNKNOWN_VOTER, dismissed, is_foreign_voter, next_dismissal};
 use crate::{
     children::claims::delete_claim,
     cluster::Layout,
@@ -42,12 +46,18 @@ struct Check {
 }
 
 impl MembershipChecks {
-    /// Removes the next member that is left of a larger cluster, and reports voters that aren't Druid's.
+    /// Removes the next member that is left of a larger cluster or of a join, and reports voters that aren't Druid's.
     pub(crate) async fn check(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
         let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+        let dismissed = dismissed(etcd, ctx.config.remove_old_members);
         let Some(size) = settled_size(ctx, etcd) else {
             self.forget(&uid);
-            return Progress::Done;
+            let is_done = dismissed.is_empty() || etcd.spec.replicas == 0;
+            return if is_done {
+                Progress::Done
+            } else {
+                awaits_own_members()
+            };
         };
         let last = self.0.get(&uid).filter(|last| last.generation == generation);
         let retry_after = match last {
@@ -55,12 +65,16 @@ impl MembershipChecks {
             Some(last) => last.retry_after,
             None => FIRST_RETRY,
         };
-        let (pause, retry_after, progress) = match compare(ctx, etcd, size).await {
+        let (pause, retry_after, progress) = match compare(ctx, etcd, size, &dismissed).await {
             Ok(progress) => (
                 progress.continue_after().unwrap_or(RESYNC_INTERVAL),
                 FIRST_RETRY,
                 progress,
             ),
+            Err(error) if !dismissed.is_empty() => {
+                let progress = Progress::blocked_by("the old members aren't removed yet", &error);
+                (FIRST_RETRY, FIRST_RETRY, progress)
+            }
             Err(error) => {
                 info!(error = error_chain(&error), "etcd's members can't be listed now");
                 (retry_after, RESYNC_INTERVAL.min(retry_after * 2), Progress::Done)
@@ -102,7 +116,12 @@ fn settled_size(ctx: StepContext<'_>, etcd: &Etcd) -> Option<u32> {
     is_settled.then_some(size)
 }
 
-async fn compare(ctx: StepContext<'_>, etcd: &Etcd, size: u32) -> Result<Progress, StewardError> {
+async fn compare(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    size: u32,
+    dismissed: &[&BootstrapMember],
+) -> Result<Progress, StewardError> {
     let stewards = locator::by_rank(etcd, &ctx.caches.formed_members(etcd));
     let first = stewards.first().ok_or(StewardError::NoMembers)?;
     let listed = ctx.stewards.list_members(&first.target).await?;
@@ -112,7 +131,15 @@ async fn compare(ctx: StepContext<'_>, etcd: &Etcd, size: u32) -> Result<Progres
         .iter()
         .find(|member| ordinal(member) >= Some(size) && !member.error.is_empty())
     {
-        return Ok(remove(ctx, etcd, &stewards, &left.name).await);
+        return Ok(remove(ctx, etcd, &stewards, &left.name, "has no pod").await);
+    }
+    match next_dismissal(etcd, dismissed, &listed) {
+        Some(Dismissal::Remove(name)) => {
+            let cause = "is no longer in spec.etcd.bootstrapWithExistingCluster";
+            return Ok(remove(ctx, etcd, &stewards, name, cause).await);
+        }
+        Some(Dismissal::AwaitOwnMembers) => return Ok(awaits_own_members()),
+        None => {}
     }
     let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref();
     let foreign = listed
@@ -131,14 +158,26 @@ async fn compare(ctx: StepContext<'_>, etcd: &Etcd, size: u32) -> Result<Progres
     }))
 }
 
-async fn remove(ctx: StepContext<'_>, etcd: &Etcd, stewards: &[Location], name: &str) -> Progress {
+fn awaits_own_members() -> Progress {
+    Progress::WaitingForMembers(
+        "the old members are removed when all of this Etcd's members serve".to_owned(),
+    )
+}
+
+async fn remove(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    stewards: &[Location],
+    name: &str,
+    cause: &str,
+) -> Progress {
     if let Err(error) = remove_member(ctx.stewards, stewards, name).await {
         return Progress::blocked_by(
-            &format!("member {name} has no pod, and can't leave the cluster"),
+            &format!("member {name} {cause}, and can't leave the cluster"),
             &error,
         );
     }
-    let note = format!("member {name} has no pod, and has left the cluster");
+    let note = format!("member {name} {cause}, and has left the cluster");
     let events = &ctx.operator.events;
     events.normal(etcd, "Scale", "MemberRemoved", note.clone()).await;
     Progress::Preparing(note)

@@ -130,13 +130,15 @@ fn own_input(facts: &Facts, data: DataState) -> DecisionInput {
     let joins_existing = member.intent.joins_existing
         || !facts.foreign_voters().is_empty()
         || (data == DataState::Outdated && lists_foreign_voter(facts));
+    // A move ends with the removal of one side's members, which the rest of that side would let join again.
+    let is_dismissed = data == DataState::MemberRemoved && joins_existing && !member.intent.joins_existing;
     // Backups that were reported may still exist: a Local store is empty on another node.
     let may_have_backups = || member.has_store && records.describe_uncovered().is_some();
     DecisionInput {
         data,
         bootstrapped_before: member.bootstrapped_before || records.bootstrapped_before,
         position: match member.wanted.as_slice() {
-            _ if records.is_leaving => MemberPosition::Leaving,
+            _ if records.is_leaving || is_dismissed => MemberPosition::Leaving,
             [] | [_] if !joins_existing => MemberPosition::Only,
             [first, ..] if *first == member.name => MemberPosition::First,
             _ => MemberPosition::Later,

@@ -83,7 +83,7 @@ pub enum WaitReason {
     NoClusterToJoin,
     /// The members that aren't this Etcd's don't answer.
     ExistingClusterNotFound,
-    /// Scaling in removes the member.
+    /// Scaling in, or the end of a move, removes the member.
     ScaledIn,
     /// A recovery has stopped the member.
     Recovering,

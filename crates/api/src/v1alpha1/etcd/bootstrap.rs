@@ -23,11 +23,9 @@ pub struct BootstrapWithExistingClusterSpec {
 }
 
 impl BootstrapWithExistingClusterSpec {
-    /// Whether a member that etcd lists is one of [`Self::members`]. The name isn't enough: many clusters have the same.
+    /// Whether a member that etcd lists is one of [`Self::members`].
     pub fn has_member(&self, name: &str, peer_urls: &[String]) -> bool {
-        let named = self.members.iter().filter(|member| member.name == name);
-        let mut urls = named.flat_map(|member| &member.peer_urls);
-        urls.any(|url| peer_urls.iter().any(|listed| listed == url.as_str()))
+        self.members.iter().any(|member| member.is(name, peer_urls))
     }
 }
 
@@ -45,6 +43,14 @@ pub struct BootstrapMember {
     pub peer_urls: Vec<HttpUrl>,
 }
 
+impl BootstrapMember {
+    /// Whether this is a member that etcd lists. The name isn't enough: many clusters have the same.
+    pub fn is(&self, name: &str, peer_urls: &[String]) -> bool {
+        let is_listed = |url: &HttpUrl| peer_urls.iter().any(|listed| listed == url.as_str());
+        self.name == name && self.peer_urls.iter().any(is_listed)
+    }
+}
+
 /// How the join of a running cluster went.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,8 +58,9 @@ pub struct BootstrapWithExistingClusterStatus {
     /// When all members of this Etcd had joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joined_at: Option<Time>,
-    /// The members of the running cluster, as they were then.
-    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    /// The members of the running cluster, as they were then, without those that have left both the spec and the cluster.
+    // Also written if it is empty, since etcd-druid's schema requires it.
+    #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 10))]
     pub members: Vec<BootstrapMember>,
 }

@@ -3,6 +3,8 @@
 
 use kube::core::{Message, Rule};
 
+use crate::conditions::bootstrapped_with_existing_cluster::{PENDING, TYPE};
+
 /// An optional string that stays as it was created. Empty and unset are the same.
 pub(super) fn immutable(field: &str, why: &str) -> Rule {
     Rule::new(format!(
@@ -60,14 +62,13 @@ pub(super) fn bootstrap_only_at_creation() -> Rule {
 
 /// A mistake can be corrected until a member has found the cluster.
 pub(super) fn bootstrap_fixed_while_joining() -> Rule {
-    Rule::new(
-        "!has(self.status) || !has(self.status.clusterID) || !has(self.status.conditions) \
-         || !self.status.conditions.exists(c, \
-           c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') \
+    Rule::new(format!(
+        "!has(self.status) || !has(self.status.conditions) \
+         || !self.status.conditions.exists(c, c.type == '{TYPE}' && c.status == 'False' && c.reason != '{PENDING}') \
          || !has(self.spec.etcd.bootstrapWithExistingCluster) \
          || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) \
-         || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster",
-    )
+         || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
+    ))
     .field_path(".spec.etcd.bootstrapWithExistingCluster")
     .message(
         "can't be changed while members join the existing cluster: wait for condition BootstrappedWithExistingCluster \

@@ -19,7 +19,7 @@ fn waiting(reason: &str) -> TestCluster {
 }
 
 #[test]
-fn a_join_is_recorded_once_and_stays() {
+fn a_join_stays_recorded_with_the_old_members_that_may_be_left() {
     const TYPE: &str = "BootstrappedWithExistingCluster";
     let members = json!([{"name": "old-0", "peerUrls": ["http://old-0:2380"]}]);
     let spec = json!({"etcd": {"bootstrapWithExistingCluster": {"members": members, "clientEndpoints": []}}});
@@ -32,6 +32,10 @@ fn a_join_is_recorded_once_and_stays() {
     };
     for (cluster, expected) in [
         (waiting("WaitingToJoin"), ("False", "BootstrapInProgress")),
+        (
+            waiting("WaitingToJoin").set(0, "/etcdMember/status/clusterID", json!(null)),
+            ("False", "BootstrapPending"),
+        ),
         (started("ExistingData"), ("Unknown", "HasOwnData")),
     ] {
         let status = status_with(&cluster, &spec, &EtcdStatus::default());
@@ -46,6 +50,23 @@ fn a_join_is_recorded_once_and_stays() {
         later.bootstrap_with_existing_cluster,
         joined.bootstrap_with_existing_cluster
     );
+
+    let reporting = |capabilities: Vec<String>, voters| {
+        let cluster = TestCluster::new(1).set(0, "/etcdMember/status/capabilities", json!(capabilities));
+        cluster.set(0, "/etcdMember/status/foreignVoters", voters)
+    };
+    let all = api::capability::Capability::reported;
+    for (cluster, spec, stays) in [
+        (reporting(all(), json!([{"name": "old-0"}])), json!({}), true),
+        (reporting(Vec::new(), json!([])), json!({}), true),
+        (reporting(all(), json!([])), spec, true),
+        (reporting(all(), json!([])), json!({}), false),
+    ] {
+        let recorded = status_with(&cluster, &spec, &joined)
+            .bootstrap_with_existing_cluster
+            .unwrap();
+        assert_eq!(recorded.members.len(), usize::from(stays), "{spec}");
+    }
 }
 
 #[test]

@@ -361,6 +361,36 @@ fn the_newest_history_goes_on() {
 }
 
 #[test]
+fn a_removed_member_joins_again_unless_it_is_on_the_old_side_of_a_move() {
+    for (has_foreign_voter, joins_existing, expected) in [
+        (false, false, Join),
+        (true, true, Join),
+        (
+            true,
+            false,
+            Wait(crate::bootstrap::decision::WaitReason::ScaledIn),
+        ),
+    ] {
+        let world = World {
+            own: 'a',
+            peers: "aa",
+            recorded: 'a',
+            has_foreign_voter,
+            ..NEW_ETCD
+        };
+        let mut facts = world.own_facts();
+        facts.member.intent.joins_existing = joins_existing;
+        facts.running = Some(vec![ClusterView {
+            id: "a".to_owned(),
+            is_from_wanted_member: true,
+            listed_as: ListedAs::NotListed,
+            ..ClusterView::default()
+        }]);
+        assert_eq!(world.complete(&mut facts), expected);
+    }
+}
+
+#[test]
 fn a_rewind_by_a_release_without_lineages_is_recognized() {
     for (stored, end, expected) in [("ab", 5, Restore), ("b", 1000, Restore), ("b", 5, StartOnData)] {
         let world = World {

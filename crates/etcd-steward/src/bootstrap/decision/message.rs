@@ -83,7 +83,7 @@ impl fmt::Display for WaitReason {
                 "etcd was stopped for a recovery, and the Kubernetes API doesn't say whether that has made a new \
                  cluster; trying again"
             }
-            Self::ScaledIn => "the Etcd is scaled in or deleted: this member leaves the cluster, and its pod is deleted",
+            Self::ScaledIn => "this member leaves the cluster: the Etcd is scaled in or deleted, or members that have joined it take its place",
         })
     }
 }
