@@ -44,8 +44,7 @@ async fn accounts_write_only_what_is_theirs() -> Result<()> {
     plane.kubectl("create namespace team").await?;
     plane.kubectl("label namespace team tenant=a").await?;
     plane.install("druid", "profile=warn").await?;
-    let values =
-        "profile=restricted,scope.class=strict,scope.namespaceSelector.tenant=a,policy.localRoots={/backups}";
+    let values = "profile=restricted,scope.class=strict,scope.namespaceSelector.tenant=a,policy.localRoots={/backups},policy.volumes={csi}";
     plane.install("strict", values).await?;
     let admin = plane.api.client().await?;
     for object in &cases.objects {

@@ -218,6 +218,7 @@ requests:
     pod: {initContainers: [{name: a, image: i, env: [{name: A, valueFrom: {secretKeyRef: {name: other, key: a}}}]}]}
     refused: not granted Secret other
   - {method: POST, path: *job, pod: {volumes: [{name: a, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}]}}
+  - {method: POST, path: *job, pod: {volumes: [{name: a, csi: {driver: listed.example.com}}]}}
   - {method: POST, path: *job, pod: {volumes: [{name: a, hostPath: {path: /backups/team/bkp}}]}}
   - {method: POST, path: *job, pod: {volumes: [{name: a, hostPath: {path: /backups/teams/bkp}}]}, refused: folders of the node}
   "strict:opstask-controller":

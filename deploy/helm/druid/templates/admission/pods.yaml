@@ -51,6 +51,9 @@ spec:
         || (pod.containers + pod.?initContainers.orValue([])).exists(container,
           container.?securityContext.privileged.orValue(false)
           || container.?securityContext.capabilities.add.orValue([]).exists(added, !(added in ['CHOWN', 'DAC_OVERRIDE']))))
+  # The volumes of kinds that policy.volumes doesn't allow.
+  - name: unlisted
+    expression: variables.volumes.filter(volume, !volume.exists(field, field in dyn({{ toJson ((.Values.policy).volumes | default list) }})))
   validations:
   # A preflight pod belongs to the pod of a member. A copy may name its account.
   - expression: >-
@@ -66,15 +69,15 @@ spec:
     message: in the restricted profile, Druid's pods may have neither privileges nor namespaces of the node
   - expression: >-
       variables.kind != 'Job' || !variables.pod.?automountServiceAccountToken.orValue(true)
-      && !variables.volumes.exists(volume, has(volume.persistentVolumeClaim)
+      && !variables.unlisted.exists(volume, has(volume.persistentVolumeClaim)
         || volume.?projected.sources.orValue([]).exists(source, has(source.serviceAccountToken)))
     reason: Forbidden
     message: in the restricted profile, Druid's Jobs may mount neither a token nor a claim
   - expression: >-
-      variables.kind != 'Job' || variables.volumes.all(volume, has(volume.secret) || has(volume.emptyDir) || has(volume.hostPath)
+      variables.kind != 'Job' || variables.unlisted.all(volume, has(volume.secret) || has(volume.emptyDir) || has(volume.hostPath)
         || has(volume.ephemeral) && !volume.ephemeral.volumeClaimTemplate.spec.exists(field, field in ['dataSource', 'dataSourceRef', 'volumeName']))
     reason: Forbidden
-    message: in the restricted profile, Druid's Jobs may only mount Secrets, scratch space and Local stores
+    message: in the restricted profile, Druid's Jobs may only mount Secrets, scratch space, Local stores and the kinds in policy.volumes
   {{- /* The profile `warn` has no grants of `use`, and its controllers report folders themselves. */}}
   {{- if include "druid.restricted" . }}
   {{- $roots := list }}
