@@ -88,6 +88,12 @@ pub(crate) fn portable(schedule: Option<&CronSchedule>) -> Option<CronSchedule> 
     schedule.map(CronSchedule::without_wrapping_ranges)
 }
 
+/// Stewards up to 0.2.0 don't record foreign voters, so only an error of the last reconcile with one of these `codes` tells.
+pub(crate) fn has_met_foreign_voters(etcd: &Etcd, codes: [&str; 2]) -> bool {
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    errors.any(|error| codes.contains(&error.code.as_str()))
+}
+
 /// Whether the checks apply that earlier releases lacked. Members may run well with a spec that was reconciled before,
 /// for example with files that a webhook adds.
 pub(crate) fn gets_newer_checks(etcd: &Etcd) -> bool {

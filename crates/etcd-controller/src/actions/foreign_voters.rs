@@ -21,7 +21,7 @@ use steward_client::{
 };
 use steward_proto::v1::{Member, MemberRole};
 
-use crate::{children::members::annotate_member, context::StepContext, progress::Progress};
+use crate::{children::members::annotate_member, compat, context::StepContext, progress::Progress};
 
 pub(super) const UNKNOWN_VOTER: &str = "UnknownVoter";
 const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
@@ -40,14 +40,13 @@ fn is_own(etcd: &Etcd, member: &Member) -> bool {
     !voters::is_foreign(&first, &member.name)
 }
 
-/// Whether there may be foreign voters to heed. Stewards up to 0.2.0 don't record them, so earlier errors count too.
+/// Whether there may be foreign voters to heed.
 fn may_have_any(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
     let statuses = members.iter().filter_map(|member| member.status.as_ref());
-    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     !voters::are_ignored(etcd)
         && (etcd.spec.etcd.bootstrap_with_existing_cluster.is_some()
             || !voters::recorded(statuses).is_empty()
-            || errors.any(|error| [UNKNOWN_VOTER, IN_EXISTING_CLUSTER].contains(&error.code.as_str())))
+            || compat::has_met_foreign_voters(etcd, [UNKNOWN_VOTER, IN_EXISTING_CLUSTER]))
 }
 
 fn blocked(etcd: &Etcd, cause: &str) -> Progress {
