@@ -10,6 +10,9 @@ podLabels:
   networking.resources.gardener.cloud/to-virtual-garden-etcd-main-client-tcp-8080: allowed
   networking.resources.gardener.cloud/to-virtual-garden-etcd-events-client-tcp-8080: allowed
 
+# Gardener writes etcd-druid's CRDs back every hour.
+keepCRDs: true
+
 # Members report in Leases, and renew those of the snapshots, as under etcd-druid.
 featureGates:
   EtcdMember: false
@@ -28,6 +31,8 @@ controllers:
       autoReconcile: false
       # Many shoots share a maintenance window, and Gardener waits only five minutes for each.
       maxConcurrentRollouts: 50
+      # Gardener asks for snapshots without a client certificate.
+      anonymousSnapshots: true
       # The etcd for a shoot's events has no backups, and nobody is there to consent to its empty start.
       startEmptyWithoutStore: true
       # A member that is taken out of bootstrapWithExistingCluster leaves the cluster, as under etcd-druid.
