@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::{
+    labels::annotation::REMOVE_OLD_MEMBERS,
     names,
-    v1alpha1::{Etcd, TaskState},
+    v1alpha1::{Etcd, EtcdMember, TaskState},
 };
 use e2e::{
     TestNamespace,
-    namespace::{etcd, example, has, has_no_errors, run},
+    namespace::{etcd, example, has, has_no_errors, observed, run},
     store::Store,
     tasks::{config_of, snapshot},
 };
@@ -172,10 +173,64 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
                 .all(|type_| has(etcd, type_))
                 && has_no_errors(etcd)
         });
-        let alone = alone.await?.status.context("a status")?;
-        ensure!(alone.bootstrap_with_existing_cluster == joined.bootstrap_with_existing_cluster);
+        alone.await?;
         ensure!(ns.count_keys("t1-2", "/kept/").await? == 3, "keys are missing");
         ns.check_cluster("t1", 3).await
+    })
+    .await
+}
+
+/// Waits until the status has just these `old` members, and checks that etcd lists no more beside the new one.
+async fn expect_members(ns: &TestNamespace, old: &[&str]) -> anyhow::Result<()> {
+    ns.wait_until("t1", "have removed old members", |etcd: &Etcd| {
+        let joined = etcd
+            .status
+            .as_ref()
+            .and_then(|status| status.bootstrap_with_existing_cluster.as_ref());
+        joined.is_some_and(|joined| joined.members.iter().map(|member| &member.name).eq(old))
+            && observed(etcd)
+            && has(etcd, "AllMembersUpdated")
+            && has(etcd, "AllMembersReady")
+    })
+    .await?;
+    let listed = ns.etcdctl("t1-0", &["member", "list"]).await?;
+    ensure!(listed.lines().count() == old.len() + 1, "{listed}");
+    Ok(())
+}
+
+/// The old members have stewards, which must not have them join again.
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn members_that_are_taken_out_of_a_join_are_removed_on_request() -> anyhow::Result<()> {
+    run("dismiss", |ns| async move {
+        ns.start_etcd(&etcd("old", 3, &json!({}))).await?;
+        ns.put_keys("old-0", "/kept/", 3).await?;
+        let url = |ordinal, port| format!("http://{}:{port}", names::pod_host("old", &ns.name, ordinal));
+        let members = [0, 1, 2].map(|ordinal| json!({"name": names::pod("old", ordinal), "peerUrls": [url(ordinal, 2380)]}));
+        let existing = |members: &[Value]| {
+            json!({"bootstrapWithExistingCluster": {"members": members, "clientEndpoints": [url(0, 2379)]}})
+        };
+        let mut manifest = etcd("t1", 1, &json!({}));
+        manifest["metadata"]["annotations"] = json!({REMOVE_OLD_MEMBERS: "true"});
+        manifest["spec"]["etcd"] = existing(&members);
+        ns.start_etcd(&manifest).await?;
+        expect_members(&ns, &["old-0", "old-1", "old-2"]).await?;
+
+        manifest["spec"]["etcd"] = existing(&members[..2]);
+        ns.apply::<Etcd>(&manifest).await?;
+        ns.wait_until("old-2", "stay out", |member: &EtcdMember| {
+            let mut conditions = member.status.iter().flat_map(|status| &status.conditions);
+            conditions.any(|condition| condition.reason == "ScaledIn")
+        })
+        .await?;
+        expect_members(&ns, &["old-0", "old-1"]).await?;
+
+        manifest["spec"]["etcd"] = json!({});
+        ns.apply::<Etcd>(&manifest).await?;
+        expect_members(&ns, &[]).await?;
+        ns.put_keys("t1-0", "/later/", 1).await?;
+        ensure!(ns.count_keys("t1-0", "/kept/").await? == 3, "keys are missing");
+        Ok(())
     })
     .await
 }

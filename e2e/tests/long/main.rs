@@ -1,13 +1,16 @@
 //! The long scenarios with Druid in the dev cluster. They can run at the same time.
 
+mod additions;
 mod certificates;
 mod drains;
 mod druidctl;
 mod encryption;
+mod etcd_druid_fields;
 mod existing_data;
 mod idle_callers;
 mod issuers;
 mod monitoring;
+mod network;
 mod peer_tls;
 mod rollouts;
 mod scaling;

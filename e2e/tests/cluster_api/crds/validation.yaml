@@ -272,14 +272,57 @@ cases:
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["https://10.0.0.1:2380"]}]}}}
   refused: urls must all start with https:// if peerUrlTls is set
+- about: further URLs for clients and peers
+  kind: Etcd
+  with:
+    metadata: {name: both}
+    spec:
+      etcd:
+        additionalAdvertisedURLs:
+          clientURLs: &urls {overrideDefaultURL: true, members: [{name: both-0, urls: ["http://10.0.0.1:2379"]}]}
+          peerURLs: *urls
+- about: client URLs of another Etcd's member
+  kind: Etcd
+  with: {metadata: {name: other}, spec: {etcd: {additionalAdvertisedURLs: {clientURLs: *urls}}}}
+  refused: name must be that of a member of this Etcd
+- about: client URLs without TLS for a port that has it
+  kind: Etcd
+  with: {metadata: {name: both}, spec: {etcd: {clientUrlTls: {managed: {}}, additionalAdvertisedURLs: {clientURLs: *urls}}}}
+  refused: must all start with https:// if clientUrlTls is set
+- about: peer URLs of a member beyond the replicas
+  kind: Etcd
+  with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisedURLs: {peerURLs: {members: [{name: main-3, urls: ["http://a:1"]}]}}}}}
+  refused: must be less than replicas
+- about: peer URLs in both fields
+  kind: Etcd
+  with: {metadata: {name: both}, spec: {etcd: {additionalAdvertisedURLs: {peerURLs: *urls}, additionalAdvertisePeerURLs: [{memberName: both-1, urls: ["http://a:1"]}]}}}
+  refused: move the entries there
+- about: volumes, mounts and variables
+  kind: Etcd
+  with:
+    spec:
+      volumes: [{name: more, emptyDir: {sizeLimit: 1Mi}}]
+      etcd: &added {env: [{name: TZ, value: UTC}], volumeMounts: [{name: more, mountPath: /mnt/more}]}
+      backup: *added
+- {about: a mount of etcd without its volume, kind: Etcd, with: {spec: {etcd: *added}}, refused: must be that of a volume in spec.volumes}
+- about: a mount of the steward with another volume
+  kind: Etcd
+  with: {spec: {volumes: [{name: other, emptyDir: {}}], backup: *added}}
+  refused: must be that of a volume in spec.volumes
+- about: external members that are added one by one
+  kind: Etcd
+  with: &external {spec: {replicas: 1, externallyManagedMemberAddresses: [192.0.2.1]}}
+  then: {spec: {replicas: 2, externallyManagedMemberAddresses: [192.0.2.1, 192.0.2.2]}}
+- {about: a replica without an external member, kind: Etcd, with: *external, then: {spec: {replicas: 3}}, refused: one address for each of the replicas}
+- {about: members that become external, kind: Etcd, with: {spec: {replicas: 1}}, then: *external, refused: can't be set or removed later}
 - about: further peer URLs without a port
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["http://10.0.0.1"]}]}}}
-  refused: peer URLs need a port and no path
+  refused: URLs need a port and no path
 - about: further peer URLs with a path
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["http://10.0.0.1:2380/x"]}]}}}
-  refused: peer URLs need a port and no path
+  refused: URLs need a port and no path
 - about: the same member twice
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["http://10.0.0.1:2380"]}, {memberName: main-0, urls: ["http://10.0.0.2:2380"]}]}}}
@@ -311,7 +354,7 @@ cases:
 - about: an existing member's URL without a port
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["http://10.0.0.1"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
-  refused: peer URLs need a port and no path
+  refused: URLs need a port and no path
 - about: an existing client endpoint that is no URL
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["http://10.0.0.1:2380"]}], clientEndpoints: ["http://[::1:2379"]}}}}
@@ -348,7 +391,7 @@ cases:
 - about: another existing cluster before a member has found it
   kind: Etcd
   with: *join
-  status: {conditions: [{type: BootstrappedWithExistingCluster, status: "False", reason: BootstrapInProgress}]}
+  status: {conditions: [{type: BootstrappedWithExistingCluster, status: "False", reason: BootstrapPending}]}
   then: {spec: {etcd: {bootstrapWithExistingCluster: {clientEndpoints: ["http://other.example.org:2379"]}}}}
 - about: another edit while members join
   kind: Etcd
