@@ -4,7 +4,6 @@
 //! would have. Each condition on backups, and each step that stops or deletes, asks [`BackupAccess::opens`]. See
 //! docs/design/0046-ready-is-a-comparison.md.
 
-pub mod compat;
 mod secrets;
 #[cfg(test)]
 mod tests;

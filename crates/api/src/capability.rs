@@ -5,6 +5,7 @@ mod compat;
 
 use std::sync::Arc;
 
+pub use self::compat::may_have_earlier_keys;
 use crate::v1alpha1::{EtcdMember, EtcdMemberStatus};
 
 /// Something that the stewards of an earlier release can't do.

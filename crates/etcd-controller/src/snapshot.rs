@@ -6,9 +6,7 @@ use std::{
 };
 
 use api::{
-    backup_access::{BackupAccess, compat::may_have_earlier_keys},
-    labels::annotation,
-    v1alpha1::Etcd,
+    backup_access::BackupAccess, capability::may_have_earlier_keys, labels::annotation, v1alpha1::Etcd,
 };
 use jiff::Timestamp;
 use kube::ResourceExt as _;

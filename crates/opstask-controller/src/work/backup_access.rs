@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use api::{
-    backup_access::{BackupAccess, compat::may_have_earlier_keys},
+    backup_access::BackupAccess,
+    capability::may_have_earlier_keys,
     v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask},
 };
 use jiff::{SignedDuration, Timestamp};
