@@ -101,25 +101,32 @@ pub async fn with_second_installation(
     values: &str,
     scenario: impl Future<Output = Result<()>>,
 ) -> Result<()> {
+    with_second_installation_of(ns, &[], values, scenario).await
+}
+
+/// Like [`with_second_installation`], with further `options` for helm, such as a file of values.
+pub async fn with_second_installation_of(
+    ns: &TestNamespace,
+    options: &[&str],
+    values: &str,
+    scenario: impl Future<Output = Result<()>>,
+) -> Result<()> {
     let (helm, file) = (tool("helm")?, tempfile::NamedTempFile::new()?);
     let of_first = execute(&helm, &["get", "values", "druid", "-n", NAMESPACE, "-o", "yaml"]).await?;
     std::fs::write(&file, of_first)?;
     let same = format!("--values={}", file.path().display());
     let own = format!("--set=upgradeCRDs=false,{values}");
-    execute(
-        &helm,
-        &[
-            "install",
-            "second",
-            CHART,
-            "--skip-crds",
-            "-n",
-            &ns.name,
-            &same,
-            &own,
-        ],
-    )
-    .await?;
+    let install = [
+        "install",
+        "second",
+        CHART,
+        "--skip-crds",
+        "-n",
+        &ns.name,
+        &same,
+        &own,
+    ];
+    execute(&helm, &[&install, options].concat()).await?;
     let result = scenario.await;
     execute(&helm, &["uninstall", "second", "-n", &ns.name]).await?;
     result

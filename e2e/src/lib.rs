@@ -14,6 +14,7 @@ mod hibernation;
 pub mod installation;
 pub mod interruptions;
 pub mod namespace;
+pub mod network;
 pub mod node;
 pub mod probe;
 pub mod quorum_loss;

@@ -144,7 +144,7 @@ impl MovingEtcd {
 
     async fn move_under_writer(&self, heading: &str, goes_back: bool) -> Result<()> {
         let before = self.membership().await?;
-        let probe = WriteProbe::start_at(&self.ns, self.client_url().await?, self.tls.clone()).await?;
+        let probe = self.writer().await?;
         self.follow(heading).await?;
         let pods = self.ns.pods("t1").await?;
         if pods.len() > 1 {
@@ -181,7 +181,12 @@ impl MovingEtcd {
         Ok(())
     }
 
-    async fn probe_version(&self) -> Result<i64> {
+    pub async fn writer(&self) -> Result<WriteProbe> {
+        WriteProbe::start_at(&self.ns, self.client_url().await?, self.tls.clone()).await
+    }
+
+    /// How many writes of a [`Self::writer`] the cluster has.
+    pub async fn probe_version(&self) -> Result<i64> {
         let answer = self.client().await?.get("/probe", None).await?;
         Ok(answer.kvs().first().context("the probe's key is gone")?.version())
     }

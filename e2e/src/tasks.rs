@@ -172,6 +172,17 @@ impl TestNamespace {
 
     /// Sends a signal, like `KILL`, to all processes of a container in the dev cluster.
     pub async fn signal(&self, pod: &str, container: &str, signal: &str) -> anyhow::Result<()> {
+        let kill = ["kill", "--all", "--signal", signal];
+        self.ctr_task(pod, container, &kill).await.map(drop)
+    }
+
+    /// Runs a command of `ctr task` on a container in the dev cluster.
+    pub(crate) async fn ctr_task(
+        &self,
+        pod: &str,
+        container: &str,
+        command: &[&str],
+    ) -> anyhow::Result<String> {
         let pod: Pod = self.api().get(pod).await?;
         let node = pod.spec.and_then(|spec| spec.node_name).context("a node")?;
         let status = pod.status.unwrap_or_default();
@@ -187,19 +198,9 @@ impl TestNamespace {
         let socket = format!("--address={}/{node}/containerd.sock", state_dir().display());
         execute(
             "ctr",
-            &[
-                &socket,
-                "--namespace=k8s.io",
-                "task",
-                "kill",
-                "--all",
-                "--signal",
-                signal,
-                &id,
-            ],
+            &[&[&socket, "--namespace=k8s.io", "task"], command, &[&id]].concat(),
         )
         .await
-        .map(drop)
     }
 
     pub async fn log(&self, pod: &str, container: &str) -> anyhow::Result<String> {

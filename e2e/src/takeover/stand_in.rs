@@ -79,7 +79,7 @@ pub async fn start(etcd: &MovingEtcd, version: &str) -> Result<JoinSet<()>> {
     let ns = &etcd.ns;
     // Without the label, Druid would create the objects of an Etcd that has none yet.
     let mut reserved = etcd.manifest.clone();
-    reserved["metadata"]["labels"] = json!({OPERATOR_LABEL: "etcd-druid"});
+    reserved["metadata"]["labels"][OPERATOR_LABEL] = json!("etcd-druid");
     let owner: Etcd = ns.apply(&reserved).await?;
     Box::pin(create_objects(etcd, &owner, version)).await?;
     ns.apply::<Etcd>(&etcd.manifest).await?;
@@ -140,7 +140,7 @@ async fn create<K: Applicable>(
     mut object: Value,
 ) -> Result<()> {
     object["metadata"] = json!({
-        "name": name, "labels": labels::of_component("t1", component, name),
+        "name": name, "labels": labels::of_component("t1", component, name), "annotations": object["metadata"]["annotations"],
         "ownerReferences": [owner.controller_owner_ref(&())],
     });
     let params = PostParams {
@@ -185,7 +185,9 @@ async fn create_objects(etcd: &MovingEtcd, owner: &Etcd, version: &str) -> Resul
     create::<PodDisruptionBudget>(ns, owner, component::POD_DISRUPTION_BUDGET, "t1", budget).await?;
     let ports = [("client", 2379), ("server", 2380), ("backuprestore", 8080)]
         .map(|(name, port)| json!({"name": name, "port": port}));
-    let client = json!({"spec": {"selector": pods, "ports": ports}});
+    let annotations = &etcd.manifest["spec"]["etcd"]["clientService"]["annotations"];
+    let client =
+        json!({"metadata": {"annotations": annotations}, "spec": {"selector": pods, "ports": ports}});
     create::<Service>(ns, owner, component::CLIENT_SERVICE, "t1-client", client).await?;
     let peer = json!({"spec": {
         "selector": pods, "clusterIP": "None", "publishNotReadyAddresses": true, "ports": [{"name": "peer", "port": 2380}],
@@ -203,11 +205,13 @@ async fn create_objects(etcd: &MovingEtcd, owner: &Etcd, version: &str) -> Resul
         json!({"data": {CONFIG_FILE: file}}),
     )
     .await?;
+    let mut pod_labels = owner.spec.labels.clone();
+    pod_labels.extend(labels::of_component("t1", component::STATEFUL_SET, "t1"));
     let set = json!({"spec": {
         "replicas": replicas, "selector": selector, "serviceName": "t1-peer", "podManagementPolicy": "Parallel",
         "updateStrategy": {"type": "RollingUpdate"},
         "template": {
-            "metadata": {"labels": labels::of_component("t1", component::STATEFUL_SET, "t1")},
+            "metadata": {"labels": pod_labels},
             "spec": pod(etcd, replicas, version),
         },
         "volumeClaimTemplates": [{

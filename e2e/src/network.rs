@@ -1,0 +1,70 @@
+//! Tries connections between pods of the dev cluster, which enforces NetworkPolicies.
+
+use anyhow::{Context as _, Result, bail};
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use crate::TestNamespace;
+
+/// The exit code of `timeout` when the time is over.
+const TIMED_OUT: i32 = 124;
+
+/// A running pod, as one end of a connection.
+#[derive(Debug)]
+pub struct Endpoint {
+    pub name: String,
+    address: String,
+    /// Of a process in its network namespace.
+    pid: u32,
+}
+
+impl TestNamespace {
+    /// Starts a pod that does nothing.
+    pub async fn idle_pod(&self, name: &str, labels: &Value) -> Result<Endpoint> {
+        let container = json!({"name": "pause", "image": "localhost/pause:dev"});
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": labels}, "spec": {"containers": [container]},
+        });
+        self.apply::<Pod>(&pod).await?;
+        self.endpoint(name).await
+    }
+
+    /// Waits until a pod is ready.
+    pub async fn endpoint(&self, name: &str) -> Result<Endpoint> {
+        self.wait_until_replaced(name, None).await?;
+        let pod: Pod = self.api().get(name).await?;
+        let containers = pod.spec.unwrap_or_default().containers;
+        let container = containers.first().context("no container")?;
+        let table = self.ctr_task(name, &container.name, &["ps"]).await?;
+        let pid = table.split_whitespace().find_map(|word| word.parse().ok());
+        Ok(Endpoint {
+            name: format!("{}/{name}", self.name),
+            address: pod
+                .status
+                .and_then(|status| status.pod_ip)
+                .context("no address")?,
+            pid: pid.context("no process")?,
+        })
+    }
+}
+
+impl Endpoint {
+    /// Whether a connection opens, or its packets are dropped. A port at which nothing listens is an error.
+    pub async fn reaches(&self, other: &Self, port: u16) -> Result<bool> {
+        let connect = format!(": </dev/tcp/{}/{port}", other.address);
+        let output = Command::new("timeout")
+            .args(["5", "nsenter", "--net", "--target", &self.pid.to_string()])
+            .args(["bash", "-c", &connect])
+            .output()
+            .await?;
+        match output.status.code() {
+            Some(0) => Ok(true),
+            Some(TIMED_OUT) => Ok(false),
+            _ => bail!(
+                "{self:?} to {other:?}: {}",
+                String::from_utf8_lossy(&output.stderr)
+            ),
+        }
+    }
+}
