@@ -1,5 +1,7 @@
 //! What counts of a file with keys for backups. Signatures and fingerprints of keys are stored, so this must not change.
 
+use std::fmt;
+
 use crate::{decode, trim};
 
 /// The content of the file with a signing key.
@@ -33,6 +35,12 @@ impl SigningKey {
     /// Two files have the same key if they have the same secret.
     pub fn secret(&self) -> &[u8] {
         self.text.as_ref().map_or(&self.verbatim, String::as_bytes)
+    }
+}
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SigningKey").finish_non_exhaustive()
     }
 }
 
