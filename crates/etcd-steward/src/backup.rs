@@ -22,6 +22,7 @@ mod deduplicator;
 mod delta;
 mod fence;
 mod fenced_store;
+mod final_request;
 mod findings;
 mod health;
 mod mounts;

@@ -21,14 +21,31 @@ pub use self::{
 /// How long a caller waits for a snapshot while storing it fails.
 const FAILING_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Whether a snapshot is to be the last one of its cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finality {
+    #[default]
+    None,
+    /// If the cluster is written meanwhile, an ordinary snapshot is stored. Either way the request is recorded: see
+    /// [`snapstore::ending`].
+    Preferred,
+    /// If the cluster is written meanwhile, nothing is stored.
+    Required,
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotMarks {
-    /// The snapshot is the last one of its cluster.
-    pub is_final: bool,
+    pub finality: Finality,
     /// The snapshot may replace older ones, however few keys it has.
     pub accepts_fewer_keys: bool,
     /// The schedule has caused the snapshot, so retention counts it. A request can't claim this.
     pub is_scheduled: bool,
+}
+
+impl SnapshotMarks {
+    pub fn is_final(&self) -> bool {
+        self.finality != Finality::None
+    }
 }
 
 /// A request to the backup owner.

@@ -8,9 +8,11 @@ mod member;
 mod membership;
 mod network;
 mod optional;
+mod process;
 mod snapshots;
 mod store;
 
+use jiff::Timestamp;
 use service::metrics::Registry;
 
 pub use self::membership::MembershipChange;
@@ -36,6 +38,9 @@ impl Metrics {
         registry.build_info("etcdbr", "etcd-steward", env!("CARGO_PKG_VERSION"));
         registry.register(|registrar| {
             registrar.register_collector(Box::new(network::Traffic));
+            registrar.register_collector(Box::new(process::Process {
+                started: Timestamp::now(),
+            }));
             Self {
                 coverage: CoverageMetrics::register(registrar),
                 maintenance: MaintenanceMetrics::register(registrar),

@@ -1,6 +1,7 @@
 //! The steward's API for controllers, people and scripts: gRPC and HTTP on one port, with mTLS.
 
 mod actions;
+mod anonymous;
 mod api;
 mod authorization;
 mod error;
@@ -15,7 +16,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
-    extract::Request,
+    extract::{ConnectInfo, Request, State},
     http::{HeaderMap, header},
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
@@ -28,8 +29,8 @@ use tonic::Status;
 use tower::ServiceExt as _;
 use tracing::{info, warn};
 
-pub use self::api::Api;
 use self::tls::{Caller, Certificates};
+pub use self::{anonymous::AnonymousSnapshots, api::Api};
 
 /// How callers are authenticated.
 #[derive(Debug, Clone)]
@@ -67,10 +68,11 @@ struct Routers {
 
 impl Routers {
     fn new(api: Api) -> Self {
+        let allows_anonymous = api.anonymous_snapshots.is_some();
         let guarded = |router: Router| {
             router
                 .layer(middleware::from_fn(service::trace_context::continue_trace))
-                .layer(middleware::from_fn(authorize))
+                .layer(middleware::from_fn_with_state(allows_anonymous, authorize))
         };
         Self {
             grpc: guarded(grpc::routes(&api).into_axum_router()),
@@ -93,6 +95,7 @@ async fn handshake(
     routers: Routers,
     security: Security,
 ) -> io::Result<Session<Either<TcpStream, TlsStream<TcpStream>>>> {
+    let peer = stream.peer_addr()?;
     let (stream, caller) = match security {
         Security::Loopback => (Either::Left(stream), Caller::Client("loopback".to_owned())),
         Security::MutualTls(certificates) => {
@@ -107,6 +110,7 @@ async fn handshake(
     let is_authenticated = !matches!(caller, Caller::Anonymous | Caller::Unlisted(_));
     let router = Router::new().fallback_service(tower::service_fn(move |mut request: Request| {
         request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(ConnectInfo(peer));
         routers.of(request.headers()).oneshot(request)
     }));
     Ok(Session {
@@ -116,13 +120,16 @@ async fn handshake(
     })
 }
 
-/// Answers callers without the permission that the call needs.
-async fn authorize(request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
-    let Err(error) = authorization::check(caller, request.method(), path) else {
-        return next.run(request).await;
+/// Answers callers without the permission that the call needs, and attaches the access of the others to their requests.
+async fn authorize(State(allows_anonymous): State<bool>, mut request: Request, next: Next) -> Response {
+    let error = match authorization::access(&request, allows_anonymous) {
+        Ok(access) => {
+            request.extensions_mut().insert(access);
+            return next.run(request).await;
+        }
+        Err(error) => error,
     };
+    let (path, caller) = (request.uri().path(), request.extensions().get::<Caller>());
     warn!(path, ?caller, "refused a call");
     if is_grpc(request.headers()) {
         Status::from(error).into_http()

@@ -26,7 +26,7 @@ use crate::{
     config::{self, Args},
     etcd_config::running::RunningConfig,
     metrics::Metrics,
-    server::Api,
+    server::{AnonymousSnapshots, Api},
 };
 
 /// What the steward was started with.
@@ -105,6 +105,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         context,
         backups,
         offline_snapshots: offline_snapshots.clone(),
+        anonymous_snapshots: setup.config.anonymous_snapshots.then(AnonymousSnapshots::default),
         mounts: Arc::clone(&setup.mounts),
         maintenance,
         operations,

@@ -17,6 +17,7 @@ mod credentials;
 mod deferred;
 mod digest;
 mod encryption;
+pub mod ending;
 mod environment;
 mod error;
 mod gcs;

@@ -84,6 +84,12 @@ pub struct SnapshotMetadata {
     /// Whether the schedule has caused a full snapshot. Releases up to 0.2.0 don't say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<bool>,
+    /// Set by the store if the snapshot is final. The name of a copy doesn't say so.
+    #[serde(rename = "final", skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
+    /// When a final snapshot of the running cluster was requested, while that request stands: see [`crate::ending`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub final_requested_at: Option<Timestamp>,
     /// Only of compacted snapshots: when the cluster had this state. The name has the later time of the compaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_time: Option<Timestamp>,
@@ -179,7 +185,10 @@ pub(crate) fn encode(
         snapshot: snapshot_name(name),
         size: digest.size,
         sha256: digest.sha256.clone(),
-        metadata,
+        metadata: SnapshotMetadata {
+            is_final: name.is_final,
+            ..metadata
+        },
     };
     let envelope = Envelope::encode(&manifest, key);
     let envelope = envelope

@@ -1,5 +1,6 @@
 //! Certificates of stewards and their clients, as the etcd-controller issues them.
 
+use api::steward::server_name;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
@@ -45,7 +46,7 @@ impl Authority {
 
     /// Issues the certificate with which a steward both serves and calls other stewards.
     pub fn member(&self) -> anyhow::Result<Leaf> {
-        let mut params = CertificateParams::new(vec!["localhost".to_owned()])?;
+        let mut params = CertificateParams::new(vec!["localhost".to_owned(), server_name("t1", "lab")])?;
         params.subject_alt_names.push(SanType::URI(CLIENT.try_into()?));
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

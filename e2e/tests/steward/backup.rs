@@ -9,6 +9,7 @@ mod final_snapshots;
 mod history_mismatch;
 mod isolation;
 mod key_counts;
+mod migration;
 mod missing_full;
 mod partial_uploads;
 mod proofs;

@@ -4,3 +4,4 @@ mod certificates;
 mod client_tls;
 mod peer_tls;
 mod security;
+mod snapshot_route;

@@ -86,7 +86,8 @@ async fn losing_the_leadership_ends_all_uploads() -> anyhow::Result<()> {
         slow.rig.move_leader_to((leader + 1) % 3).await?;
         anyhow::Ok(writer.revision())
     };
-    let (answer, moved) = tokio::join!(old.call("POST", "/snapshot/full"), moved);
+    // A request with an ID isn't passed on to the next owner.
+    let (answer, moved) = tokio::join!(old.call("POST", "/snapshot/full?requestId=1"), moved);
     let ((status, answer), moved) = (answer?, moved?);
     ensure!(
         status == 503 && answer["reason"] == "NotOwner",

@@ -63,7 +63,7 @@ pub struct Args {
 enum OnExpiryArg {
     /// Fail.
     Fail,
-    /// Copy the snapshots that are there.
+    /// Copy the snapshots that are there, and sooner if the source goes silent after a request for a final snapshot.
     Copy,
 }
 

@@ -142,8 +142,10 @@ impl BackupContext {
     /// What manifests say about the cluster.
     pub(super) fn metadata(&self) -> SnapshotMetadata {
         let auth_state = self.auth_state();
+        let final_requested_at = self.state.borrow().final_requested_at;
         self.status.read(|status| SnapshotMetadata {
             auth_state,
+            final_requested_at,
             cluster_id: status.cluster_id.clone(),
             lineage: recorded_lineage(status),
             etcd_version: status.etcd_version.clone(),

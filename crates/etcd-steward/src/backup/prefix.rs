@@ -11,6 +11,7 @@ use snapstore::{Listing, SnapshotKind, StoredSnapshot, lineage::Origin};
 use super::{
     chain::continuity::{last_event_happened, usable},
     context::BackupContext,
+    final_request,
     findings::precedence::{ClusterBackups, is_recent, must_yield_to, stored_at},
     settings::BackupSettings,
 };
@@ -37,8 +38,16 @@ impl PrefixClusters {
         let read = context.origins.read_listing(&context.store, listing, &cluster);
         read.await.map_err(|source| context.store_error(source))?;
         let all = context.origins.clusters(listing).into_iter();
-        let (own, others): (Vec<_>, Vec<_>) = all.partition(|backups| backups.origin.cluster == cluster);
+        let (own, mut others): (Vec<_>, Vec<_>) = all.partition(|backups| backups.origin.cluster == cluster);
         let own = own.into_iter().next();
+        if own.is_none() {
+            for other in &mut others {
+                let snapshots = context
+                    .origins
+                    .without_others(listing.clone(), &other.origin.cluster);
+                other.ending = final_request::ending(context, &snapshots).await?;
+            }
+        }
         let etcd_uid = context.settings.etcd_uid.as_deref();
         context.origins.claim(&cluster, own.as_ref(), &others, etcd_uid);
         let origin = context.origin().ok_or(BackupError::ClusterIdUnknown)?;

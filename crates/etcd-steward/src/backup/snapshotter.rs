@@ -14,7 +14,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use etcd_client::WatchResponse;
 use jiff::Timestamp;
-use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot};
+use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot, ending::WRITE_DELAY};
 use tokio::{
     sync::mpsc,
     time::{Instant, MissedTickBehavior, interval},
@@ -33,12 +33,12 @@ use self::{
 use super::{
     context::BackupContext,
     fence::Fence,
-    secrets,
+    final_request, secrets,
     settings::BackupSettings,
     upload::{UploadResult, store_delta, take_full},
 };
 use crate::{
-    backup_handle::{BackupError, SnapshotRequest},
+    backup_handle::{BackupError, Finality, SnapshotRequest},
     etcd::EtcdError,
 };
 
@@ -171,10 +171,14 @@ impl Snapshotter {
 
     async fn collect(&mut self, events: Result<WatchResponse, BackupError>) -> Result<(), BackupError> {
         self.watch_behind_since = None;
+        let before = self.collector.delta.last();
         let collected = match events {
             Ok(events) => self.collector.add(events).await,
             Err(error) => Err(error),
         };
+        if self.collector.delta.last() > before && final_request::note_write(&self.context) {
+            self.schedule.delta_within(WRITE_DELAY);
+        }
         match collected {
             Err(BackupError::Compacted(revision)) => self.watch_after_compaction(revision).await,
             collected => collected,
@@ -256,6 +260,9 @@ impl Snapshotter {
     }
 
     async fn accept(&mut self, request: SnapshotRequest) -> Result<(), BackupError> {
+        if request.marks.finality == Finality::Preferred {
+            final_request::record(&self.context);
+        }
         // A delta is of no use after snapshots that can't be opened.
         if request.kind == SnapshotKind::Full || self.status.needs_new_chain() {
             self.jobs.fulls.request(request);
@@ -279,9 +286,14 @@ impl Snapshotter {
                 Ok(())
             }
             Due::Check => {
-                let is_periodic = self.context.settings.delta_period.is_some();
-                self.jobs.deltas.set_due(is_periodic);
+                if self.context.settings.delta_period.is_some() {
+                    self.jobs.deltas.set_due(true);
+                }
                 self.check_revision().await
+            }
+            Due::Delta => {
+                self.jobs.deltas.set_due(true);
+                Ok(())
             }
         }
     }

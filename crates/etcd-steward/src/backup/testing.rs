@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use snapstore::{
-    Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, lineage::Origin, manifest::Signing,
+    Layout, Object, Provider, SnapshotStore, StoreConfig, StoredSnapshot, ending::Ending, lineage::Origin,
+    manifest::Signing,
 };
 
 use super::findings::precedence::ClusterBackups;
@@ -56,5 +57,6 @@ pub(super) fn cluster_backups(origin: &Origin, first: i64, newest: i64) -> Clust
         first_stored: second(first),
         newest_stored: second(newest),
         newest_name: "Full-00000000-00000007-1700000000".to_owned(),
+        ending: Ending::default(),
     }
 }

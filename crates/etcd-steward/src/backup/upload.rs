@@ -4,7 +4,7 @@ mod last_event;
 mod read_back;
 mod throttle;
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use api::v1alpha1::ChainIdentity;
 use etcd_backup::full;
@@ -22,7 +22,7 @@ use tokio::{
 use tracing::{debug, instrument, warn};
 
 use super::{chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, scratch};
-use crate::backup_handle::{BackupError, SnapshotMarks};
+use crate::backup_handle::{BackupError, Finality, SnapshotMarks};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_mins(1);
@@ -69,7 +69,7 @@ pub(super) struct Uploaded {
 #[instrument(name = "full snapshot", skip_all)]
 pub(super) async fn take_full(
     context: BackupContext,
-    mut fence: Fence,
+    fence: Fence,
     marks: SnapshotMarks,
     read_back: ReadBack,
     current_delta: watch::Receiver<u64>,
@@ -95,12 +95,8 @@ pub(super) async fn take_full(
         .await
         .map_err(|_| BackupError::Timeout(settings.timeout))??;
     let revision = spooled.summary.revision;
-    if marks.is_final {
-        fence.end_at(revision);
-        fence.check().await?;
-    }
     let name = SnapshotName::full(revision, new_full_time(&context), settings.compression);
-    let name = name.with_final(marks.is_final);
+    let name = name.with_final(marks.is_final());
     let metadata = SnapshotMetadata {
         keys: count_keys(&context, &spooled.summary).await,
         auth_state,
@@ -110,16 +106,26 @@ pub(super) async fn take_full(
         last_event: Box::pin(last_event::last_event(&context.connector, revision)).await,
         ..context.metadata()
     };
-    let path = spooled.file.path().to_owned();
-    let body = || async { Ok(throttle::body(&path, current_delta.clone()).await?) };
-    let full = Upload {
-        name,
-        metadata,
-        content: Body::from_file(&path).await?,
-        read_back,
+    let path = spooled.file.path();
+    let store = |name| {
+        Box::pin(store_full(
+            &context,
+            fence.clone(),
+            name,
+            &metadata,
+            path,
+            read_back,
+            &current_delta,
+        ))
     };
-    let uploading = Box::pin(upload(&context, &fence, full, body));
-    let (snapshot, identity) = settings.mounts.identify(uploading).await?;
+    let (snapshot, identity) = match store(name.clone()).await {
+        Err(BackupError::StillWritten { .. }) if marks.finality == Finality::Preferred => {
+            // The first try may have left its manifest.
+            let time = next_time(name.created_on);
+            store(SnapshotName::full(revision, time, settings.compression)).await?
+        }
+        stored => stored?,
+    };
     context.update_state(|state| state.own_full_auth = auth_state.map(|auth| (snapshot.name.clone(), auth)));
     Ok(Uploaded {
         snapshot,
@@ -127,6 +133,31 @@ pub(super) async fn take_full(
         size: spooled.summary.db_size,
         as_of,
     })
+}
+
+/// Stores the full snapshot in the file `path`. A final one is stored only while the cluster stays at its revision.
+async fn store_full(
+    context: &BackupContext,
+    mut fence: Fence,
+    name: SnapshotName,
+    metadata: &SnapshotMetadata,
+    path: &Path,
+    read_back: ReadBack,
+    current_delta: &watch::Receiver<u64>,
+) -> Result<(StoredSnapshot, Option<ChainIdentity>), BackupError> {
+    if name.is_final {
+        fence.end_at(name.last_revision);
+        fence.check().await?;
+    }
+    let body = || async { Ok(throttle::body(path, current_delta.clone()).await?) };
+    let full = Upload {
+        name,
+        metadata: metadata.clone(),
+        content: Body::from_file(path).await?,
+        read_back,
+    };
+    let uploading = Box::pin(upload(context, &fence, full, body));
+    context.settings.mounts.identify(uploading).await
 }
 
 /// Shows in the state of the backups that etcd is sending a full snapshot, until it is dropped.

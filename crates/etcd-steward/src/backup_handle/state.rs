@@ -19,6 +19,8 @@ pub struct BackupState {
     pub failures: BackupFailures,
     /// Whether no delta can be stored before the next full snapshot.
     pub awaits_full: bool,
+    /// When a final snapshot was requested, while that request stands. Each manifest gets this time.
+    pub final_requested_at: Option<jiff::Timestamp>,
     /// Whether etcd is sending a full snapshot.
     pub reads_database: bool,
     /// The last full snapshot that this steward has stored, and the authentication in it. The credentials may not allow

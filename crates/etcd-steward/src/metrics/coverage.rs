@@ -33,7 +33,7 @@ impl CoverageMetrics {
             required: register(
                 r,
                 "etcdbr_snapshot_required",
-                "1 while there are changes that no snapshot has; the same for both kinds",
+                "1 while there are changes that no snapshot has (`Incr`), or that no full snapshot has (`Full`)",
                 Family::default(),
             ),
             uncovered: register(
@@ -64,16 +64,15 @@ impl CoverageMetrics {
         for gauge in [&self.owner, &self.uncovered, &self.watch_behind] {
             gauge.set(0);
         }
-        self.set_required(false);
+        self.set_required(SnapshotKind::Full, false);
+        self.set_required(SnapshotKind::Delta, false);
         self.covered.set(None);
     }
 
-    fn set_required(&self, required: bool) {
-        for kind in [SnapshotKind::Full, SnapshotKind::Delta] {
-            self.required
-                .get_or_create(&KindLabel { kind: kind.as_str() })
-                .set(i64::from(required));
-        }
+    fn set_required(&self, kind: SnapshotKind, required: bool) {
+        self.required
+            .get_or_create(&KindLabel { kind: kind.as_str() })
+            .set(i64::from(required));
     }
 }
 
@@ -82,7 +81,12 @@ impl Metrics {
     pub fn set_uncovered(&self, revisions: i64, covered_until: Option<Timestamp>) {
         self.coverage.uncovered.set(revisions);
         self.coverage.covered.set(covered_until.map(Timestamp::as_second));
-        self.coverage.set_required(revisions > 0);
+        self.coverage.set_required(SnapshotKind::Delta, revisions > 0);
+    }
+
+    /// Whether the cluster has revisions that no full snapshot has. Gardener alerts on an old full snapshot only then.
+    pub fn set_full_required(&self, required: bool) {
+        self.coverage.set_required(SnapshotKind::Full, required);
     }
 
     /// Sets how many revisions the watch has yet to deliver.

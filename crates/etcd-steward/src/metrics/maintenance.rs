@@ -24,7 +24,7 @@ pub(super) struct MaintenanceMetrics {
 
 impl MaintenanceMetrics {
     pub(super) fn register(registrar: &mut Registrar<'_>) -> Self {
-        Self {
+        let metrics = Self {
             defragmentations: Durations::register(
                 registrar,
                 "etcdbr_defragmentation_duration_seconds",
@@ -36,7 +36,15 @@ impl MaintenanceMetrics {
                 "Members whose data differed from that of the majority at the last comparison",
                 Gauge::default(),
             ),
+        };
+        // As in etcd-backup-restore, so that dashboards show a zero.
+        for succeeded in [true, false].map(result) {
+            let endpoint = String::new();
+            metrics
+                .defragmentations
+                .create(&EndpointLabels { endpoint, succeeded });
         }
+        metrics
     }
 }
 

@@ -62,6 +62,8 @@ impl SnapshotMetrics {
                 Gauge::default(),
             ),
         };
+        // As in etcd-backup-restore, so that dashboards show a zero.
+        drop(metrics.failures.get_or_create(&ErrorLabel { error: "" }));
         for succeeded in [true, false] {
             for kind in [SnapshotKind::Full, SnapshotKind::Delta] {
                 let labels = KindResultLabels::new(kind.as_str(), succeeded);

@@ -41,7 +41,7 @@ impl StoreMetrics {
             latest_timestamp: register(
                 r,
                 "etcdbr_snapshot_latest_timestamp",
-                "When the newest snapshot was taken, in seconds since 1970",
+                "When the newest snapshot was taken, in seconds since 1970. Until there is a delta, `Incr` has the full snapshot",
                 Family::default(),
             ),
             deltas: register(
@@ -116,6 +116,20 @@ impl Metrics {
             .latest_timestamp
             .get_or_create(&label)
             .set(name.created_on.as_second());
+        // Gardener's alert about missing deltas needs a time to count from, even if none was ever stored.
+        let delta = KindLabel {
+            kind: SnapshotKind::Delta.as_str(),
+        };
+        if metrics.latest_timestamp.get(&delta).is_none() {
+            metrics
+                .latest_timestamp
+                .get_or_create(&delta)
+                .set(name.created_on.as_second());
+            metrics
+                .latest_revision
+                .get_or_create(&delta)
+                .set(name.last_revision);
+        }
     }
 
     /// Sets the numbers of the deltas since the newest full snapshot.

@@ -40,7 +40,11 @@ fn keeps_the_names_of_etcd_backup_restore() {
         "etcdbr_snapshot_gc_total{kind=\"Full\",succeeded=\"true\"} 2",
         "etcdbr_snapshot_latest_revision{kind=\"Full\"} 7",
         "etcdbr_snapshot_latest_timestamp{kind=\"Full\"} 0",
+        "etcdbr_snapshot_latest_timestamp{kind=\"Incr\"} 0",
         "etcdbr_snapshot_required{kind=\"Incr\"} 1",
+        "etcdbr_snapshot_required{kind=\"Full\"} 0",
+        "etcdbr_snapshotter_failure{error=\"\"} 0",
+        "etcdbr_defragmentation_duration_seconds_count{endpoint=\"\",succeeded=\"false\"} 0",
         "etcdbr_snapshot_duration_seconds_count{kind=\"Incr\",succeeded=\"false\"} 1",
         "etcdbr_validation_duration_seconds_count{succeeded=\"true\"} 1",
         "etcdbr_restoration_duration_seconds_count{restore=\"single_node\",succeeded=\"true\"} 1",
@@ -63,6 +67,8 @@ fn keeps_the_names_of_etcd_backup_restore() {
     for name in [
         "etcdbr_network_transmitted_bytes ",
         "etcdbr_network_received_bytes ",
+        "\nprocess_cpu_seconds_total ",
+        "\nprocess_resident_memory_bytes ",
     ] {
         assert!(text.contains(name), "{name} is missing");
     }
@@ -76,6 +82,7 @@ fn resets_the_backups_when_another_steward_owns_them() {
     let initial = registry.encode().unwrap();
     metrics.set_owner(true);
     metrics.set_uncovered(10, Some(Timestamp::UNIX_EPOCH));
+    metrics.set_full_required(true);
     metrics.set_watch_behind(3);
     metrics.set_chain_verified(true);
     metrics.set_keys_collapsed(true);
@@ -86,13 +93,15 @@ fn resets_the_backups_when_another_steward_owns_them() {
     metrics.store.delta_revisions.set(40);
     let owned = registry.encode().unwrap();
     metrics.reset_backups();
-    let without_traffic = |text: &str| {
-        let lines = text.lines().filter(|line| !line.starts_with("etcdbr_network"));
+    let without_usage = |text: &str| {
+        let lines = text
+            .lines()
+            .filter(|line| !line.starts_with("etcdbr_network") && !line.starts_with("process_"));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
-    assert_ne!(without_traffic(&owned), without_traffic(&initial));
+    assert_ne!(without_usage(&owned), without_usage(&initial));
     let reset = registry.encode().unwrap();
-    assert_eq!(without_traffic(&reset), without_traffic(&initial));
+    assert_eq!(without_usage(&reset), without_usage(&initial));
     for line in [
         "etcdbr_snapshot_required{kind=\"Full\"} 0",
         "etcdbr_uncovered_revisions 0",

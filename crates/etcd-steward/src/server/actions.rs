@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::{Api, error::ApiError};
 use crate::{
+    backup::OfflineSnapshots,
     backup_handle::{BackupHandle, SnapshotMarks},
     maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
@@ -26,6 +27,23 @@ impl Api {
         kind: SnapshotKind,
         marks: SnapshotMarks,
     ) -> Result<watch::Receiver<Operation>, ApiError> {
+        let is_offline = if marks.is_final() {
+            self.context.etcd.is_held()
+        } else {
+            kind == SnapshotKind::Full && rewind::is_stopped(&self.context)
+        };
+        let offline = self.offline_snapshots.clone().filter(|_| is_offline);
+        self.start_snapshot_of(offline, wanted, kind, marks).await
+    }
+
+    /// Without `offline`, the backup owner takes the snapshot of the running cluster.
+    pub(super) async fn start_snapshot_of(
+        &self,
+        offline: Option<OfflineSnapshots>,
+        wanted: &CreateSnapshotRequest,
+        kind: SnapshotKind,
+        marks: SnapshotMarks,
+    ) -> Result<watch::Receiver<Operation>, ApiError> {
         let request_id = wanted.request_id.as_str();
         check_request_id(request_id)?;
         if kind == SnapshotKind::Delta {
@@ -34,14 +52,8 @@ impl Api {
         let Some(backups) = self.backups.clone() else {
             return self.check_store(wanted).and(Err(ApiError::NoStore));
         };
-        let is_offline = if marks.is_final {
-            self.context.etcd.is_held()
-        } else {
-            kind == SnapshotKind::Full && rewind::is_stopped(&self.context)
-        };
-        let offline = self.offline_snapshots.clone().filter(|_| is_offline);
-        if !is_offline && !backups.accepts_requests() {
-            return Err(self.not_owner_error(&backups, wanted).await);
+        if offline.is_none() && !backups.accepts_requests() {
+            return Err(Box::pin(self.not_owner_error(&backups, wanted)).await);
         }
         self.check_store(wanted)?;
         let request = OperationRequest {
@@ -193,7 +205,7 @@ fn invalid(parameter: &'static str, message: impl Into<String>) -> ApiError {
 }
 
 fn require_no_marks(marks: SnapshotMarks) -> Result<(), ApiError> {
-    if marks.is_final {
+    if marks.is_final() {
         return Err(invalid("final", "only a full snapshot can be final"));
     }
     if marks.accepts_fewer_keys {

@@ -7,7 +7,7 @@ use service::metrics::Registry;
 use steward_proto::v1::{CreateSnapshotRequest, Operation};
 use tokio::sync::watch;
 
-use super::error::ApiError;
+use super::{AnonymousSnapshots, error::ApiError};
 use crate::{
     backup::{Mounts, OfflineSnapshots},
     backup_handle::BackupHandle,
@@ -26,6 +26,8 @@ pub struct Api {
     pub backups: Option<BackupHandle>,
     /// `None` if the Etcd has no backup store.
     pub offline_snapshots: Option<OfflineSnapshots>,
+    /// `None` unless callers without a certificate may have snapshots taken.
+    pub anonymous_snapshots: Option<AnonymousSnapshots>,
     pub mounts: Arc<Mounts>,
     pub maintenance: Maintenance,
     pub operations: Operations,

@@ -1,13 +1,62 @@
 //! Which caller may make which call. Users may make all. Druid's own programs may make those that are listed here.
 
-use axum::http::Method;
+use axum::http::{HeaderValue, Method, Request};
 
 use super::{error::ApiError, tls::Caller};
 
 /// Prefixes of the paths that anybody may call.
 const PUBLIC: [&str; 2] = ["/grpc.health.v1.Health/", "/healthz"];
 
-pub(super) fn check(caller: &Caller, method: &Method, path: &str) -> Result<(), ApiError> {
+pub(super) const FULL_SNAPSHOT: &str = "/snapshot/full";
+pub(super) const DELTA_SNAPSHOT: &str = "/snapshot/delta";
+
+/// The header with which a steward says for whom it calls. It can only take rights away.
+pub(super) const FORWARDED_FOR: &str = "druid-forwarded-for";
+const CLIENT: &str = "client";
+const ANONYMOUS: &str = "anonymous";
+
+/// How a request has come by its permission. The default: by the caller's own certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Access {
+    /// The first caller may do only what anybody may.
+    pub(super) is_anonymous: bool,
+    /// Another steward has passed the request on.
+    pub(super) is_forwarded: bool,
+}
+
+impl Access {
+    /// The value of [`FORWARDED_FOR`] that passes this access on.
+    pub(super) fn forwarded_for(self) -> HeaderValue {
+        HeaderValue::from_static(if self.is_anonymous { ANONYMOUS } else { CLIENT })
+    }
+}
+
+/// Beyond the rights of their certificates, members may forward requests for snapshots, and with `allows_anonymous` anybody
+/// may request a full snapshot.
+pub(super) fn access<B>(request: &Request<B>, allows_anonymous: bool) -> Result<Access, ApiError> {
+    let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
+    let (method, path) = (request.method(), request.uri().path());
+    let own = check(caller, method, path).map(|()| Access::default());
+    if !matches!(*method, Method::GET | Method::POST) || !matches!(path, FULL_SNAPSHOT | DELTA_SNAPSHOT) {
+        return own;
+    }
+    let is_open = allows_anonymous && path == FULL_SNAPSHOT;
+    let may_forward = own.is_ok() || *caller == Caller::Member;
+    match request.headers().get(FORWARDED_FOR).filter(|_| may_forward) {
+        Some(first) if first == CLIENT || is_open => Ok(Access {
+            is_anonymous: first != CLIENT,
+            is_forwarded: true,
+        }),
+        Some(_) => Err(ApiError::Unauthenticated),
+        None if own.is_err() && is_open => Ok(Access {
+            is_anonymous: true,
+            is_forwarded: false,
+        }),
+        None => own,
+    }
+}
+
+fn check(caller: &Caller, method: &Method, path: &str) -> Result<(), ApiError> {
     if PUBLIC.iter().any(|prefix| path.starts_with(prefix)) {
         return Ok(());
     }
@@ -147,6 +196,37 @@ mod tests {
             ));
             check(&caller, &Method::GET, "/healthz").unwrap();
             check(&caller, &Method::POST, "/grpc.health.v1.Health/Check").unwrap();
+        }
+    }
+
+    /// The expected values: whether the access is anonymous, and whether it is forwarded.
+    #[test]
+    fn only_snapshots_are_open_or_forwarded() {
+        let (nobody, member) = (&Caller::Anonymous, &Caller::Member);
+        let (unknown, denied) = (
+            || Err(ApiError::Unauthenticated),
+            || Err(ApiError::PermissionDenied),
+        );
+        for (caller, path, first, is_open, expected) in [
+            (nobody, FULL_SNAPSHOT, None, false, unknown()),
+            (nobody, FULL_SNAPSHOT, None, true, Ok((true, false))),
+            (nobody, FULL_SNAPSHOT, Some(CLIENT), true, Ok((true, false))),
+            (nobody, FULL_SNAPSHOT, Some(CLIENT), false, unknown()),
+            (nobody, DELTA_SNAPSHOT, None, true, unknown()),
+            (nobody, "/snapshot/latest", None, true, unknown()),
+            (member, FULL_SNAPSHOT, None, false, denied()),
+            (member, DELTA_SNAPSHOT, Some(CLIENT), false, Ok((false, true))),
+            (member, FULL_SNAPSHOT, Some(ANONYMOUS), true, Ok((true, true))),
+            (member, FULL_SNAPSHOT, Some(ANONYMOUS), false, unknown()),
+            (member, "/maintenance/defrag", Some(CLIENT), true, denied()),
+        ] {
+            let mut request = Request::post(path).extension(caller.clone());
+            if let Some(first) = first {
+                request = request.header(FORWARDED_FOR, first);
+            }
+            let found = access(&request.body(()).unwrap(), is_open);
+            let found = found.map(|access| (access.is_anonymous, access.is_forwarded));
+            assert_eq!(found, expected, "{caller:?} {path} {first:?} {is_open}");
         }
     }
 

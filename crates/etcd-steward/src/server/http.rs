@@ -1,8 +1,10 @@
 //! The API in HTTP: for people with curl, for scripts, and for clients of etcd-backup-restore, whose paths
 //! and responses are kept.
 
+mod forward;
 mod json;
 mod problem;
+mod snapshots;
 
 use std::{io::ErrorKind, time::Duration};
 
@@ -10,24 +12,25 @@ use axum::{
     Json, Router,
     body::HttpBody as _,
     extract::{Path, Query, Request, State, rejection::QueryRejection},
-    http::{HeaderMap, StatusCode, Uri, header},
+    http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
     routing::{get, post},
 };
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 use serde_json::json;
 use service::error_chain;
-use snapstore::SnapshotKind;
-use steward_proto::v1::{
-    CreateSnapshotRequest, DefragmentRequest, Operation, OperationState, operation::Result as OperationResult,
-};
+use steward_proto::v1::{DefragmentRequest, Operation, OperationState, operation::Result as OperationResult};
 use tokio::sync::watch;
 
 pub(super) use self::problem::Problem;
-use super::{Api, error::ApiError};
+use super::{
+    Api,
+    authorization::{DELTA_SNAPSHOT, FULL_SNAPSHOT},
+    error::ApiError,
+};
 use crate::{
-    backup_handle::{NewestChain, SnapshotMarks},
+    backup_handle::NewestChain,
     operations::{is_done, wait},
 };
 
@@ -36,8 +39,8 @@ pub(super) fn routes(api: Api) -> Router {
         .route("/healthz", get(|| async { Json(json!({"health": true})) }))
         .route("/member", get(member))
         // GET is for clients of etcd-backup-restore.
-        .route("/snapshot/full", post(take_full).get(take_full))
-        .route("/snapshot/delta", post(take_delta).get(take_delta))
+        .route(FULL_SNAPSHOT, post(snapshots::take).get(snapshots::take))
+        .route(DELTA_SNAPSHOT, post(snapshots::take).get(snapshots::take))
         .route("/snapshot/latest", get(latest_snapshots))
         .route("/maintenance/defrag", post(defragment))
         .route("/maintenance/compact", post(compact))
@@ -78,10 +81,11 @@ async fn reject_bodies(request: Request, next: Next) -> Response {
 }
 
 /// The parameters of all operations. Each operation ignores those of the others.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "independent parameters")]
 struct Parameters {
+    #[serde(deserialize_with = "go_bool")]
     r#final: bool,
     accept_fewer_keys: bool,
     r#async: bool,
@@ -90,6 +94,18 @@ struct Parameters {
     min_quota_percent: u32,
     force: bool,
     revision: i64,
+}
+
+/// Reads what etcd-backup-restore accepts for a boolean.
+fn go_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
+        "" | "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
+        other => Err(de::Error::invalid_value(
+            de::Unexpected::Str(other),
+            &"true or false",
+        )),
+    }
 }
 
 type ParameterQuery = Result<Query<Parameters>, QueryRejection>;
@@ -110,54 +126,6 @@ impl Parameters {
         }
         Ok(parameters)
     }
-}
-
-async fn take_full(
-    state: State<Api>,
-    uri: Uri,
-    headers: HeaderMap,
-    query: ParameterQuery,
-) -> Result<Response, Problem> {
-    take(state, &uri, &headers, query, SnapshotKind::Full).await
-}
-
-async fn take_delta(
-    state: State<Api>,
-    uri: Uri,
-    headers: HeaderMap,
-    query: ParameterQuery,
-) -> Result<Response, Problem> {
-    take(state, &uri, &headers, query, SnapshotKind::Delta).await
-}
-
-async fn take(
-    State(api): State<Api>,
-    uri: &Uri,
-    headers: &HeaderMap,
-    query: ParameterQuery,
-    kind: SnapshotKind,
-) -> Result<Response, Problem> {
-    let parameters = Parameters::new(query, headers)?;
-    let marks = SnapshotMarks {
-        is_final: parameters.r#final,
-        accepts_fewer_keys: parameters.accept_fewer_keys,
-        is_scheduled: false,
-    };
-    let request = CreateSnapshotRequest {
-        request_id: parameters.request_id.clone(),
-        ..CreateSnapshotRequest::default()
-    };
-    match api.start_snapshot(&request, kind, marks).await {
-        Err(ApiError::NotOwner(url)) => Ok(redirect(&url, uri)),
-        operation => finish(operation?, parameters.r#async, headers).await,
-    }
-}
-
-/// Sends the client to the backup owner, with the same method, headers and certificate.
-fn redirect(owner: &str, uri: &Uri) -> Response {
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let location = format!("{}{path}", owner.trim_end_matches('/'));
-    (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response()
 }
 
 async fn defragment(
@@ -297,19 +265,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redirect_keeps_path_and_query() {
-        for path in [
-            "/snapshot/full?final=true&async=true&requestId=a%20b",
-            "/snapshot/delta?requestId=7",
-            "/snapshot/full",
-        ] {
-            let response = redirect("https://owner:8080", &path.parse().unwrap());
-            assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT);
-            assert_eq!(
-                response.headers()[header::LOCATION],
-                format!("https://owner:8080{path}")
-            );
-        }
+    fn final_is_read_as_go_reads_it() {
+        let read = |value: &str| {
+            let uri = format!("/snapshot/full?final={value}").parse().unwrap();
+            Query::<Parameters>::try_from_uri(&uri).map(|query| query.r#final)
+        };
+        assert_eq!(
+            ["true", "1", "T", "False", ""].map(|value| read(value).unwrap()),
+            [true, true, true, false, false]
+        );
+        assert!(
+            read("yes")
+                .unwrap_err()
+                .body_text()
+                .contains("expected true or false")
+        );
     }
 
     #[test]

@@ -6,10 +6,11 @@ use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 use service::backoff::jitter;
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{CopyEvent, Observer};
 use crate::{
+    ending::{Ending, SILENCE},
     error::{Error, ErrorKind, Result},
     listing::{Listing, MANIFEST_TIMEOUT, StoredSnapshot, UnknownObject},
     name::SnapshotName,
@@ -35,7 +36,8 @@ pub enum OnTimeout {
     /// Fail with [`ErrorKind::NoFinalSnapshot`].
     #[default]
     Fail,
-    /// Copy the existing snapshots, as etcd-backup-restore does.
+    /// Copy the existing snapshots, as etcd-backup-restore does. Such a copy can do without a final snapshot, so it also
+    /// stops waiting when a source has gone silent after one was requested.
     CopyAnyway,
 }
 
@@ -49,7 +51,7 @@ impl Default for WaitForFinal {
     }
 }
 
-/// Returns the listing that ends with a final snapshot, or the one after the timeout if the copy doesn't need one.
+/// Returns the listing that ends with a final snapshot, or another one if the copy doesn't need that: see [`OnTimeout`].
 pub(super) async fn for_final(
     source: &SnapshotStore,
     wait: &WaitForFinal,
@@ -59,6 +61,12 @@ pub(super) async fn for_final(
     loop {
         let listed = match source.list().await {
             Ok(listing) if ends_with_final(&listing) => return Ok(listing),
+            Ok(listing) if wait.on_timeout == OnTimeout::CopyAnyway && has_ended(source, &listing).await => {
+                info!(
+                    "a final snapshot was requested, and the source has gone silent: copying all that it has stored"
+                );
+                return Ok(listing);
+            }
             Err(error) if !error.is_retryable() => return Err(error),
             listed => listed.inspect_err(|error| warn!(%error, "can't list the source")),
         };
@@ -120,6 +128,20 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
         outdated.unwrap_or_default()
     );
     Err(Error::new(ErrorKind::NoFinalSnapshot, action, detail))
+}
+
+/// Whether the end of the cluster was requested, and it stores nothing any more.
+async fn has_ended(source: &SnapshotStore, listing: &Listing) -> bool {
+    let now = Timestamp::now();
+    let is_old = |stored: &StoredSnapshot| {
+        let stored_at = stored.object.last_modified.unwrap_or(stored.name.created_on);
+        stored_at.checked_add(SILENCE).is_ok_and(|silent| silent <= now)
+    };
+    listing.stored().all(is_old)
+        && Ending::read(source, listing)
+            .await
+            .inspect_err(|error| warn!(%error, "can't read the newest manifests of the source"))
+            .is_ok_and(|ending| ending.requested_at.is_some())
 }
 
 fn ends_with_final(listing: &Listing) -> bool {

@@ -185,6 +185,7 @@ async fn only_the_backup_owner_reports_backups() -> anyhow::Result<()> {
         })
         .await
     };
+    rig.take_full_snapshot().await?;
     wait_for_metrics(leader, [1.0, 0.0, 0.0, 0.0]).await?;
     rig.block_store()?;
     rig.put("/held/", 10).await?;
@@ -200,7 +201,8 @@ async fn only_the_backup_owner_reports_backups() -> anyhow::Result<()> {
         "{conditions:?}"
     );
     rig.unblock_store()?;
-    wait_for_metrics(next, [1.0, 0.0, 0.0, 0.0]).await
+    // A delta has the new revisions, and no full snapshot.
+    wait_for_metrics(next, [1.0, 1.0, 0.0, 0.0]).await
 }
 
 /// The stewards read a changed store from their configuration at once, but only new pods have its credentials.

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
 use serde_json::json;
-use steward_proto::v1::HoldAction;
+use steward_proto::v1::{CreateSnapshotRequest, HoldAction, SnapshotType};
 use testkit::{
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
     writer::Writer,
@@ -70,18 +70,34 @@ async fn no_final_snapshot_is_the_last_one_while_clients_write() -> anyhow::Resu
     let rig = start(1, "3.6").await?;
     rig.fill("/large/", 8).await?;
     let writer = Writer::start(&rig, Duration::ZERO).await?;
-    rig.wait_until("a final snapshot is refused", async || {
-        let (_, answer) = rig.members[0].call("POST", FINAL).await?;
-        ensure!(answer.to_string().contains("StillWritten"), "{answer}");
+    rig.wait_until("a task's final snapshot is refused", async || {
+        let request = CreateSnapshotRequest {
+            r#type: SnapshotType::Full.into(),
+            r#final: true,
+            ..CreateSnapshotRequest::default()
+        };
+        let refused = rig.members[0]
+            .snapshots_client()
+            .await?
+            .create_snapshot(request)
+            .await;
+        let status = refused.err().context("it was taken")?;
+        ensure!(status.message().contains("the cluster went on"), "{status:?}");
         Ok(())
     })
     .await?;
+    let (status, answer) = rig.members[0].call("GET", FINAL).await?;
+    ensure!(status == 200 && answer["isFinal"] == false, "{status}: {answer}");
+    ensure!(
+        answer["snapName"] == json!(rig.full_snapshots()?.last()),
+        "{answer}"
+    );
     writer.stop().await?;
     rig.wait_until_backups_work().await?;
 
     rig.put("/before/", 1).await?;
     let (status, answer) = rig.members[0].call("POST", FINAL).await?;
-    ensure!(status == 200, "{status}: {answer}");
+    ensure!(status == 200 && answer["isFinal"] == true, "{status}: {answer}");
     rig.wait_until_stored(rig.put("/after/", 1).await?).await
 }
 

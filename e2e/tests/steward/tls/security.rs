@@ -37,14 +37,14 @@ use tonic::{
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
 /// A client of stewards.
-struct Caller {
+pub(super) struct Caller {
     /// CA certificates that it trusts, PEM.
     ca: String,
     identity: Option<Leaf>,
 }
 
 impl Caller {
-    fn new(ca: &Authority, identity: Option<Leaf>) -> Self {
+    pub(super) fn new(ca: &Authority, identity: Option<Leaf>) -> Self {
         Self {
             ca: ca.certificate.clone(),
             identity,
@@ -65,7 +65,12 @@ impl Caller {
     }
 
     /// Status, content type and body of one request.
-    async fn http(&self, member: &Member, method: &str, path: &str) -> anyhow::Result<(u16, String, String)> {
+    pub(super) async fn http(
+        &self,
+        member: &Member,
+        method: &str,
+        path: &str,
+    ) -> anyhow::Result<(u16, String, String)> {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(self.ca.as_bytes()) {
             roots.add(certificate?)?;

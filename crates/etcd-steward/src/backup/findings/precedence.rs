@@ -5,7 +5,11 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use snapstore::{StoredSnapshot, lineage::Origin};
+use snapstore::{
+    StoredSnapshot,
+    ending::{Ending, SILENCE},
+    lineage::Origin,
+};
 
 /// A cluster without a new snapshot for this long may be gone for good, however long its delta period is.
 const MAX_RECENT_AGE: Duration = Duration::from_mins(10);
@@ -42,6 +46,8 @@ pub(in crate::backup) struct ClusterBackups {
     pub(in crate::backup) first_stored: Timestamp,
     pub(in crate::backup) newest_stored: Timestamp,
     pub(in crate::backup) newest_name: String,
+    /// Read only by a cluster that has stored nothing yet.
+    pub(in crate::backup) ending: Ending,
 }
 
 impl ClusterBackups {
@@ -51,7 +57,20 @@ impl ClusterBackups {
             first_stored: stored_at(stored),
             newest_stored: stored_at(stored),
             newest_name: stored.name.to_string(),
+            ending: Ending::default(),
         }
+    }
+
+    /// Whether the cluster must be assumed to run. One that does is noticed later in any case, by its next snapshot.
+    fn seems_alive(&self, all: &[Self], delta_period: Duration, now: Timestamp) -> bool {
+        // After a request for a final snapshot, a cluster stores its writes sooner than its period says.
+        let period = match self.ending.requested_at {
+            Some(_) => delta_period.min(SILENCE / 2),
+            None => delta_period,
+        };
+        !self.ending.is_final
+            && !all.iter().any(|other| other.origin.replaces(&self.origin))
+            && is_recent(self.origin.until, period, now)
     }
 
     /// Adds another snapshot of the same cluster.
@@ -81,7 +100,7 @@ pub(in crate::backup) fn must_yield_to<'a>(
     let is_alive = |other: &ClusterBackups| match own {
         // A copy stores snapshots long after they were taken.
         Some(own) => other.newest_stored > own.first_stored && other.origin.until >= origin.since,
-        None => is_recent(other.origin.until, delta_period, now),
+        None => other.seems_alive(others, delta_period, now),
     };
     others.iter().find(|other| match relation(origin, &other.origin) {
         Relation::Successor => true,
@@ -179,6 +198,34 @@ mod tests {
         let hours = Duration::from_hours(5);
         assert!(must_yield_to(&own, None, &others, hours, second(600)).is_some());
         assert!(must_yield_to(&own, None, &others, hours, second(700)).is_none());
+    }
+
+    /// The newest snapshot of the earlier cluster is of second 90.
+    #[test]
+    fn a_new_cluster_does_not_wait_for_one_that_has_ended() {
+        let (own, period) = (origin("c", "u2", 100), Duration::from_mins(5));
+        let earlier = cluster_backups(&origin("b", "u1", 50), 50, 90);
+        let replaced = cluster_backups(&origin("a", "u1", 1), 1, 40);
+        for (is_final, requested_at, now, waits) in [
+            (false, None, 120, true),
+            (true, None, 91, false),
+            (false, Some(second(60)), 100, true),
+            (false, Some(second(60)), 120, false),
+        ] {
+            let ending = Ending {
+                is_final,
+                requested_at,
+            };
+            let others = [
+                replaced.clone(),
+                ClusterBackups {
+                    ending,
+                    ..earlier.clone()
+                },
+            ];
+            let awaited = must_yield_to(&own, None, &others, period, second(now));
+            assert_eq!(awaited, waits.then_some(&others[1]), "{ending:?} {now}");
+        }
     }
 
     #[test]

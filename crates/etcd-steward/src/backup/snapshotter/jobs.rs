@@ -14,7 +14,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::{
     backup::upload::{ReadBack, UploadResult},
-    backup_handle::{BackupError, SnapshotMarks, SnapshotRequest},
+    backup_handle::{BackupError, Finality, SnapshotMarks, SnapshotRequest},
 };
 
 const FIRST_FULL_RETRY: Duration = Duration::from_secs(1);
@@ -152,16 +152,27 @@ impl FullJobs {
             return None;
         }
         self.job_cause = self.due.take();
+        // If clients write, one request wants a snapshot and the other an error: the second waits for the next one.
+        let has = |request: &SnapshotRequest, finality| request.marks.finality == finality;
+        let is_preferred = self
+            .requests
+            .iter()
+            .any(|request| has(request, Finality::Preferred));
+        let served: Vec<_> = self
+            .requests
+            .extract_if(.., |request| !(is_preferred && has(request, Finality::Required)))
+            .collect();
         let marks = SnapshotMarks {
             is_scheduled: self.job_cause == Some(Cause::Schedule),
-            is_final: self.requests.iter().any(|request| request.marks.is_final),
-            accepts_fewer_keys: self
-                .requests
+            finality: served
                 .iter()
-                .any(|request| request.marks.accepts_fewer_keys),
+                .map(|request| request.marks.finality)
+                .max()
+                .unwrap_or_default(),
+            accepts_fewer_keys: served.iter().any(|request| request.marks.accepts_fewer_keys),
         };
-        self.span = self.requests.first().map(|request| request.span.clone());
-        self.waiters = self.requests.drain(..).map(|request| request.done).collect();
+        self.span = served.first().map(|request| request.span.clone());
+        self.waiters = served.into_iter().map(|request| request.done).collect();
         Some(marks)
     }
 
@@ -290,6 +301,31 @@ impl DeltaJobs {
         let snapshot = snapshot.filter(|snapshot| snapshot.name.kind == SnapshotKind::Delta);
         for (_, waiter) in self.waiters.extract_if(.., |(revision, _)| *revision <= end) {
             let _ = waiter.send(Ok(snapshot.cloned()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_has_to_be_final_is_not_shared_with_one_that_may_not_be() {
+        let mut jobs = FullJobs::new(false);
+        for finality in [Finality::Required, Finality::Preferred, Finality::None] {
+            jobs.request(SnapshotRequest {
+                kind: SnapshotKind::Full,
+                marks: SnapshotMarks {
+                    finality,
+                    ..SnapshotMarks::default()
+                },
+                span: Span::none(),
+                done: oneshot::channel().0,
+            });
+        }
+        for expected in [(Finality::Preferred, 2), (Finality::Required, 1)] {
+            let marks = jobs.next(false).unwrap();
+            assert_eq!((marks.finality, jobs.waiters.len()), expected);
         }
     }
 }

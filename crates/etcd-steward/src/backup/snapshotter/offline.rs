@@ -30,6 +30,7 @@ use crate::{
         context::BackupContext,
         delta::Delta,
         fence::Fence,
+        final_request,
         prefix::PrefixClusters,
         scratch, secondary,
         settings::BackupSettings,
@@ -77,7 +78,7 @@ impl OfflineSnapshots {
             error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
             _ = released => Err(BackupError::Abandoned("etcd starts again")),
         }?;
-        if !marks.is_final {
+        if !marks.is_final() {
             // Clients wait for the rewind, and the next backup owner makes the copies.
             return Ok(stored);
         }
@@ -131,6 +132,7 @@ impl OfflineSnapshots {
             .map_err(|error| context.store_error(error))?;
         let clusters = PrefixClusters::read(context, &listing).await?;
         clusters.check_precedence(context)?;
+        final_request::resume(context, listing.clone()).await?;
         let own = clusters.own_snapshots(context, listing);
         Ok(without_unrestorable(NewestChain::new(&own)))
     }
@@ -214,7 +216,7 @@ impl OfflineSnapshots {
         let name = SnapshotName::full(spooled.summary.revision, time, settings.compression);
         let path = spooled.file.path();
         let object = Upload {
-            name: name.with_final(marks.is_final),
+            name: name.with_final(marks.is_final()),
             metadata: SnapshotMetadata {
                 keys: spooled.summary.keys.filter(|_| may_replace_older),
                 scheduled: Some(false),

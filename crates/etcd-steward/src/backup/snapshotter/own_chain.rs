@@ -16,6 +16,7 @@ use crate::{
     backup::{
         chain::continuity::{self, Continuity},
         context::BackupContext,
+        final_request,
         prefix::PrefixClusters,
     },
     backup_handle::{BackupError, NewestChain},
@@ -55,6 +56,7 @@ impl OwnChain {
         });
         clusters.check_precedence(context)?;
         clusters.check_recent_unnamed(context, &listing).await?;
+        final_request::resume(context, listing.clone()).await?;
         let names = listing.snapshots.iter().map(|stored| &stored.name);
         let unnamed =
             names.filter(|name| name.kind == SnapshotKind::Full && context.origins.get(name).is_none());

@@ -21,6 +21,8 @@ pub(super) enum Due {
     /// The delta period is over: the cluster's revision is read, and a delta is stored if deltas are
     /// periodic.
     Check,
+    /// See [`Schedule::delta_within`].
+    Delta,
 }
 
 #[derive(Debug)]
@@ -29,6 +31,7 @@ pub(super) struct Schedule {
     next_full: Option<Timestamp>,
     interval: Duration,
     next_check: Instant,
+    early_delta: Option<Instant>,
 }
 
 impl Schedule {
@@ -40,11 +43,17 @@ impl Schedule {
             next_full: first_full(&settings.schedule, newest),
             interval,
             next_check: Instant::now() + interval,
+            early_delta: None,
         }
     }
 
     pub(super) fn next_full(&self) -> Option<Timestamp> {
         self.next_full
+    }
+
+    /// Makes a delta due within this time, whatever the period is.
+    pub(super) fn delta_within(&mut self, delay: Duration) {
+        self.early_delta.get_or_insert_with(|| Instant::now() + delay);
     }
 
     /// Waits until something is due. Cancel safe.
@@ -56,6 +65,10 @@ impl Schedule {
                 let next = self.fulls.next_after(Timestamp::now());
                 self.next_full = self.next_full.into_iter().chain(next).min();
                 Due::Check
+            }
+            () = sleep_until(self.early_delta.unwrap_or(self.next_check)), if self.early_delta.is_some() => {
+                self.early_delta = None;
+                Due::Delta
             }
             () = sleep_until_time(self.next_full) => {
                 self.next_full = self.fulls.next_after(Timestamp::now());
@@ -100,6 +113,7 @@ mod tests {
             next_full: Some(ahead),
             interval: CHECK_INTERVAL,
             next_check: Instant::now(),
+            early_delta: None,
         };
         assert_eq!(schedule.next_due().await, Due::Check);
         let delay = schedule.next_full().unwrap().duration_since(Timestamp::now());

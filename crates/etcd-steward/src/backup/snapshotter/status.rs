@@ -161,6 +161,9 @@ impl SnapshotStatus {
         };
         self.covered_until = self.covered_until.max(covered_until);
         self.context.metrics.set_uncovered(uncovered, self.covered_until);
+        let full = state.chain.full.as_ref();
+        let is_full_behind = full.is_none_or(|full| full.name.last_revision < state.current_revision);
+        self.context.metrics.set_full_required(is_full_behind);
         self.context.metrics.set_deltas(&state.chain.deltas);
         let covered_until = self.covered_until.map(|time| Time(whole_seconds(time)));
         let delta_size = quantity::from_bytes(self.delta_sizes.values().sum());

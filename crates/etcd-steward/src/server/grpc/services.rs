@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use super::CallOptions;
 use crate::{
-    backup_handle::{NewestChain, SnapshotMarks},
+    backup_handle::{Finality, NewestChain, SnapshotMarks},
     maintenance::LeaderMove,
     member::defragmentation,
     operations::{updates, wait},
@@ -51,7 +51,11 @@ impl SnapshotsService for Api {
             }
         };
         let marks = SnapshotMarks {
-            is_final: request.r#final,
+            finality: if request.r#final {
+                Finality::Required
+            } else {
+                Finality::None
+            },
             accepts_fewer_keys: request.accept_fewer_keys,
             is_scheduled: false,
         };

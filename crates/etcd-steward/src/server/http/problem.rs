@@ -24,6 +24,20 @@ impl Problem {
             detail: detail.into(),
         }
     }
+
+    pub(super) fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    /// Details name stores, hosts and keys.
+    pub(super) fn without_detail(self) -> Self {
+        Self {
+            detail:
+                "no snapshot was taken: see the conditions of the Etcd, or call with a client certificate"
+                    .to_owned(),
+            ..self
+        }
+    }
 }
 
 impl From<ApiError> for Problem {

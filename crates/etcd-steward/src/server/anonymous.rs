@@ -1,0 +1,176 @@
+//! Limits the snapshots of callers without a certificate. Gardener calls once and fails on any refusal, so the limit of the
+//! cluster only delays: all who wait share the next snapshot. Only an address that has had its share is refused.
+
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use steward_proto::v1::Operation;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::error::ApiError;
+use crate::operations::wait;
+
+/// After a burst of so many snapshots, one is allowed in each interval.
+const BURST: u32 = 10;
+const INTERVAL: Duration = Duration::from_mins(1);
+/// A snapshot counts for at least this multiple of its duration, so that a large database isn't read without a pause.
+const DURATION_FACTOR: u32 = 4;
+
+/// A token bucket, as the time at which it is full again.
+#[derive(Debug, Clone, Copy, Default)]
+struct Allowance(Option<Instant>);
+
+impl Allowance {
+    fn debt(self) -> Duration {
+        self.0.map_or(Duration::ZERO, |full| {
+            full.saturating_duration_since(Instant::now())
+        })
+    }
+
+    /// The time until the next snapshot is allowed.
+    fn delay(self) -> Duration {
+        self.debt().saturating_sub(INTERVAL * (BURST - 1))
+    }
+
+    /// However often this is called, the delay is at most one `cost`.
+    fn spend(&mut self, cost: Duration) {
+        self.0 = Some(Instant::now() + self.debt().min(INTERVAL * (BURST - 1)) + cost);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Snapshots {
+    allowance: Allowance,
+    /// The last snapshot with `final` and the last one without, and when they began.
+    last: HashMap<bool, (Instant, watch::Receiver<Operation>)>,
+}
+
+/// Clones share their limits.
+#[derive(Debug, Clone, Default)]
+pub struct AnonymousSnapshots {
+    addresses: Arc<Mutex<HashMap<IpAddr, Allowance>>>,
+    /// Locked while a snapshot is awaited or taken. Callers get the lock in the order of their arrival.
+    snapshots: Arc<tokio::sync::Mutex<Snapshots>>,
+}
+
+impl AnonymousSnapshots {
+    /// The time until this address may call again; zero if it may now.
+    pub(super) fn delay_of(&self, address: IpAddr) -> Duration {
+        self.addresses()
+            .get(&address)
+            .copied()
+            .unwrap_or_default()
+            .delay()
+    }
+
+    /// Counts a call that has got its snapshot. Calls that fail don't count: their repetition must not be refused.
+    pub(super) fn count(&self, address: IpAddr) {
+        let mut addresses = self.addresses();
+        addresses.retain(|_, allowance| !allowance.debt().is_zero());
+        addresses.entry(address).or_default().spend(INTERVAL);
+    }
+
+    /// Returns a snapshot that has begun after this call: that of another caller, or the one of `start` when it is allowed.
+    pub(super) async fn share(
+        &self,
+        is_final: bool,
+        start: impl Future<Output = Result<watch::Receiver<Operation>, ApiError>>,
+    ) -> Result<watch::Receiver<Operation>, ApiError> {
+        let called = Instant::now();
+        let mut snapshots = Arc::clone(&self.snapshots).lock_owned().await;
+        if let Some((_, operation)) = snapshots.last.get(&is_final).filter(|(begun, _)| *begun > called) {
+            return Ok(operation.clone());
+        }
+        sleep(snapshots.allowance.delay()).await;
+        let begun = Instant::now();
+        let operation = start.await?;
+        snapshots.last.insert(is_final, (begun, operation.clone()));
+        let running = operation.clone();
+        // In a task, because the snapshot goes on if the caller disconnects.
+        tokio::spawn(async move {
+            wait(running, None).await;
+            snapshots
+                .allowance
+                .spend(INTERVAL.max(begun.elapsed() * DURATION_FACTOR));
+        });
+        Ok(operation)
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, HashMap<IpAddr, Allowance>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use steward_proto::v1::{SnapshotResult, operation};
+
+    use super::*;
+    use crate::operations::Operations;
+
+    /// Returns the ID of the operation, when it has ended.
+    async fn take(limits: &AnonymousSnapshots, duration: Duration) -> String {
+        let start = async {
+            Ok(
+                Operations::default().start_internal("CreateSnapshot", |_| async move {
+                    sleep(duration).await;
+                    Ok(operation::Result::Snapshot(SnapshotResult::default()))
+                }),
+            )
+        };
+        wait(limits.share(true, start).await.unwrap(), None).await.id
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_beyond_the_burst_wait_and_share_one_snapshot() {
+        let (limits, begin, second) = (
+            AnonymousSnapshots::default(),
+            Instant::now(),
+            Duration::from_secs(1),
+        );
+        let mut earlier = Vec::new();
+        for _ in 0..BURST {
+            earlier.push(take(&limits, second).await);
+        }
+        assert!(begin.elapsed() < INTERVAL / 2, "{:?}", begin.elapsed());
+        let mut shared = join_all((0..100).map(|_| take(&limits, second))).await;
+        assert!(
+            (INTERVAL..INTERVAL * 2).contains(&begin.elapsed()),
+            "{:?}",
+            begin.elapsed()
+        );
+        shared.dedup();
+        assert!(shared.len() == 1 && !earlier.contains(&shared[0]), "{shared:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_snapshots_leave_pauses() {
+        let (limits, begin) = (AnonymousSnapshots::default(), Instant::now());
+        for _ in 0..20 {
+            take(&limits, INTERVAL * 2).await;
+        }
+        assert!(begin.elapsed() > INTERVAL * 2 * 20 * 3, "{:?}", begin.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_uses_up_only_its_own_share() {
+        let limits = AnonymousSnapshots::default();
+        let (eager, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        for calls in 0..10 * BURST {
+            assert_eq!(limits.delay_of(eager).is_zero(), calls < BURST, "{calls}");
+            limits.count(eager);
+        }
+        assert_eq!(
+            [eager, other].map(|address| limits.delay_of(address)),
+            [INTERVAL, Duration::ZERO]
+        );
+    }
+}
