@@ -15,7 +15,7 @@ fn dropped(path: &str, value: &Value, schema: &Value) -> Vec<String> {
             let of = |name| {
                 schema["properties"]
                     .get(name)
-                    .unwrap_or(&schema["additionalProperties"])
+                    .unwrap_or_else(|| &schema["additionalProperties"])
             };
             let fields = fields.iter();
             fields

@@ -261,7 +261,7 @@ mod tests {
         let volumes = ["jwt", "ca"].map(|name| json!({"name": name, "secret": {"secretName": name}}));
         let spec = spec(json!({"volumes": volumes, "etcd": container("jwt"), "backup": container("ca")}));
         assert_eq!(
-            Vec::from_iter(Additions::of_jobs(&spec).secrets()),
+            Additions::of_jobs(&spec).secrets().collect::<Vec<_>>(),
             ["ca", "ca-key"]
         );
     }
