@@ -35,6 +35,12 @@ spec:
       openAPIV3Schema:
         description: Copies backups from one store to another. Neither needs to belong to an Etcd.
         properties:
+          druidSchema:
+            default: true
+            description: >-
+              Set by the API server. It is missing while a CRD is installed that lacks
+              Druid's fields.
+            type: boolean
           spec:
             description: What to copy, and how much of it.
             properties:

@@ -75,6 +75,28 @@ spec:
           status:
             description: The state of a member.
             properties:
+              abandonedRevisions:
+                description: >-
+                  What the last rewind or recovery by this member has given up. It counts only
+                  while the member is in that cluster.
+                properties:
+                  after:
+                    description: The last revision that this cluster has kept.
+                    format: int64
+                    type: integer
+                  before:
+                    description: The revision at which it has started.
+                    format: int64
+                    type: integer
+                  clusterID:
+                    description: ID of the cluster that was made without them.
+                    maxLength: 16
+                    type: string
+                required:
+                - after
+                - before
+                - clusterID
+                type: object
               alarms:
                 description: Alarms that etcd has raised for this member.
                 items:

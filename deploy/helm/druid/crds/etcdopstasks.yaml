@@ -48,6 +48,12 @@ spec:
           One operation on an etcd cluster or its backups, done once. Removes itself some
           time after it has ended.
         properties:
+          druidSchema:
+            default: true
+            description: >-
+              Set by the API server. It is missing while a CRD is installed that lacks
+              Druid's fields.
+            type: boolean
           spec:
             description: The operation, and on what.
             properties:

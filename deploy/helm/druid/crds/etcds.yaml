@@ -74,6 +74,12 @@ spec:
       openAPIV3Schema:
         description: An etcd cluster with its backups.
         properties:
+          druidSchema:
+            default: true
+            description: >-
+              Set by the API server. It is missing while a CRD is installed that lacks
+              Druid's fields.
+            type: boolean
           spec:
             description: The wanted state of an etcd cluster.
             properties:
@@ -177,6 +183,88 @@ spec:
                     required:
                     - secretRef
                     type: object
+                  env:
+                    description: >-
+                      Further environment variables of the steward, and of the Jobs that work on the
+                      backups.
+                    items:
+                      properties:
+                        name:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        value:
+                          type: string
+                        valueFrom:
+                          properties:
+                            configMapKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              properties:
+                                apiVersion:
+                                  type: string
+                                fieldPath:
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            fileKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                optional:
+                                  type: boolean
+                                path:
+                                  type: string
+                                volumeName:
+                                  type: string
+                              required:
+                              - key
+                              - path
+                              - volumeName
+                              type: object
+                            resourceFieldRef:
+                              properties:
+                                containerName:
+                                  type: string
+                                divisor:
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   etcdSnapshotTimeout:
                     description: "Longest time that a snapshot may take. Default: 15m."
                     maxLength: 32
@@ -958,6 +1046,35 @@ spec:
                     - serverTLSSecretRef
                     - tlsCASecretRef
                     type: object
+                  volumeMounts:
+                    description: Where the steward and those Jobs have volumes of `spec.volumes`.
+                    items:
+                      properties:
+                        mountPath:
+                          type: string
+                        mountPropagation:
+                          type: string
+                        name:
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        readOnly:
+                          type: boolean
+                        recursiveReadOnly:
+                          type: string
+                        subPath:
+                          type: string
+                        subPathExpr:
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .garbageCollectionPeriod
@@ -1076,9 +1193,7 @@ spec:
                 description: How etcd runs.
                 properties:
                   additionalAdvertisePeerURLs:
-                    description: >-
-                      Further URLs under which peers reach a member, for example through a load
-                      balancer.
+                    description: The earlier form of `additionalAdvertisedURLs.peerURLs.members`.
                     items:
                       description: Further peer URLs of one member.
                       properties:
@@ -1103,7 +1218,7 @@ spec:
                           type: array
                           x-kubernetes-list-type: set
                           x-kubernetes-validations:
-                          - message: peer URLs need a port and no path, like https://10.0.0.1:2380
+                          - message: URLs need a port and no path, like https://10.0.0.1:2380
                             rule: >-
                               self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() ==
                               ''))
@@ -1116,6 +1231,110 @@ spec:
                     x-kubernetes-list-map-keys:
                     - memberName
                     x-kubernetes-list-type: map
+                  additionalAdvertisedURLs:
+                    description: >-
+                      Further URLs under which clients and peers reach a member, for example through
+                      a load balancer.
+                    properties:
+                      clientURLs:
+                        description: For clients that ask etcd for its members.
+                        properties:
+                          members:
+                            description: The URLs of each member.
+                            items:
+                              description: Further URLs of one member.
+                              properties:
+                                name:
+                                  description: "Name of the member in etcd: `<etcd>-<ordinal>`, after the member name prefix and a dash where there is one."
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                                  x-kubernetes-validations:
+                                  - message: must end in a dash and the member's ordinal, like etcd-main-0
+                                    rule: self.matches('-(0|[1-9][0-9]{0,2})$')
+                                urls:
+                                  description: The URLs, each with a port and without a path.
+                                  items:
+                                    maxLength: 2048
+                                    type: string
+                                    x-kubernetes-validations:
+                                    - message: must be a URL that starts with http:// or https://
+                                      rule: isURL(self) && url(self).getScheme() in ['http', 'https']
+                                  maxItems: 5
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: set
+                                  x-kubernetes-validations:
+                                  - message: URLs need a port and no path, like https://10.0.0.1:2380
+                                    rule: >-
+                                      self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() ==
+                                      ''))
+                              required:
+                              - name
+                              - urls
+                              type: object
+                            maxItems: 10
+                            minItems: 1
+                            type: array
+                            x-kubernetes-validations:
+                            - message: the name of each member must be there only once
+                              rule: self.all(m, self.exists_one(n, n.name == m.name))
+                          overrideDefaultURL:
+                            description: "The members that are listed advertise only these URLs. Default: false, they advertise their own address too."
+                            type: boolean
+                        required:
+                        - members
+                        type: object
+                      peerURLs:
+                        description: For peers.
+                        properties:
+                          members:
+                            description: The URLs of each member.
+                            items:
+                              description: Further URLs of one member.
+                              properties:
+                                name:
+                                  description: "Name of the member in etcd: `<etcd>-<ordinal>`, after the member name prefix and a dash where there is one."
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                                  x-kubernetes-validations:
+                                  - message: must end in a dash and the member's ordinal, like etcd-main-0
+                                    rule: self.matches('-(0|[1-9][0-9]{0,2})$')
+                                urls:
+                                  description: The URLs, each with a port and without a path.
+                                  items:
+                                    maxLength: 2048
+                                    type: string
+                                    x-kubernetes-validations:
+                                    - message: must be a URL that starts with http:// or https://
+                                      rule: isURL(self) && url(self).getScheme() in ['http', 'https']
+                                  maxItems: 5
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: set
+                                  x-kubernetes-validations:
+                                  - message: URLs need a port and no path, like https://10.0.0.1:2380
+                                    rule: >-
+                                      self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() ==
+                                      ''))
+                              required:
+                              - name
+                              - urls
+                              type: object
+                            maxItems: 10
+                            minItems: 1
+                            type: array
+                            x-kubernetes-validations:
+                            - message: the name of each member must be there only once
+                              rule: self.all(m, self.exists_one(n, n.name == m.name))
+                          overrideDefaultURL:
+                            description: "The members that are listed advertise only these URLs. Default: false, they advertise their own address too."
+                            type: boolean
+                        required:
+                        - members
+                        type: object
+                    type: object
                   authSecretRef:
                     description: >-
                       Secret with the user name and password of etcd's root user (keys `username`,
@@ -1193,7 +1412,7 @@ spec:
                               type: array
                               x-kubernetes-list-type: set
                               x-kubernetes-validations:
-                              - message: peer URLs need a port and no path, like https://10.0.0.1:2380
+                              - message: URLs need a port and no path, like https://10.0.0.1:2380
                                 rule: >-
                                   self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() ==
                                   ''))
@@ -1472,6 +1691,86 @@ spec:
                   enableGRPCGateway:
                     description: "Serves etcd's JSON gateway. Default: false."
                     type: boolean
+                  env:
+                    description: "Further environment variables of etcd, like `GOMEMLIMIT`. Options of etcd belong in `extraOptions`: it ignores `ETCD_*` variables beside its configuration file."
+                    items:
+                      properties:
+                        name:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        value:
+                          type: string
+                        valueFrom:
+                          properties:
+                            configMapKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              properties:
+                                apiVersion:
+                                  type: string
+                                fieldPath:
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            fileKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                optional:
+                                  type: boolean
+                                path:
+                                  type: string
+                                volumeName:
+                                  type: string
+                              required:
+                              - key
+                              - path
+                              - volumeName
+                              type: object
+                            resourceFieldRef:
+                              properties:
+                                containerName:
+                                  type: string
+                                divisor:
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   etcdDefragTimeout:
                     description: "How long the defragmentation of one member may take before it is reported as slow. It isn't interrupted. Default: 1m, and 1s for each 8Mi of its database."
                     maxLength: 32
@@ -1490,33 +1789,33 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: "Druid sets some of these options itself: remove them, or use their fields"
-                      messageExpression: "'auto-compaction-mode' in self ? 'use spec.sharedConfig.autoCompactionMode instead of auto-compaction-mode' : 'auto-compaction-retention' in self ? 'use spec.sharedConfig.autoCompactionRetention instead of auto-compaction-retention' : 'backend-bbolt-freelist-type' in self ? 'use spec.etcd.backendBboltFreelistType instead of backend-bbolt-freelist-type' : 'client-transport-security' in self ? 'use spec.etcd.clientUrlTls instead of client-transport-security' : 'enable-grpc-gateway' in self ? 'use spec.etcd.enableGRPCGateway instead of enable-grpc-gateway' : 'enable-pprof' in self ? 'use spec.backup.enableProfiling instead of enable-pprof' : 'initial-advertise-peer-urls' in self ? 'use spec.etcd.additionalAdvertisePeerURLs instead of initial-advertise-peer-urls' : 'metrics' in self ? 'use spec.etcd.metrics instead of metrics' : 'peer-transport-security' in self ? 'use spec.etcd.peerUrlTls instead of peer-transport-security' : 'quota-backend-bytes' in self ? 'use spec.etcd.quota instead of quota-backend-bytes' : 'snapshot-count' in self ? 'use spec.etcd.snapshotCount instead of snapshot-count' : 'advertise-client-urls' in self ? 'remove advertise-client-urls: Druid sets this option itself' : 'data-dir' in self ? 'remove data-dir: Druid sets this option itself' : 'discovery' in self ? 'remove discovery: Druid sets this option itself' : 'discovery-proxy' in self ? 'remove discovery-proxy: Druid sets this option itself' : 'discovery-srv' in self ? 'remove discovery-srv: Druid sets this option itself' : 'discovery-srv-name' in self ? 'remove discovery-srv-name: Druid sets this option itself' : 'force-new-cluster' in self ? 'remove force-new-cluster: Druid sets this option itself' : 'initial-cluster' in self ? 'remove initial-cluster: Druid sets this option itself' : 'initial-cluster-state' in self ? 'remove initial-cluster-state: Druid sets this option itself' : 'initial-cluster-token' in self ? 'remove initial-cluster-token: Druid sets this option itself' : 'listen-client-http-urls' in self ? 'remove listen-client-http-urls: Druid sets this option itself' : 'listen-client-urls' in self ? 'remove listen-client-urls: Druid sets this option itself' : 'listen-metrics-urls' in self ? 'remove listen-metrics-urls: Druid sets this option itself' : 'listen-peer-urls' in self ? 'remove listen-peer-urls: Druid sets this option itself' : 'name' in self ? 'remove name: Druid sets this option itself' : 'strict-reconfig-check' in self ? 'remove strict-reconfig-check: Druid sets this option itself' : 'unsafe-no-fsync' in self ? 'remove unsafe-no-fsync: Druid sets this option itself' : 'wal-dir' in self ? 'remove wal-dir: Druid sets this option itself' : ''"
+                      messageExpression: "'advertise-client-urls' in self ? 'use spec.etcd.additionalAdvertisedURLs instead of advertise-client-urls' : 'auto-compaction-mode' in self ? 'use spec.sharedConfig.autoCompactionMode instead of auto-compaction-mode' : 'auto-compaction-retention' in self ? 'use spec.sharedConfig.autoCompactionRetention instead of auto-compaction-retention' : 'backend-bbolt-freelist-type' in self ? 'use spec.etcd.backendBboltFreelistType instead of backend-bbolt-freelist-type' : 'client-transport-security' in self ? 'use spec.etcd.clientUrlTls instead of client-transport-security' : 'enable-grpc-gateway' in self ? 'use spec.etcd.enableGRPCGateway instead of enable-grpc-gateway' : 'enable-pprof' in self ? 'use spec.backup.enableProfiling instead of enable-pprof' : 'initial-advertise-peer-urls' in self ? 'use spec.etcd.additionalAdvertisedURLs instead of initial-advertise-peer-urls' : 'metrics' in self ? 'use spec.etcd.metrics instead of metrics' : 'peer-transport-security' in self ? 'use spec.etcd.peerUrlTls instead of peer-transport-security' : 'quota-backend-bytes' in self ? 'use spec.etcd.quota instead of quota-backend-bytes' : 'snapshot-count' in self ? 'use spec.etcd.snapshotCount instead of snapshot-count' : 'data-dir' in self ? 'remove data-dir: Druid sets this option itself' : 'discovery' in self ? 'remove discovery: Druid sets this option itself' : 'discovery-proxy' in self ? 'remove discovery-proxy: Druid sets this option itself' : 'discovery-srv' in self ? 'remove discovery-srv: Druid sets this option itself' : 'discovery-srv-name' in self ? 'remove discovery-srv-name: Druid sets this option itself' : 'force-new-cluster' in self ? 'remove force-new-cluster: Druid sets this option itself' : 'initial-cluster' in self ? 'remove initial-cluster: Druid sets this option itself' : 'initial-cluster-state' in self ? 'remove initial-cluster-state: Druid sets this option itself' : 'initial-cluster-token' in self ? 'remove initial-cluster-token: Druid sets this option itself' : 'listen-client-http-urls' in self ? 'remove listen-client-http-urls: Druid sets this option itself' : 'listen-client-urls' in self ? 'remove listen-client-urls: Druid sets this option itself' : 'listen-metrics-urls' in self ? 'remove listen-metrics-urls: Druid sets this option itself' : 'listen-peer-urls' in self ? 'remove listen-peer-urls: Druid sets this option itself' : 'name' in self ? 'remove name: Druid sets this option itself' : 'strict-reconfig-check' in self ? 'remove strict-reconfig-check: Druid sets this option itself' : 'unsafe-no-fsync' in self ? 'remove unsafe-no-fsync: Druid sets this option itself' : 'wal-dir' in self ? 'remove wal-dir: Druid sets this option itself' : ''"
                       optionalOldSelf: true
                       rule: >-
-                        oldSelf.hasValue() || (!self.exists(name, name in ['auto-compaction-mode',
-                        'auto-compaction-retention', 'backend-bbolt-freelist-type',
-                        'client-transport-security', 'enable-grpc-gateway', 'enable-pprof', 'initial-advertise-peer-urls',
-                        'metrics', 'peer-transport-security', 'quota-backend-bytes', 'snapshot-count',
-                        'advertise-client-urls', 'data-dir', 'discovery', 'discovery-proxy', 'discovery-srv',
+                        oldSelf.hasValue() || (!self.exists(name, name in ['advertise-client-urls',
+                        'auto-compaction-mode', 'auto-compaction-retention', 'backend-bbolt-freelist-type',
+                        'client-transport-security', 'enable-grpc-gateway', 'enable-pprof',
+                        'initial-advertise-peer-urls', 'metrics', 'peer-transport-security', 'quota-backend-bytes',
+                        'snapshot-count', 'data-dir', 'discovery', 'discovery-proxy', 'discovery-srv',
                         'discovery-srv-name', 'force-new-cluster', 'initial-cluster',
                         'initial-cluster-state', 'initial-cluster-token', 'listen-client-http-urls', 'listen-client-urls',
                         'listen-metrics-urls', 'listen-peer-urls', 'name', 'strict-reconfig-check',
                         'unsafe-no-fsync', 'wal-dir']))
                     - message: "Druid sets some of these options itself: remove them, or use their fields"
-                      messageExpression: "'auto-compaction-mode' in self ? 'use spec.sharedConfig.autoCompactionMode instead of auto-compaction-mode' : 'auto-compaction-retention' in self ? 'use spec.sharedConfig.autoCompactionRetention instead of auto-compaction-retention' : 'backend-bbolt-freelist-type' in self ? 'use spec.etcd.backendBboltFreelistType instead of backend-bbolt-freelist-type' : 'client-transport-security' in self ? 'use spec.etcd.clientUrlTls instead of client-transport-security' : 'enable-grpc-gateway' in self ? 'use spec.etcd.enableGRPCGateway instead of enable-grpc-gateway' : 'enable-pprof' in self ? 'use spec.backup.enableProfiling instead of enable-pprof' : 'initial-advertise-peer-urls' in self ? 'use spec.etcd.additionalAdvertisePeerURLs instead of initial-advertise-peer-urls' : 'metrics' in self ? 'use spec.etcd.metrics instead of metrics' : 'peer-transport-security' in self ? 'use spec.etcd.peerUrlTls instead of peer-transport-security' : 'quota-backend-bytes' in self ? 'use spec.etcd.quota instead of quota-backend-bytes' : 'snapshot-count' in self ? 'use spec.etcd.snapshotCount instead of snapshot-count' : 'advertise-client-urls' in self ? 'remove advertise-client-urls: Druid sets this option itself' : 'data-dir' in self ? 'remove data-dir: Druid sets this option itself' : 'discovery' in self ? 'remove discovery: Druid sets this option itself' : 'discovery-proxy' in self ? 'remove discovery-proxy: Druid sets this option itself' : 'discovery-srv' in self ? 'remove discovery-srv: Druid sets this option itself' : 'discovery-srv-name' in self ? 'remove discovery-srv-name: Druid sets this option itself' : 'force-new-cluster' in self ? 'remove force-new-cluster: Druid sets this option itself' : 'initial-cluster' in self ? 'remove initial-cluster: Druid sets this option itself' : 'initial-cluster-state' in self ? 'remove initial-cluster-state: Druid sets this option itself' : 'initial-cluster-token' in self ? 'remove initial-cluster-token: Druid sets this option itself' : 'listen-client-http-urls' in self ? 'remove listen-client-http-urls: Druid sets this option itself' : 'listen-client-urls' in self ? 'remove listen-client-urls: Druid sets this option itself' : 'listen-metrics-urls' in self ? 'remove listen-metrics-urls: Druid sets this option itself' : 'listen-peer-urls' in self ? 'remove listen-peer-urls: Druid sets this option itself' : 'name' in self ? 'remove name: Druid sets this option itself' : 'strict-reconfig-check' in self ? 'remove strict-reconfig-check: Druid sets this option itself' : 'unsafe-no-fsync' in self ? 'remove unsafe-no-fsync: Druid sets this option itself' : 'wal-dir' in self ? 'remove wal-dir: Druid sets this option itself' : ''"
+                      messageExpression: "'advertise-client-urls' in self ? 'use spec.etcd.additionalAdvertisedURLs instead of advertise-client-urls' : 'auto-compaction-mode' in self ? 'use spec.sharedConfig.autoCompactionMode instead of auto-compaction-mode' : 'auto-compaction-retention' in self ? 'use spec.sharedConfig.autoCompactionRetention instead of auto-compaction-retention' : 'backend-bbolt-freelist-type' in self ? 'use spec.etcd.backendBboltFreelistType instead of backend-bbolt-freelist-type' : 'client-transport-security' in self ? 'use spec.etcd.clientUrlTls instead of client-transport-security' : 'enable-grpc-gateway' in self ? 'use spec.etcd.enableGRPCGateway instead of enable-grpc-gateway' : 'enable-pprof' in self ? 'use spec.backup.enableProfiling instead of enable-pprof' : 'initial-advertise-peer-urls' in self ? 'use spec.etcd.additionalAdvertisedURLs instead of initial-advertise-peer-urls' : 'metrics' in self ? 'use spec.etcd.metrics instead of metrics' : 'peer-transport-security' in self ? 'use spec.etcd.peerUrlTls instead of peer-transport-security' : 'quota-backend-bytes' in self ? 'use spec.etcd.quota instead of quota-backend-bytes' : 'snapshot-count' in self ? 'use spec.etcd.snapshotCount instead of snapshot-count' : 'data-dir' in self ? 'remove data-dir: Druid sets this option itself' : 'discovery' in self ? 'remove discovery: Druid sets this option itself' : 'discovery-proxy' in self ? 'remove discovery-proxy: Druid sets this option itself' : 'discovery-srv' in self ? 'remove discovery-srv: Druid sets this option itself' : 'discovery-srv-name' in self ? 'remove discovery-srv-name: Druid sets this option itself' : 'force-new-cluster' in self ? 'remove force-new-cluster: Druid sets this option itself' : 'initial-cluster' in self ? 'remove initial-cluster: Druid sets this option itself' : 'initial-cluster-state' in self ? 'remove initial-cluster-state: Druid sets this option itself' : 'initial-cluster-token' in self ? 'remove initial-cluster-token: Druid sets this option itself' : 'listen-client-http-urls' in self ? 'remove listen-client-http-urls: Druid sets this option itself' : 'listen-client-urls' in self ? 'remove listen-client-urls: Druid sets this option itself' : 'listen-metrics-urls' in self ? 'remove listen-metrics-urls: Druid sets this option itself' : 'listen-peer-urls' in self ? 'remove listen-peer-urls: Druid sets this option itself' : 'name' in self ? 'remove name: Druid sets this option itself' : 'strict-reconfig-check' in self ? 'remove strict-reconfig-check: Druid sets this option itself' : 'unsafe-no-fsync' in self ? 'remove unsafe-no-fsync: Druid sets this option itself' : 'wal-dir' in self ? 'remove wal-dir: Druid sets this option itself' : ''"
                       rule: >-
-                        (!self.exists(name, name in ['auto-compaction-mode',
-                        'auto-compaction-retention', 'backend-bbolt-freelist-type', 'client-transport-security',
-                        'enable-grpc-gateway', 'enable-pprof', 'initial-advertise-peer-urls', 'metrics',
-                        'peer-transport-security', 'quota-backend-bytes', 'snapshot-count', 'advertise-client-urls',
+                        (!self.exists(name, name in ['advertise-client-urls', 'auto-compaction-mode',
+                        'auto-compaction-retention', 'backend-bbolt-freelist-type',
+                        'client-transport-security', 'enable-grpc-gateway', 'enable-pprof', 'initial-advertise-peer-urls',
+                        'metrics', 'peer-transport-security', 'quota-backend-bytes', 'snapshot-count',
                         'data-dir', 'discovery', 'discovery-proxy', 'discovery-srv', 'discovery-srv-name',
                         'force-new-cluster', 'initial-cluster', 'initial-cluster-state',
                         'initial-cluster-token', 'listen-client-http-urls', 'listen-client-urls', 'listen-metrics-urls',
                         'listen-peer-urls', 'name', 'strict-reconfig-check', 'unsafe-no-fsync', 'wal-dir']))
-                        || !(!oldSelf.exists(name, name in ['auto-compaction-mode',
-                        'auto-compaction-retention', 'backend-bbolt-freelist-type', 'client-transport-security',
-                        'enable-grpc-gateway', 'enable-pprof', 'initial-advertise-peer-urls', 'metrics',
-                        'peer-transport-security', 'quota-backend-bytes', 'snapshot-count', 'advertise-client-urls',
+                        || !(!oldSelf.exists(name, name in ['advertise-client-urls',
+                        'auto-compaction-mode', 'auto-compaction-retention', 'backend-bbolt-freelist-type',
+                        'client-transport-security', 'enable-grpc-gateway', 'enable-pprof', 'initial-advertise-peer-urls',
+                        'metrics', 'peer-transport-security', 'quota-backend-bytes', 'snapshot-count',
                         'data-dir', 'discovery', 'discovery-proxy', 'discovery-srv', 'discovery-srv-name',
                         'force-new-cluster', 'initial-cluster', 'initial-cluster-state',
                         'initial-cluster-token', 'listen-client-http-urls', 'listen-client-urls', 'listen-metrics-urls',
@@ -1764,6 +2063,35 @@ spec:
                     format: int64
                     minimum: 0.0
                     type: integer
+                  volumeMounts:
+                    description: Where etcd's container has volumes of `spec.volumes`.
+                    items:
+                      properties:
+                        mountPath:
+                          type: string
+                        mountPropagation:
+                          type: string
+                        name:
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        readOnly:
+                          type: boolean
+                        recursiveReadOnly:
+                          type: string
+                        subPath:
+                          type: string
+                        subPathExpr:
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
                   wrapperPort:
                     description: "Port of the launcher, for probes. Default: 9095."
                     format: int32
@@ -1772,6 +2100,28 @@ spec:
                     type: integer
                 type: object
                 x-kubernetes-validations:
+                - fieldPath: .additionalAdvertisedURLs.clientURLs.members
+                  message: >-
+                    urls must all start with https:// if clientUrlTls is set, and with http:// if
+                    it isn't
+                  optionalOldSelf: true
+                  rule: "oldSelf.hasValue() || (!has(self.additionalAdvertisedURLs) || !has(self.additionalAdvertisedURLs.clientURLs) || !has(self.additionalAdvertisedURLs.clientURLs.members) || self.additionalAdvertisedURLs.clientURLs.members.all(m, m.urls.all(u, u.startsWith(has(self.clientUrlTls) ? 'https://' : 'http://'))))"
+                - fieldPath: .additionalAdvertisedURLs.clientURLs.members
+                  message: >-
+                    urls must all start with https:// if clientUrlTls is set, and with http:// if
+                    it isn't
+                  rule: "(!has(self.additionalAdvertisedURLs) || !has(self.additionalAdvertisedURLs.clientURLs) || !has(self.additionalAdvertisedURLs.clientURLs.members) || self.additionalAdvertisedURLs.clientURLs.members.all(m, m.urls.all(u, u.startsWith(has(self.clientUrlTls) ? 'https://' : 'http://')))) || !(!has(oldSelf.additionalAdvertisedURLs) || !has(oldSelf.additionalAdvertisedURLs.clientURLs) || !has(oldSelf.additionalAdvertisedURLs.clientURLs.members) || oldSelf.additionalAdvertisedURLs.clientURLs.members.all(m, m.urls.all(u, u.startsWith(has(oldSelf.clientUrlTls) ? 'https://' : 'http://'))))"
+                - fieldPath: .additionalAdvertisedURLs.peerURLs.members
+                  message: >-
+                    urls must all start with https:// if peerUrlTls is set, and with http:// if it
+                    isn't
+                  optionalOldSelf: true
+                  rule: "oldSelf.hasValue() || (!has(self.additionalAdvertisedURLs) || !has(self.additionalAdvertisedURLs.peerURLs) || !has(self.additionalAdvertisedURLs.peerURLs.members) || self.additionalAdvertisedURLs.peerURLs.members.all(m, m.urls.all(u, u.startsWith(has(self.peerUrlTls) ? 'https://' : 'http://'))))"
+                - fieldPath: .additionalAdvertisedURLs.peerURLs.members
+                  message: >-
+                    urls must all start with https:// if peerUrlTls is set, and with http:// if it
+                    isn't
+                  rule: "(!has(self.additionalAdvertisedURLs) || !has(self.additionalAdvertisedURLs.peerURLs) || !has(self.additionalAdvertisedURLs.peerURLs.members) || self.additionalAdvertisedURLs.peerURLs.members.all(m, m.urls.all(u, u.startsWith(has(self.peerUrlTls) ? 'https://' : 'http://')))) || !(!has(oldSelf.additionalAdvertisedURLs) || !has(oldSelf.additionalAdvertisedURLs.peerURLs) || !has(oldSelf.additionalAdvertisedURLs.peerURLs.members) || oldSelf.additionalAdvertisedURLs.peerURLs.members.all(m, m.urls.all(u, u.startsWith(has(oldSelf.peerUrlTls) ? 'https://' : 'http://'))))"
                 - fieldPath: .additionalAdvertisePeerURLs
                   message: >-
                     urls must all start with https:// if peerUrlTls is set, and with http:// if it
@@ -1783,6 +2133,19 @@ spec:
                     urls must all start with https:// if peerUrlTls is set, and with http:// if it
                     isn't
                   rule: "(!has(self.additionalAdvertisePeerURLs) || self.additionalAdvertisePeerURLs.all(m, m.urls.all(u, u.startsWith(has(self.peerUrlTls) ? 'https://' : 'http://')))) || !(!has(oldSelf.additionalAdvertisePeerURLs) || oldSelf.additionalAdvertisePeerURLs.all(m, m.urls.all(u, u.startsWith(has(oldSelf.peerUrlTls) ? 'https://' : 'http://'))))"
+                - fieldPath: .additionalAdvertisePeerURLs
+                  message: "can't be combined with additionalAdvertisedURLs.peerURLs: move the entries there"
+                  optionalOldSelf: true
+                  rule: >-
+                    oldSelf.hasValue() || (!has(self.additionalAdvertisePeerURLs) ||
+                    !has(self.additionalAdvertisedURLs) || !has(self.additionalAdvertisedURLs.peerURLs))
+                - fieldPath: .additionalAdvertisePeerURLs
+                  message: "can't be combined with additionalAdvertisedURLs.peerURLs: move the entries there"
+                  rule: >-
+                    (!has(self.additionalAdvertisePeerURLs) || !has(self.additionalAdvertisedURLs)
+                    || !has(self.additionalAdvertisedURLs.peerURLs)) ||
+                    !(!has(oldSelf.additionalAdvertisePeerURLs) || !has(oldSelf.additionalAdvertisedURLs) ||
+                    !has(oldSelf.additionalAdvertisedURLs.peerURLs))
                 - fieldPath: .bootstrapWithExistingCluster.members
                   message: "peerUrls must all start with https:// if peerUrlTls is set, and with http:// if it isn't: both clusters must use TLS between peers, or neither"
                   optionalOldSelf: true
@@ -1812,6 +2175,16 @@ spec:
                     has(self.peerUrlTls.managed)))) || !(!has(oldSelf.bootstrapWithExistingCluster) ||
                     !((has(oldSelf.clientUrlTls) && has(oldSelf.clientUrlTls.managed)) || (has(oldSelf.peerUrlTls) &&
                     has(oldSelf.peerUrlTls.managed))))
+              externallyManagedMemberAddresses:
+                description: >-
+                  Addresses of members that something else runs, one for each replica. Druid
+                  leaves such an Etcd alone. Can't be set or removed later.
+                items:
+                  maxLength: 253
+                  type: string
+                maxItems: 32
+                type: array
+                x-kubernetes-list-type: set
               jobs:
                 description: The Jobs that compact and delete the backups.
                 properties:
@@ -1940,7 +2313,7 @@ spec:
                 description: "What becomes of the members' PersistentVolumeClaims when the Etcd is deleted or scaled in. Default: they stay."
                 properties:
                   whenDeleted:
-                    description: "When the Etcd is deleted. Default: `Retain`."
+                    description: "When the Etcd is deleted. An Etcd with a store keeps its claims unless `BackupReady` is True. Default: `Retain`."
                     enum:
                     - Retain
                     - Delete
@@ -1963,9 +2336,6 @@ spec:
                 description: "Number of members: 0 to hibernate, else an odd number up to 9. Members are added and removed without an outage, the last one first."
                 format: int32
                 type: integer
-                x-kubernetes-validations:
-                - message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
-                  rule: self <= 0 || (self < 10 && self % 2 == 1)
               restoreFrom:
                 description: >-
                   The backups that a new Etcd begins with. No member serves until they are
@@ -2782,7 +3152,7 @@ spec:
                 anyOf:
                 - {}
                 - {}
-                description: "Size of each member's volume. Default: 16Gi. It can be increased if the storage class allows it. At least `etcd.quota`; twice that leaves room for defragmentation and restore."
+                description: "Size of each member's volume. Default: 16Gi. It can be increased if the storage class allows it. At least `etcd.quota`. Twice that plus 512Mi leaves room for etcd's write-ahead log, and for defragmentation and restore."
                 maxLength: 32
                 x-kubernetes-int-or-string: true
                 x-kubernetes-validations:
@@ -2804,6 +3174,846 @@ spec:
                     must be of lower-case letters, digits and dashes, and not start or end with a
                     dash
                   rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
+              volumes:
+                description: >-
+                  Further volumes of the pods, for `etcd.volumeMounts` and `backup.volumeMounts`.
+                  The installation's policy says which kinds are allowed.
+                items:
+                  properties:
+                    awsElasticBlockStore:
+                      properties:
+                        fsType:
+                          type: string
+                        partition:
+                          format: int32
+                          type: integer
+                        readOnly:
+                          type: boolean
+                        volumeID:
+                          type: string
+                      required:
+                      - volumeID
+                      type: object
+                    azureDisk:
+                      properties:
+                        cachingMode:
+                          type: string
+                        diskName:
+                          type: string
+                        diskURI:
+                          type: string
+                        fsType:
+                          type: string
+                        kind:
+                          type: string
+                        readOnly:
+                          type: boolean
+                      required:
+                      - diskName
+                      - diskURI
+                      type: object
+                    azureFile:
+                      properties:
+                        readOnly:
+                          type: boolean
+                        secretName:
+                          type: string
+                        shareName:
+                          type: string
+                      required:
+                      - secretName
+                      - shareName
+                      type: object
+                    cephfs:
+                      properties:
+                        monitors:
+                          items:
+                            type: string
+                          type: array
+                        path:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        secretFile:
+                          type: string
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        user:
+                          type: string
+                      required:
+                      - monitors
+                      type: object
+                    cinder:
+                      properties:
+                        fsType:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        volumeID:
+                          type: string
+                      required:
+                      - volumeID
+                      type: object
+                    configMap:
+                      properties:
+                        defaultMode:
+                          format: int32
+                          type: integer
+                        items:
+                          items:
+                            properties:
+                              key:
+                                type: string
+                              mode:
+                                format: int32
+                                type: integer
+                              path:
+                                type: string
+                            required:
+                            - key
+                            - path
+                            type: object
+                          type: array
+                        name:
+                          type: string
+                        optional:
+                          type: boolean
+                      required:
+                      - name
+                      type: object
+                    csi:
+                      properties:
+                        driver:
+                          type: string
+                        fsType:
+                          type: string
+                        nodePublishSecretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        readOnly:
+                          type: boolean
+                        volumeAttributes:
+                          additionalProperties:
+                            type: string
+                          type: object
+                      required:
+                      - driver
+                      type: object
+                    downwardAPI:
+                      properties:
+                        defaultMode:
+                          format: int32
+                          type: integer
+                        items:
+                          items:
+                            properties:
+                              fieldRef:
+                                properties:
+                                  apiVersion:
+                                    type: string
+                                  fieldPath:
+                                    type: string
+                                required:
+                                - fieldPath
+                                type: object
+                              mode:
+                                format: int32
+                                type: integer
+                              path:
+                                type: string
+                              resourceFieldRef:
+                                properties:
+                                  containerName:
+                                    type: string
+                                  divisor:
+                                    x-kubernetes-int-or-string: true
+                                  resource:
+                                    type: string
+                                required:
+                                - resource
+                                type: object
+                            required:
+                            - path
+                            type: object
+                          type: array
+                      type: object
+                    emptyDir:
+                      properties:
+                        medium:
+                          type: string
+                        sizeLimit:
+                          x-kubernetes-int-or-string: true
+                      type: object
+                    ephemeral:
+                      properties:
+                        volumeClaimTemplate:
+                          properties:
+                            metadata:
+                              properties:
+                                annotations:
+                                  additionalProperties:
+                                    type: string
+                                  type: object
+                                creationTimestamp:
+                                  format: date-time
+                                  type: string
+                                deletionGracePeriodSeconds:
+                                  format: int64
+                                  type: integer
+                                deletionTimestamp:
+                                  format: date-time
+                                  type: string
+                                finalizers:
+                                  items:
+                                    type: string
+                                  type: array
+                                generateName:
+                                  type: string
+                                generation:
+                                  format: int64
+                                  type: integer
+                                labels:
+                                  additionalProperties:
+                                    type: string
+                                  type: object
+                                managedFields:
+                                  items:
+                                    properties:
+                                      apiVersion:
+                                        type: string
+                                      fieldsType:
+                                        type: string
+                                      fieldsV1:
+                                        type: object
+                                      manager:
+                                        type: string
+                                      operation:
+                                        type: string
+                                      subresource:
+                                        type: string
+                                      time:
+                                        format: date-time
+                                        type: string
+                                    type: object
+                                  type: array
+                                name:
+                                  type: string
+                                namespace:
+                                  type: string
+                                ownerReferences:
+                                  items:
+                                    properties:
+                                      apiVersion:
+                                        type: string
+                                      blockOwnerDeletion:
+                                        type: boolean
+                                      controller:
+                                        type: boolean
+                                      kind:
+                                        type: string
+                                      name:
+                                        type: string
+                                      uid:
+                                        type: string
+                                    required:
+                                    - apiVersion
+                                    - kind
+                                    - name
+                                    - uid
+                                    type: object
+                                  type: array
+                                resourceVersion:
+                                  type: string
+                                selfLink:
+                                  type: string
+                                uid:
+                                  type: string
+                              type: object
+                            spec:
+                              properties:
+                                accessModes:
+                                  items:
+                                    type: string
+                                  type: array
+                                dataSource:
+                                  properties:
+                                    apiGroup:
+                                      type: string
+                                    kind:
+                                      type: string
+                                    name:
+                                      type: string
+                                  required:
+                                  - kind
+                                  - name
+                                  type: object
+                                dataSourceRef:
+                                  properties:
+                                    apiGroup:
+                                      type: string
+                                    kind:
+                                      type: string
+                                    name:
+                                      type: string
+                                    namespace:
+                                      type: string
+                                  required:
+                                  - kind
+                                  - name
+                                  type: object
+                                resources:
+                                  properties:
+                                    limits:
+                                      additionalProperties:
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                    requests:
+                                      additionalProperties:
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                  type: object
+                                selector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                storageClassName:
+                                  type: string
+                                volumeAttributesClassName:
+                                  type: string
+                                volumeMode:
+                                  type: string
+                                volumeName:
+                                  type: string
+                              type: object
+                          required:
+                          - spec
+                          type: object
+                      type: object
+                    fc:
+                      properties:
+                        fsType:
+                          type: string
+                        lun:
+                          format: int32
+                          type: integer
+                        readOnly:
+                          type: boolean
+                        targetWWNs:
+                          items:
+                            type: string
+                          type: array
+                        wwids:
+                          items:
+                            type: string
+                          type: array
+                      type: object
+                    flexVolume:
+                      properties:
+                        driver:
+                          type: string
+                        fsType:
+                          type: string
+                        options:
+                          additionalProperties:
+                            type: string
+                          type: object
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                      required:
+                      - driver
+                      type: object
+                    flocker:
+                      properties:
+                        datasetName:
+                          type: string
+                        datasetUUID:
+                          type: string
+                      type: object
+                    gcePersistentDisk:
+                      properties:
+                        fsType:
+                          type: string
+                        partition:
+                          format: int32
+                          type: integer
+                        pdName:
+                          type: string
+                        readOnly:
+                          type: boolean
+                      required:
+                      - pdName
+                      type: object
+                    gitRepo:
+                      properties:
+                        directory:
+                          type: string
+                        repository:
+                          type: string
+                        revision:
+                          type: string
+                      required:
+                      - repository
+                      type: object
+                    glusterfs:
+                      properties:
+                        endpoints:
+                          type: string
+                        path:
+                          type: string
+                        readOnly:
+                          type: boolean
+                      required:
+                      - endpoints
+                      - path
+                      type: object
+                    hostPath:
+                      properties:
+                        path:
+                          type: string
+                        type:
+                          type: string
+                      required:
+                      - path
+                      type: object
+                    image:
+                      properties:
+                        pullPolicy:
+                          type: string
+                        reference:
+                          type: string
+                      type: object
+                    iscsi:
+                      properties:
+                        chapAuthDiscovery:
+                          type: boolean
+                        chapAuthSession:
+                          type: boolean
+                        fsType:
+                          type: string
+                        initiatorName:
+                          type: string
+                        iqn:
+                          type: string
+                        iscsiInterface:
+                          type: string
+                        lun:
+                          format: int32
+                          type: integer
+                        portals:
+                          items:
+                            type: string
+                          type: array
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        targetPortal:
+                          type: string
+                      required:
+                      - iqn
+                      - lun
+                      - targetPortal
+                      type: object
+                    name:
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    nfs:
+                      properties:
+                        path:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        server:
+                          type: string
+                      required:
+                      - path
+                      - server
+                      type: object
+                    persistentVolumeClaim:
+                      properties:
+                        claimName:
+                          type: string
+                        readOnly:
+                          type: boolean
+                      required:
+                      - claimName
+                      type: object
+                    photonPersistentDisk:
+                      properties:
+                        fsType:
+                          type: string
+                        pdID:
+                          type: string
+                      required:
+                      - pdID
+                      type: object
+                    portworxVolume:
+                      properties:
+                        fsType:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        volumeID:
+                          type: string
+                      required:
+                      - volumeID
+                      type: object
+                    projected:
+                      properties:
+                        defaultMode:
+                          format: int32
+                          type: integer
+                        sources:
+                          items:
+                            properties:
+                              clusterTrustBundle:
+                                properties:
+                                  labelSelector:
+                                    properties:
+                                      matchExpressions:
+                                        items:
+                                          properties:
+                                            key:
+                                              type: string
+                                            operator:
+                                              type: string
+                                            values:
+                                              items:
+                                                type: string
+                                              type: array
+                                          required:
+                                          - key
+                                          - operator
+                                          type: object
+                                        type: array
+                                      matchLabels:
+                                        additionalProperties:
+                                          type: string
+                                        type: object
+                                    type: object
+                                  name:
+                                    type: string
+                                  optional:
+                                    type: boolean
+                                  path:
+                                    type: string
+                                  signerName:
+                                    type: string
+                                required:
+                                - path
+                                type: object
+                              configMap:
+                                properties:
+                                  items:
+                                    items:
+                                      properties:
+                                        key:
+                                          type: string
+                                        mode:
+                                          format: int32
+                                          type: integer
+                                        path:
+                                          type: string
+                                      required:
+                                      - key
+                                      - path
+                                      type: object
+                                    type: array
+                                  name:
+                                    type: string
+                                  optional:
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                              downwardAPI:
+                                properties:
+                                  items:
+                                    items:
+                                      properties:
+                                        fieldRef:
+                                          properties:
+                                            apiVersion:
+                                              type: string
+                                            fieldPath:
+                                              type: string
+                                          required:
+                                          - fieldPath
+                                          type: object
+                                        mode:
+                                          format: int32
+                                          type: integer
+                                        path:
+                                          type: string
+                                        resourceFieldRef:
+                                          properties:
+                                            containerName:
+                                              type: string
+                                            divisor:
+                                              x-kubernetes-int-or-string: true
+                                            resource:
+                                              type: string
+                                          required:
+                                          - resource
+                                          type: object
+                                      required:
+                                      - path
+                                      type: object
+                                    type: array
+                                type: object
+                              podCertificate:
+                                properties:
+                                  certificateChainPath:
+                                    type: string
+                                  credentialBundlePath:
+                                    type: string
+                                  keyPath:
+                                    type: string
+                                  keyType:
+                                    type: string
+                                  maxExpirationSeconds:
+                                    format: int32
+                                    type: integer
+                                  signerName:
+                                    type: string
+                                  userAnnotations:
+                                    additionalProperties:
+                                      type: string
+                                    type: object
+                                required:
+                                - keyType
+                                - signerName
+                                type: object
+                              secret:
+                                properties:
+                                  items:
+                                    items:
+                                      properties:
+                                        key:
+                                          type: string
+                                        mode:
+                                          format: int32
+                                          type: integer
+                                        path:
+                                          type: string
+                                      required:
+                                      - key
+                                      - path
+                                      type: object
+                                    type: array
+                                  name:
+                                    type: string
+                                  optional:
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                              serviceAccountToken:
+                                properties:
+                                  audience:
+                                    type: string
+                                  expirationSeconds:
+                                    format: int64
+                                    type: integer
+                                  path:
+                                    type: string
+                                required:
+                                - path
+                                type: object
+                            type: object
+                          type: array
+                      type: object
+                    quobyte:
+                      properties:
+                        group:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        registry:
+                          type: string
+                        tenant:
+                          type: string
+                        user:
+                          type: string
+                        volume:
+                          type: string
+                      required:
+                      - registry
+                      - volume
+                      type: object
+                    rbd:
+                      properties:
+                        fsType:
+                          type: string
+                        image:
+                          type: string
+                        keyring:
+                          type: string
+                        monitors:
+                          items:
+                            type: string
+                          type: array
+                        pool:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        user:
+                          type: string
+                      required:
+                      - image
+                      - monitors
+                      type: object
+                    scaleIO:
+                      properties:
+                        fsType:
+                          type: string
+                        gateway:
+                          type: string
+                        protectionDomain:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        sslEnabled:
+                          type: boolean
+                        storageMode:
+                          type: string
+                        storagePool:
+                          type: string
+                        system:
+                          type: string
+                        volumeName:
+                          type: string
+                      required:
+                      - gateway
+                      - secretRef
+                      - system
+                      type: object
+                    secret:
+                      properties:
+                        defaultMode:
+                          format: int32
+                          type: integer
+                        items:
+                          items:
+                            properties:
+                              key:
+                                type: string
+                              mode:
+                                format: int32
+                                type: integer
+                              path:
+                                type: string
+                            required:
+                            - key
+                            - path
+                            type: object
+                          type: array
+                        optional:
+                          type: boolean
+                        secretName:
+                          type: string
+                      type: object
+                    storageos:
+                      properties:
+                        fsType:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        secretRef:
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        volumeName:
+                          type: string
+                        volumeNamespace:
+                          type: string
+                      type: object
+                    vsphereVolume:
+                      properties:
+                        fsType:
+                          type: string
+                        storagePolicyID:
+                          type: string
+                        storagePolicyName:
+                          type: string
+                        volumePath:
+                          type: string
+                      required:
+                      - volumePath
+                      type: object
+                  required:
+                  - name
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
             required:
             - replicas
             type: object
@@ -2826,7 +4036,7 @@ spec:
             - message: "ports must differ from each other and from 8081 and 2381: etcd.clientPort (2379 if unset), etcd.serverPort (2380), etcd.wrapperPort (9095), backup.port (8080)"
               rule: "([[has(self.etcd.clientPort) ? self.etcd.clientPort : 2379, has(self.etcd.serverPort) ? self.etcd.serverPort : 2380, has(self.etcd.wrapperPort) ? self.etcd.wrapperPort : 9095, has(self.backup.port) ? self.backup.port : 8080, 8081, 2381]].all(ports, ports.all(p, ports.exists_one(q, p == q)))) || !([[has(oldSelf.etcd.clientPort) ? oldSelf.etcd.clientPort : 2379, has(oldSelf.etcd.serverPort) ? oldSelf.etcd.serverPort : 2380, has(oldSelf.etcd.wrapperPort) ? oldSelf.etcd.wrapperPort : 9095, has(oldSelf.backup.port) ? oldSelf.backup.port : 8080, 8081, 2381]].all(ports, ports.all(p, ports.exists_one(q, p == q))))"
             - fieldPath: .storageCapacity
-              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
+              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota plus 512Mi leaves room for etcd's log, defragmentation and restore"
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || (!has(self.etcd.quota) || !has(self.storageCapacity) ||
@@ -2834,7 +4044,7 @@ spec:
                 ||
                 !quantity(string(self.storageCapacity)).isLessThan(quantity(string(self.etcd.quota))))
             - fieldPath: .storageCapacity
-              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota leaves room for defragmentation and restore"
+              message: "must not be smaller than etcd.quota: the database grows up to the quota; twice the quota plus 512Mi leaves room for etcd's log, defragmentation and restore"
               rule: >-
                 (!has(self.etcd.quota) || !has(self.storageCapacity) ||
                 !isQuantity(string(self.etcd.quota)) || !isQuantity(string(self.storageCapacity)) ||
@@ -2842,24 +4052,120 @@ spec:
                 !(!has(oldSelf.etcd.quota) || !has(oldSelf.storageCapacity) ||
                 !isQuantity(string(oldSelf.etcd.quota)) || !isQuantity(string(oldSelf.storageCapacity)) ||
                 !quantity(string(oldSelf.storageCapacity)).isLessThan(quantity(string(oldSelf.etcd.quota))))
+            - fieldPath: .replicas
+              message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || self.replicas <= 0 || (self.replicas < 10 &&
+                self.replicas % 2 == 1) || has(self.externallyManagedMemberAddresses)
+            - fieldPath: .replicas
+              message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
+              rule: >-
+                self.replicas == oldSelf.replicas || self.replicas <= 0 || (self.replicas < 10
+                && self.replicas % 2 == 1) || has(self.externallyManagedMemberAddresses)
+            - fieldPath: .etcd.additionalAdvertisedURLs.clientURLs.members
+              message: "the ordinal at the end of name must be less than replicas: remove the entry or raise replicas"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.etcd.additionalAdvertisedURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.clientURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.clientURLs.members) ||
+                self.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, self.replicas == 0 || !m.name.matches('-[0-9]{1,3}$') ||
+                int(m.name.substring(m.name.lastIndexOf('-') + 1)) < self.replicas))
+            - fieldPath: .etcd.additionalAdvertisedURLs.clientURLs.members
+              message: "the ordinal at the end of name must be less than replicas: remove the entry or raise replicas"
+              rule: >-
+                (!has(self.etcd.additionalAdvertisedURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.clientURLs) || !has(self.etcd.additionalAdvertisedURLs.clientURLs.members)
+                || self.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, self.replicas ==
+                0 || !m.name.matches('-[0-9]{1,3}$') ||
+                int(m.name.substring(m.name.lastIndexOf('-') + 1)) < self.replicas)) || !(!has(oldSelf.etcd.additionalAdvertisedURLs) ||
+                !has(oldSelf.etcd.additionalAdvertisedURLs.clientURLs) ||
+                !has(oldSelf.etcd.additionalAdvertisedURLs.clientURLs.members) ||
+                oldSelf.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, oldSelf.replicas == 0 || !m.name.matches('-[0-9]{1,3}$')
+                || int(m.name.substring(m.name.lastIndexOf('-') + 1)) < oldSelf.replicas))
+            - fieldPath: .etcd.additionalAdvertisedURLs.peerURLs.members
+              message: "the ordinal at the end of name must be less than replicas: remove the entry or raise replicas"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.etcd.additionalAdvertisedURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.peerURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.peerURLs.members) || self.etcd.additionalAdvertisedURLs.peerURLs.members.all(m,
+                self.replicas == 0 || !m.name.matches('-[0-9]{1,3}$') ||
+                int(m.name.substring(m.name.lastIndexOf('-') + 1)) < self.replicas))
+            - fieldPath: .etcd.additionalAdvertisedURLs.peerURLs.members
+              message: "the ordinal at the end of name must be less than replicas: remove the entry or raise replicas"
+              rule: >-
+                (!has(self.etcd.additionalAdvertisedURLs) ||
+                !has(self.etcd.additionalAdvertisedURLs.peerURLs) || !has(self.etcd.additionalAdvertisedURLs.peerURLs.members) ||
+                self.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, self.replicas == 0 ||
+                !m.name.matches('-[0-9]{1,3}$') || int(m.name.substring(m.name.lastIndexOf('-') +
+                1)) < self.replicas)) || !(!has(oldSelf.etcd.additionalAdvertisedURLs) ||
+                !has(oldSelf.etcd.additionalAdvertisedURLs.peerURLs) ||
+                !has(oldSelf.etcd.additionalAdvertisedURLs.peerURLs.members) ||
+                oldSelf.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, oldSelf.replicas == 0 || !m.name.matches('-[0-9]{1,3}$') ||
+                int(m.name.substring(m.name.lastIndexOf('-') + 1)) < oldSelf.replicas))
             - fieldPath: .etcd.additionalAdvertisePeerURLs
               message: "the ordinal at the end of memberName must be less than replicas: remove the entry or raise replicas"
               optionalOldSelf: true
               rule: >-
-                oldSelf.hasValue() || (self.replicas == 0 ||
-                !has(self.etcd.additionalAdvertisePeerURLs) || self.etcd.additionalAdvertisePeerURLs.all(m,
+                oldSelf.hasValue() || (!has(self.etcd.additionalAdvertisePeerURLs) ||
+                self.etcd.additionalAdvertisePeerURLs.all(m, self.replicas == 0 ||
                 !m.memberName.matches('-[0-9]{1,3}$') || int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1))
                 < self.replicas))
             - fieldPath: .etcd.additionalAdvertisePeerURLs
               message: "the ordinal at the end of memberName must be less than replicas: remove the entry or raise replicas"
               rule: >-
-                (self.replicas == 0 || !has(self.etcd.additionalAdvertisePeerURLs) ||
-                self.etcd.additionalAdvertisePeerURLs.all(m, !m.memberName.matches('-[0-9]{1,3}$') ||
+                (!has(self.etcd.additionalAdvertisePeerURLs) ||
+                self.etcd.additionalAdvertisePeerURLs.all(m, self.replicas == 0 || !m.memberName.matches('-[0-9]{1,3}$') ||
                 int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1)) < self.replicas)) ||
-                !(oldSelf.replicas == 0 || !has(oldSelf.etcd.additionalAdvertisePeerURLs) ||
-                oldSelf.etcd.additionalAdvertisePeerURLs.all(m, !m.memberName.matches('-[0-9]{1,3}$')
+                !(!has(oldSelf.etcd.additionalAdvertisePeerURLs) ||
+                oldSelf.etcd.additionalAdvertisePeerURLs.all(m, oldSelf.replicas == 0 || !m.memberName.matches('-[0-9]{1,3}$')
                 || int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1)) <
                 oldSelf.replicas))
+            - fieldPath: .etcd.volumeMounts
+              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.etcd.volumeMounts) ||
+                self.etcd.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name)))
+            - fieldPath: .etcd.volumeMounts
+              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              rule: >-
+                (!has(self.etcd.volumeMounts) || self.etcd.volumeMounts.all(m,
+                has(self.volumes) && self.volumes.exists(v, v.name == m.name))) ||
+                !(!has(oldSelf.etcd.volumeMounts) || oldSelf.etcd.volumeMounts.all(m, has(oldSelf.volumes) &&
+                oldSelf.volumes.exists(v, v.name == m.name)))
+            - fieldPath: .backup.volumeMounts
+              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.backup.volumeMounts) ||
+                self.backup.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name)))
+            - fieldPath: .backup.volumeMounts
+              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              rule: >-
+                (!has(self.backup.volumeMounts) || self.backup.volumeMounts.all(m,
+                has(self.volumes) && self.volumes.exists(v, v.name == m.name))) ||
+                !(!has(oldSelf.backup.volumeMounts) || oldSelf.backup.volumeMounts.all(m, has(oldSelf.volumes) &&
+                oldSelf.volumes.exists(v, v.name == m.name)))
+            - fieldPath: .externallyManagedMemberAddresses
+              message: must have one address for each of the replicas
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.externallyManagedMemberAddresses) ||
+                size(self.externallyManagedMemberAddresses) == self.replicas)
+            - fieldPath: .externallyManagedMemberAddresses
+              message: must have one address for each of the replicas
+              rule: >-
+                (!has(self.externallyManagedMemberAddresses) ||
+                size(self.externallyManagedMemberAddresses) == self.replicas) ||
+                !(!has(oldSelf.externallyManagedMemberAddresses) || size(oldSelf.externallyManagedMemberAddresses) == oldSelf.replicas)
+            - fieldPath: .externallyManagedMemberAddresses
+              message: "can't be set or removed later, since two clusters would use one store: create a new Etcd instead"
+              rule: >-
+                has(self.externallyManagedMemberAddresses) ==
+                has(oldSelf.externallyManagedMemberAddresses)
             - fieldPath: .restoreFrom
               message: "members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster"
               optionalOldSelf: true
@@ -2875,7 +4181,7 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               backupProof:
                 description: Whether the backups are proven to restore.
@@ -2978,6 +4284,12 @@ spec:
                     description: Fingerprint of the endpoint or account in the store's Secret.
                     maxLength: 64
                     type: string
+                  changedAt:
+                    description: >-
+                      When the etcd-controller first read these keys and addresses. Absent without
+                      keys.
+                    format: date-time
+                    type: string
                   keys:
                     description: All keys. New snapshots get the last one of each kind.
                     properties:
@@ -3014,6 +4326,13 @@ spec:
                         maxItems: 4096
                         type: array
                     type: object
+                  missing:
+                    description: "While the Etcd hibernates: names of the stores' Secrets that are missing or empty."
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 2
+                    type: array
                   names:
                     description: Names of the Secrets that were read. A missing Secret counts as empty.
                     items:
@@ -3041,7 +4360,9 @@ spec:
                     format: date-time
                     type: string
                   members:
-                    description: The members of the running cluster, as they were then.
+                    description: >-
+                      The members of the running cluster, as they were then, without those that have
+                      left both the spec and the cluster.
                     items:
                       description: A member of the running cluster.
                       properties:
@@ -3068,7 +4389,7 @@ spec:
                           type: array
                           x-kubernetes-list-type: set
                           x-kubernetes-validations:
-                          - message: peer URLs need a port and no path, like https://10.0.0.1:2380
+                          - message: URLs need a port and no path, like https://10.0.0.1:2380
                             rule: >-
                               self.all(u, !isURL(u) || (url(u).getPort() != '' && url(u).getEscapedPath() ==
                               ''))
@@ -3602,6 +4923,24 @@ spec:
                 description: Pods that exist.
                 format: int32
                 type: integer
+              retained:
+                description: >-
+                  Druid's labels and annotations of this Etcd, which are put back if a tool
+                  replaces them.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      These come back if they are removed together with
+                      `druid.gardener.cloud/retained`.
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: These come back whenever they are removed, unless their value is empty.
+                    type: object
+                type: object
               selector:
                 description: Selects the pods of the members, for the scale subresource.
                 maxLength: 1024
@@ -3657,13 +4996,27 @@ spec:
         - message: "the name must not be longer than 52 characters: pods carry it, with a suffix, as a label"
           optionalOldSelf: true
           rule: oldSelf.hasValue() || size(self.metadata.name) <= 52
+        - fieldPath: .spec.etcd.additionalAdvertisedURLs.clientURLs.members
+          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          optionalOldSelf: true
+          rule: "oldSelf.hasValue() || (!has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || self.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.name.startsWith(prefix))))"
+        - fieldPath: .spec.etcd.additionalAdvertisedURLs.clientURLs.members
+          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          rule: "(!has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || self.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.name.startsWith(prefix)))) || !(!has(oldSelf.spec.etcd.additionalAdvertisedURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, [(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, m.name.startsWith(prefix))))"
+        - fieldPath: .spec.etcd.additionalAdvertisedURLs.peerURLs.members
+          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          optionalOldSelf: true
+          rule: "oldSelf.hasValue() || (!has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || self.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.name.startsWith(prefix))))"
+        - fieldPath: .spec.etcd.additionalAdvertisedURLs.peerURLs.members
+          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          rule: "(!has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || self.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.name.startsWith(prefix)))) || !(!has(oldSelf.spec.etcd.additionalAdvertisedURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, [(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, m.name.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisePeerURLs
           message: "memberName must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
           optionalOldSelf: true
-          rule: "oldSelf.hasValue() || ([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix))))"
+          rule: "oldSelf.hasValue() || (!has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.memberName.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisePeerURLs
           message: "memberName must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
-          rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.additionalAdvertisePeerURLs) || oldSelf.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix))))"
+          rule: "(!has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, [(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, m.memberName.startsWith(prefix)))) || !(!has(oldSelf.spec.etcd.additionalAdvertisePeerURLs) || oldSelf.spec.etcd.additionalAdvertisePeerURLs.all(m, [(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, m.memberName.startsWith(prefix))))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster.members
           message: "members of the existing cluster must not be named like members of this Etcd: give this Etcd another name or a memberNamePrefix"
           optionalOldSelf: true
@@ -3676,7 +5029,7 @@ spec:
           rule: "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) || !has(oldSelf.status.clusterID) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster
           message: "can't be changed while members join the existing cluster: wait for condition BootstrappedWithExistingCluster to be True, or remove the field"
-          rule: "!has(self.status) || !has(self.status.clusterID) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
+          rule: "!has(self.status) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False' && c.reason != 'BootstrapPending') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
         - fieldPath: .spec.etcd.clientPort
           message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set replicas back"
           rule: "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) || oldSelf.status.replicas == 0)) || (has(self.spec.etcd.clientPort) ? self.spec.etcd.clientPort : 2379) == (has(oldSelf.spec.etcd.clientPort) ? oldSelf.spec.etcd.clientPort : 2379)"
