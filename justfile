@@ -65,7 +65,7 @@ test: check build
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
     just down shake 8 1 4 shake-cluster 4 1 4
-    {{ tools }} cert-manager prometheus
+    {{ tools }} cert-manager prometheus etcd-druid-objects
     {{ cluster }}/images.sh etcd:3.4
     {{ scenarios }} --test long --test disruptive
     e2e/releases/build.sh
