@@ -114,7 +114,7 @@ async fn read(connection: &Connection, scope: &Scope, selection: &Selection) -> 
     if !foreign.is_empty() {
         return refuse(format!(
             "the CRD of {} lacks Druid's fields, so the status is out of date: run `druidctl explain CrdIncomplete`",
-            foreign.join(" and ")
+            foreign.join(", ")
         ));
     }
     if selection.names.is_empty() && !targets.is_empty() {

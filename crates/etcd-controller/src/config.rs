@@ -55,7 +55,7 @@ impl Default for Config {
 }
 
 /// Settings for all clusters that come from etcd-druid.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Takeover {
     /// Gives the Etcds this label `druid.gardener.cloud/operator`, `maxConcurrentRollouts` at a time. Default: none.

@@ -68,26 +68,28 @@ async fn replace(
     own: &CustomResourceDefinition,
     is_outdated: impl Fn(Option<&CustomResourceDefinition>) -> bool,
 ) -> kube::Result<()> {
-    let (name, mut wanted) = (own.name_any(), own.clone());
-    let installed = crds.get_opt(&name).await?;
-    if !is_outdated(installed.as_ref()) {
+    let (name, params) = (own.name_any(), PatchParams::apply("druid").force());
+    loop {
+        let installed = crds.get_opt(&name).await?;
+        if !is_outdated(installed.as_ref()) {
+            return Ok(());
+        }
+        let (mut wanted, mut ignored) = (own.clone(), Vec::new());
+        if let Some(installed) = installed {
+            wanted.metadata.resource_version = installed.resource_version();
+            ignored = keep_foreign(&mut wanted, installed);
+        }
+        match crds.patch(&name, &params, &Patch::Apply(&wanted)).await {
+            Ok(_) if ignored.is_empty() => info!(name, "applied a CRD"),
+            Ok(_) => warn!(
+                name,
+                ?ignored,
+                "applied a CRD, and kept fields that Druid ignores"
+            ),
+            // The API server updates the status of a CRD right after each change.
+            Err(kube::Error::Api(status)) if status.is_conflict() => continue,
+            Err(error) => return Err(error),
+        }
         return Ok(());
     }
-    let mut ignored = Vec::new();
-    if let Some(installed) = installed {
-        wanted.metadata.resource_version = installed.resource_version();
-        ignored = keep_foreign(&mut wanted, installed);
-    }
-    let params = PatchParams::apply("druid").force();
-    crds.patch(&name, &params, &Patch::Apply(&wanted)).await?;
-    if ignored.is_empty() {
-        info!(name, "applied a CRD");
-    } else {
-        warn!(
-            name,
-            ?ignored,
-            "applied a CRD, and kept fields that Druid ignores"
-        );
-    }
-    Ok(())
 }

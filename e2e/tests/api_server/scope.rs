@@ -85,17 +85,8 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
     let task: EtcdOpsTask = late.api().get("t1-snapshot").await?;
     ensure!(api::labels::class_of(&task) == "canary");
 
-    // Without its label, the Etcd stays where it is.
     plane.kubectl("label namespace late druid=first").await?;
-    plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
-    let has_class = |etcd: &Etcd| etcd.labels().get(CLASS).is_some_and(|class| class == "canary");
-    late.wait_until("t1", "get its label back", has_class).await?;
-    let written = written_by(&plane, "first")?;
-    ensure!(
-        !written.iter().any(|name| name.starts_with("late/")),
-        "{written:?}"
-    );
-
+    lose_class(&plane, &late).await?;
     plane
         .kubectl(&format!("-n late label --overwrite etcd t1 {CLASS}="))
         .await?;
@@ -109,6 +100,19 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
         .kubectl("-n late delete etcd t1 --timeout=3m")
         .await
         .map(drop)
+}
+
+/// Without its label, the Etcd stays with its installation.
+async fn lose_class(plane: &ControlPlane, late: &TestNamespace) -> Result<()> {
+    plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
+    let has_class = |etcd: &Etcd| etcd.labels().get(CLASS).is_some_and(|class| class == "canary");
+    late.wait_until("t1", "get its label back", has_class).await?;
+    let written = written_by(plane, "first")?;
+    ensure!(
+        !written.iter().any(|name| name.starts_with("late/")),
+        "{written:?}"
+    );
+    Ok(())
 }
 
 /// Waits until the Etcd has a status, and its stewards trust the CA of the installation.

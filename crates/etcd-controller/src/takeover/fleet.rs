@@ -136,7 +136,7 @@ mod tests {
         let mut reserved = etcd("reserved", reason::POSSIBLE, json!({}));
         reserved.status.as_mut().unwrap().retained =
             serde_json::from_value(json!({"labels": {OPERATOR_LABEL: ""}})).unwrap();
-        let etcds = [
+        let etcds = vec![
             etcd("idle", reason::POSSIBLE, json!({})),
             etcd(
                 "waits",
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_hand_back_turns_takeovers_round_at_once() {
-        let etcds = [
+        let etcds = vec![
             etcd("a", reason::COMPLETE, labeled("druid")),
             etcd("b", reason::COMPLETE, labeled("druid")),
             etcd("moving", reason::TAKING_OVER, labeled("druid")),

@@ -44,8 +44,8 @@ struct Line {
     metadata: Identity,
     /// The [witness](api::crd::foreign::WITNESS).
     druid_schema: Option<bool>,
-    items: Vec<Line>,
-    object: Option<Box<Line>>,
+    items: Vec<Self>,
+    object: Option<Box<Self>>,
 }
 
 #[derive(Default, Deserialize)]
