@@ -204,10 +204,11 @@ async fn claims_are_deleted_with_the_etcd_if_it_says_so_and_its_backups_are_read
             "metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"},
             "status": {"clusterID": "c1", "newestBackups": {"chain": {"store": "S3: bkp/p"}}},
         });
-        for change in [&deleted].into_iter().chain(&changes) {
-            server.patch::<Etcd>("main", change);
-        }
         for _ in 0..3 {
+            // Unlike a real API server, this one replaces all conditions when the controller writes its own.
+            for change in [&deleted].into_iter().chain(&changes) {
+                server.patch::<Etcd>("main", change);
+            }
             assert_eq!(claims(&server).len(), 5, "the pods may still run");
             reconcile(&server, "main", Config::default()).await.unwrap();
         }

@@ -40,7 +40,7 @@ async fn rehearsed(api: &KubeApi) -> anyhow::Result<(Rig, RestorePlan)> {
     let plan = rig.wait_until("the rehearsal has a plan", rehearse).await?;
     ensure!((plan.revision, plan.keys) == (revision, Some(5)), "{plan:?}");
     rig.take_full_snapshot().await?;
-    rig.put("/abandoned/", 3).await?;
+    rig.wait_until_reported(rig.put("/abandoned/", 3).await?).await?;
     rig.members[0].stop_launcher()?;
     rig.kill_all();
     let order = json!({
