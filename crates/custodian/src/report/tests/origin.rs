@@ -33,7 +33,9 @@ fn a_join_stays_recorded_with_the_old_members_that_may_be_left() {
     for (cluster, expected) in [
         (waiting("WaitingToJoin"), ("False", "BootstrapInProgress")),
         (
-            waiting("WaitingToJoin").set(0, "/etcdMember/status/clusterID", json!(null)),
+            waiting("WaitingToJoin")
+                .set(0, "/etcdMember/status/clusterID", json!(null))
+                .set(0, "/lease/spec/holderIdentity", json!(null)),
             ("False", "BootstrapPending"),
         ),
         (started("ExistingData"), ("Unknown", "HasOwnData")),
