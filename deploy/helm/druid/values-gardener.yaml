@@ -27,8 +27,6 @@ protection:
 controllers:
   etcd-controller:
     config:
-      # Gardener asks for each reconcile. So an update of Druid reaches the pods of a shoot in its maintenance window.
-      autoReconcile: false
       # Many shoots share a maintenance window, and Gardener waits only five minutes for each.
       maxConcurrentRollouts: 50
       # Gardener asks for snapshots without a client certificate.
