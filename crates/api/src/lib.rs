@@ -19,7 +19,6 @@ pub mod names;
 pub mod port;
 pub mod quantity;
 pub mod quorum;
-pub mod retained;
 pub mod retention;
 pub mod schedule;
 pub mod startup;
@@ -35,6 +34,7 @@ pub mod instantiations;
 mod annotations;
 mod namespaced;
 mod open_enum;
+mod retained;
 mod schema;
 mod tolerant;
 

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use kube::ResourceExt as _;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use crate::{
     labels::{
@@ -12,19 +10,8 @@ use crate::{
         annotation::{self, RETAINED},
     },
     takeover::{Operator, taken_over},
-    v1alpha1::{Condition, Etcd},
+    v1alpha1::{Condition, Etcd, Retained},
 };
-
-/// What users have told Druid in the metadata of the Etcd.
-#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Retained {
-    /// These come back whenever they are removed, unless their value is empty.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
-    /// These come back if they are removed together with `druid.gardener.cloud/retained`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
-}
 
 impl Retained {
     pub fn is_empty(&self) -> bool {

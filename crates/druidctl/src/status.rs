@@ -113,7 +113,7 @@ async fn read(connection: &Connection, scope: &Scope, selection: &Selection) -> 
     let targets = targets?;
     if !foreign.is_empty() {
         return refuse(format!(
-            "the CRD of {} lacks Druid's fields, so the status is out of date: run `druidctl explain CrdIncomplete`",
+            "the CRD of {} lacks Druid's fields, so the status is out of date: apply Druid's CRDs, or set the chart value keepCRDs",
             foreign.join(", ")
         ));
     }

@@ -39,7 +39,9 @@ pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
 pub use restore_from::RestoreFromSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub use status::{CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus};
+pub use status::{
+    CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus, Retained,
+};
 pub use tasks::{
     AutomaticDefragmentation, KnownRevision, MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent,
 };

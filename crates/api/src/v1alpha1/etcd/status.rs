@@ -1,5 +1,7 @@
 //! `status` of an Etcd.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +12,6 @@ use super::{
 };
 use crate::{
     open_enum::open_enum,
-    retained::Retained,
     schema::embedded,
     tolerant::null_as_default,
     v1alpha1::{
@@ -148,6 +149,17 @@ pub struct EtcdStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub local_store_node: Option<String>,
+}
+
+/// What users have told Druid in the metadata of the Etcd.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct Retained {
+    /// These come back whenever they are removed, unless their value is empty.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// These come back if they are removed together with `druid.gardener.cloud/retained`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// An object, without its namespace.
