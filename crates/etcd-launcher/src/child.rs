@@ -15,7 +15,7 @@ use nix::{
 };
 use tokio::{
     process::{Child, Command},
-    sync::oneshot,
+    sync::{mpsc, oneshot},
     time::timeout,
 };
 use tracing::{error, info, warn};
@@ -23,10 +23,19 @@ use tracing::{error, info, warn};
 use crate::{
     etcd_log,
     exit_record::{ExitRecord, ExitState},
+    watchdog::Watchdog,
 };
 
 /// How long to wait for the end of the log after etcd has ended. Another process may have inherited the pipe.
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why etcd has ended without being asked to.
+#[derive(Debug, Default)]
+pub(crate) struct Cause {
+    /// The fatal error in its log.
+    pub(crate) error: Option<String>,
+    pub(crate) hung: bool,
+}
 
 /// A running etcd.
 #[derive(Debug)]
@@ -38,12 +47,21 @@ pub(crate) struct Etcd {
     volume: PathBuf,
     /// Gets etcd's fatal error when its log has ended.
     log_end: oneshot::Receiver<Option<String>>,
+    /// The signals with which the watchdog ends it.
+    watchdog: mpsc::UnboundedReceiver<Signal>,
+    hung: bool,
 }
 
 impl Etcd {
     /// Starts etcd. The exit record is set to `Running` first: if the launcher is killed too, the exit counts
     /// as unclean.
-    pub(crate) fn start(binary: &Path, config: &Path, config_hash: &str, volume: &Path) -> io::Result<Self> {
+    pub(crate) fn start(
+        binary: &Path,
+        config: &Path,
+        config_hash: &str,
+        volume: &Path,
+        watchdog: Watchdog,
+    ) -> io::Result<Self> {
         ExitRecord::write_running(volume)?;
         let (log, stderr) = io::pipe()?;
         let child = Command::new(binary)
@@ -64,6 +82,8 @@ impl Etcd {
             config_hash: config_hash.to_owned(),
             volume: volume.to_owned(),
             log_end,
+            watchdog: watchdog.watch(Pid::from_raw(pid)),
+            hung: false,
         })
     }
 
@@ -76,10 +96,19 @@ impl Etcd {
         self.pid.as_raw().unsigned_abs()
     }
 
-    /// Waits until it ends by itself, and writes the exit record.
+    /// Waits until it ends by itself, or is ended because it hangs, and writes the exit record. Cancel safe.
     pub(crate) async fn ended(&mut self) -> io::Result<ExitRecord> {
-        let status = self.child.wait().await?;
-        error!(%status, "etcd ended by itself");
+        let status = loop {
+            tokio::select! {
+                biased;
+                status = self.child.wait() => break status?,
+                Some(signal) = self.watchdog.recv() => {
+                    self.hung = true;
+                    kill(self.pid, signal)?;
+                }
+            }
+        };
+        error!(%status, hung = self.hung, "etcd ended by itself");
         Ok(self.record(status, false))
     }
 
@@ -101,12 +130,21 @@ impl Etcd {
         }
     }
 
-    /// Waits until the log of an etcd that has ended is passed on. Returns the error with which etcd has ended.
-    pub(crate) async fn finish_log(self) -> Option<String> {
-        timeout(LOG_TIMEOUT, self.log_end).await.ok()?.ok()?
+    /// Waits until the log of an etcd that has ended is passed on. Returns why it has ended.
+    pub(crate) async fn finish_log(self) -> Cause {
+        let error = timeout(LOG_TIMEOUT, self.log_end).await;
+        Cause {
+            error: error.ok().and_then(|error| error.ok()?),
+            hung: self.hung,
+        }
     }
 
     fn record(&self, status: ExitStatus, requested: bool) -> ExitRecord {
+        // Go answers SIGQUIT with the exit code of a panic, for which the steward would suspect the data.
+        let status = match status.code() {
+            Some(_) if self.hung => ExitStatus::from_raw(Signal::SIGQUIT as i32),
+            _ => status,
+        };
         let record = ExitRecord {
             exit_code: status.code(),
             signal: status.signal(),

@@ -25,17 +25,21 @@ use tonic::{Streaming, transport::Endpoint};
 use tracing::{debug, info, warn};
 
 use crate::{
-    child::Etcd,
+    child::{Cause, Etcd},
     config_file,
     exit_record::ExitRecord,
     files,
     probes::{self, Probes},
     reaper::{self, EtcdPid},
+    watchdog::Watchdog,
 };
 
 /// Pause between two attempts to connect to the steward. It runs in the same pod: it is about to start, or
 /// restarts.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The default of `--hang-timeout`.
+pub const HANG_TIMEOUT_SECONDS: u64 = 60;
 
 /// Flags of `run`.
 #[derive(Debug, Clone, clap::Args)]
@@ -58,6 +62,9 @@ pub struct Args {
     /// Seconds that etcd may take to stop. Less than the pod's grace period.
     #[arg(long, default_value_t = 25)]
     pub grace: u64,
+    /// Seconds for which etcd may neither answer nor work before it is restarted.
+    #[arg(long, default_value_t = HANG_TIMEOUT_SECONDS, value_parser = clap::value_parser!(u64).range(1..))]
+    pub hang_timeout: u64,
 }
 
 /// Runs until SIGTERM or SIGINT, and stops etcd then. An error means that the launcher can't work at all: no
@@ -235,7 +242,7 @@ impl Launcher {
             Command::Start(start) => self.start(&start.config, &start.config_hash).map(Some),
             Command::Stop(stop) => {
                 info!(reason = stop.reason, "stopping etcd");
-                Ok(self.stop().await?.map(|record| exited(&record, None)))
+                Ok(self.stop().await?.map(|record| exited(&record, Cause::default())))
             }
         }
     }
@@ -243,11 +250,15 @@ impl Launcher {
     fn start(&mut self, config: &str, config_hash: &str) -> anyhow::Result<Event> {
         let file = config_file(&self.args.socket);
         files::replace(&file, config.as_bytes()).context("write etcd's configuration")?;
+        let watchdog = Watchdog {
+            etcd: self.args.etcd_health,
+            timeout: Duration::from_secs(self.args.hang_timeout),
+        };
         let etcd = {
             // The reaper must not take the new process for an orphan.
             let mut etcd_pid = self.etcd_pid.lock().unwrap_or_else(PoisonError::into_inner);
-            let etcd =
-                Etcd::start(&self.args.etcd, &file, config_hash, &self.args.volume).context("start etcd")?;
+            let etcd = Etcd::start(&self.args.etcd, &file, config_hash, &self.args.volume, watchdog)
+                .context("start etcd")?;
             *etcd_pid = Some(etcd.process());
             etcd
         };
@@ -272,10 +283,12 @@ impl Launcher {
         Ok(Some(record))
     }
 
-    /// Returns the error with which etcd has ended.
-    async fn etcd_ended(&mut self) -> Option<String> {
+    async fn etcd_ended(&mut self) -> Cause {
         self.running.send_replace(false);
-        self.etcd.take()?.finish_log().await
+        match self.etcd.take() {
+            Some(etcd) => etcd.finish_log().await,
+            None => Cause::default(),
+        }
     }
 }
 
@@ -283,9 +296,10 @@ fn event(event: Event) -> RunRequest {
     RunRequest { event: Some(event) }
 }
 
-fn exited(record: &ExitRecord, error: Option<String>) -> Event {
+fn exited(record: &ExitRecord, cause: Cause) -> Event {
     Event::Exited(Exited {
-        error: error.unwrap_or_default(),
+        error: cause.error.unwrap_or_default(),
+        hung: cause.hung,
         exit_code: record.exit_code.unwrap_or_default(),
         signal: record.signal.unwrap_or_default(),
         clean: record.is_clean(),

@@ -14,6 +14,7 @@ pub mod install;
 pub mod launcher;
 pub mod probes;
 mod reaper;
+mod watchdog;
 
 /// The file with the configuration that the running etcd was started with. It lies beside the steward's
 /// socket.

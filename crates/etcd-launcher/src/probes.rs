@@ -2,7 +2,13 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use axum::{Router, extract::State, http::StatusCode, routing::get};
+use axum::{
+    Router,
+    body::{Body, Bytes, to_bytes},
+    extract::State,
+    http::StatusCode,
+    routing,
+};
 use http::Request;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -13,6 +19,8 @@ use tokio::{
 };
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// etcd's metrics have less than a tenth of it.
+const MAX_BODY_BYTES: usize = 16 << 20;
 
 /// What the probes' answers depend on.
 #[derive(Debug, Clone)]
@@ -26,9 +34,9 @@ pub(crate) struct Probes {
 /// Serves the probes for as long as the launcher runs.
 pub(crate) async fn serve(listener: TcpListener, probes: Probes) {
     let router = Router::new()
-        .route("/livez", get(|| async { "ok\n" }))
-        .route("/startupz", get(started))
-        .route("/readyz", get(ready))
+        .route("/livez", routing::get(|| async { "ok\n" }))
+        .route("/startupz", routing::get(started))
+        .route("/readyz", routing::get(ready))
         .with_state(probes);
     http_server::serve(listener, router, std::future::pending()).await;
 }
@@ -68,13 +76,18 @@ async fn ready(State(probes): State<Probes>) -> (StatusCode, String) {
 
 /// Sends a GET request in plain HTTP, and returns the status of the response.
 pub async fn get_status(address: SocketAddr, path: &str) -> anyhow::Result<StatusCode> {
-    let stream = TcpStream::connect(address).await?;
+    Ok(get(address, path).await?.0)
+}
+
+pub(crate) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
+    // The kernel accepts connections for etcd, so one that isn't made says nothing about etcd.
+    let stream = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let task = tokio::spawn(connection);
+    // It ends when the sender and the response are dropped.
+    tokio::spawn(connection);
     let request = Request::get(path)
         .header("host", address.to_string())
-        .body(axum::body::Body::empty())?;
-    let status = sender.send_request(request).await?.status();
-    task.abort();
-    Ok(status)
+        .body(Body::empty())?;
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    Ok((head.status, to_bytes(Body::new(body), MAX_BODY_BYTES).await?))
 }

@@ -41,6 +41,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         listen: args.listen,
         etcd_health: args.etcd_health,
         grace: args.grace,
+        hang_timeout: launcher::HANG_TIMEOUT_SECONDS,
     })
     .await
 }

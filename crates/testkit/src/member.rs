@@ -6,7 +6,7 @@ mod ports;
 mod process;
 mod programs;
 
-use std::{collections::BTreeMap, fs, net::TcpListener, path::PathBuf, process::Child};
+use std::{collections::BTreeMap, fs, net::TcpListener, path::PathBuf, process::Child, time::Duration};
 
 use ::api::steward::tls;
 use k8s_openapi::ByteString;
@@ -38,6 +38,8 @@ pub struct Member {
     wrong_client_url: Option<String>,
     /// A folder that comes first in the launcher's `PATH`.
     pub path_prefix: Option<PathBuf>,
+    /// The launcher's `--hang-timeout`, unless it is the default.
+    pub hang_timeout: Option<Duration>,
     /// Whether the steward's API requires client certificates.
     api_tls: bool,
     /// Whether it is configured to serve clients with TLS.
@@ -72,6 +74,7 @@ impl Member {
             api_proxy: None,
             wrong_client_url: None,
             path_prefix: None,
+            hang_timeout: None,
             api_tls: false,
             client_tls: false,
             peer_tls: false,

@@ -1,6 +1,7 @@
 //! etcd's process, its options and versions, and what its steward reports.
 
 mod etcd_options;
+mod hangs;
 mod idle_callers;
 mod launcher;
 mod reports_in_leases;

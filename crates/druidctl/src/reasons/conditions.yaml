@@ -527,7 +527,7 @@ sections:
     next: Check the other members, the network between them, and the disk.
   - reasons: [NotServing]
     with: "False"
-    meaning: etcd isn't running, exits soon after each start, or doesn't answer. The message shows why. Learners aren't promoted in this state.
+    meaning: etcd isn't running, exits soon after each start, or doesn't answer. The message shows why. If it hangs, it is restarted after a minute. Learners aren't promoted in this state.
     next: Check the log of the etcd container. With TLS, check that the server certificate contains `<etcd>-local`.
 
 - title: Initialized of an EtcdMember

@@ -119,6 +119,10 @@ sections:
   - reasons: [PeerTLSMismatch]
     with: Warning
     meaning: The newest configuration switches TLS between the peers on or off; see [Restarting](../reference/conditions.md#restarting-of-an-etcdmember).
+  - reasons: [EtcdHung]
+    with: Warning
+    meaning: etcd neither answered nor worked for a minute, and was restarted.
+    next: Save its goroutines for a report to etcd, with `druidctl logs NAME --member MEMBER -c etcd`.
   - reasons: [PeerURLsNotUpdated]
     with: Warning
     meaning: The cluster has old peer URLs of this member, which can't be updated. The message shows why.

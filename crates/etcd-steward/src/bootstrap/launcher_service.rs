@@ -147,13 +147,18 @@ impl LauncherService {
             self.etcd().set_running(None);
             return;
         }
-        let (exit_code, signal) = (exited.exit_code, exited.signal);
+        let (exit_code, signal, hung) = (exited.exit_code, exited.signal, exited.hung);
         let mut crashes = self.crashes.lock().await;
         let backoff = crashes.record_exit(signal == 0 && exit_code == PANIC_EXIT_CODE);
-        warn!(exit_code, signal, ?backoff, "etcd has ended");
+        warn!(exit_code, signal, hung, ?backoff, "etcd has ended");
         let crash_loop = describe_crash_loop(&crashes, exited, backoff);
         drop(crashes);
         self.etcd().set_crashed(crash_loop);
+        if hung && let Some(kubernetes) = self.bootstrap.context.kubernetes.clone() {
+            let note = "etcd neither answered nor worked, and is restarted. The log of its container has its goroutines";
+            // In the background: the API server may need this etcd.
+            tokio::spawn(async move { kubernetes.warning_event("Restart", "EtcdHung", note).await });
+        }
         sleep(backoff).await;
     }
 }

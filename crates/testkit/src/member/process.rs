@@ -103,6 +103,10 @@ impl Member {
             .args([flag("socket", "run/steward.sock"), flag("volume", "data")])
             .arg(format!("--listen=127.0.0.1:{launcher}"))
             .arg(format!("--etcd-health=127.0.0.1:{metrics}"))
+            .args(
+                self.hang_timeout
+                    .map(|timeout| format!("--hang-timeout={}", timeout.as_secs())),
+            )
             .env("PATH", self.path()?)
             .spawn()?;
         self.launcher = Some(child);
