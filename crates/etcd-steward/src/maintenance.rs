@@ -8,6 +8,7 @@ mod defragmentation;
 mod downgrade;
 mod error;
 mod full_databases;
+mod handover;
 mod keyspace;
 mod leadership;
 mod members;

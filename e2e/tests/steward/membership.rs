@@ -2,6 +2,7 @@
 
 mod changes;
 mod existing_cluster;
+mod handover;
 mod joining;
 mod leadership;
 mod learners;

@@ -129,6 +129,10 @@ sections:
   - reasons: [BackupRecovered]
     with: Normal
     meaning: Snapshots are stored again.
+  - reasons: [BackupsHandedOver]
+    with: Warning
+    meaning: This member led, and couldn't reach the store. It has moved the leadership, and with it the backups, to a member that can.
+    next: Check the network and the identity of its node.
   - reasons: [HistoryDiffers]
     with: Warning
     meaning: The newest backups belong to another cluster, or have data that this cluster no longer has. They aren't continued, and a full snapshot begins a new chain.

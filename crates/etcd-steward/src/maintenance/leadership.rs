@@ -19,6 +19,14 @@ impl Maintenance {
     /// Transfers the leadership from this steward's member to the voter that has applied the most. Does
     /// nothing if this member doesn't lead.
     pub async fn move_leader(&self) -> Result<LeaderMove, MaintenanceError> {
+        self.move_leader_among(|_| true).await
+    }
+
+    /// Like [`Self::move_leader`], but only to a voter whose name is accepted.
+    pub(super) async fn move_leader_among(
+        &self,
+        accepts: impl Fn(&str) -> bool,
+    ) -> Result<LeaderMove, MaintenanceError> {
         let _lock = self.lock.try_lock().map_err(|_| MaintenanceError::InProgress)?;
         let mut local = self.connector.local().await?;
         let status = call("status", CALL_TIMEOUT, local.status()).await?;
@@ -40,10 +48,10 @@ impl Maintenance {
         let voters = self.serving_voters(listed.members()).await;
         let successor = voters
             .iter()
-            .filter(|member| member.id != own)
+            .filter(|member| member.id != own && accepts(&member.name))
             .max_by_key(|member| member.status.raft_applied_index())
             .ok_or_else(|| MaintenanceError::NoSuccessor(name(own)))?;
-        info!(to = successor.name, "moving the leadership as requested");
+        info!(to = successor.name, "moving the leadership");
         let moving = local.move_leader(successor.id);
         call("move the leadership", CALL_TIMEOUT, moving).await?;
         Ok(LeaderMove {

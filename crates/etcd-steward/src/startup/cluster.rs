@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use api::v1alpha1::{StoreProvider, StoreSpec};
 use snapstore::SnapshotStore;
 
 use super::{Setup, stores, tasks::Tasks};
@@ -39,6 +40,15 @@ pub(super) fn spawn(
             .context("spec.etcd.etcdDefragTimeout")?,
         setup.running_config.clone(),
     );
+    let is_local = matches!(
+        config.backup.store.as_ref().map(StoreSpec::provider),
+        Some(Ok(Some(StoreProvider::Local)))
+    );
+    if let Some(backups) = backups.clone().filter(|_| !is_local) {
+        let handover = maintenance.clone().hand_over_failing_backups(backups);
+        let handover = tasks.shutdown.clone().run_until_cancelled_owned(handover);
+        tasks.spawn("handover", async { handover.await.unwrap_or(()) });
+    }
     let operations = Operations::default();
     // In Kubernetes, the opstask-controller follows the schedule.
     let schedule = context
