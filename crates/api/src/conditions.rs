@@ -364,6 +364,8 @@ pub mod member_summary {
     pub const NOT_REPORTED: &str = "NotReported";
     /// NotReady: there was no heartbeat for longer than `notReadyThreshold`.
     pub const GRACE_PERIOD_EXCEEDED: &str = "UnknownGracePeriodExceeded";
+    /// NotReady: the heartbeats have ended, and Kubernetes has lost the pod's node.
+    pub const NODE_NOT_READY: &str = super::member_fault::NODE_NOT_READY;
     /// Unknown: the last heartbeat is older than the member's Lease allows.
     pub const LEASE_EXPIRED: &str = "LeaseExpired";
     /// Unknown: the member reports that it serves, and has sent no heartbeat yet.
@@ -372,6 +374,9 @@ pub mod member_summary {
     pub const UNREADABLE: &str = "EtcdMemberUnreadable";
     /// Ready: heartbeats arrive, and there is no EtcdMember that says more.
     pub const LEASE_SUCCEEDED: &str = "LeaseSucceeded";
+
+    /// The reasons of a member whose heartbeats have ended. Its node is the first suspect.
+    pub const SILENT: [&str; 3] = [LEASE_EXPIRED, GRACE_PERIOD_EXCEEDED, NODE_NOT_READY];
 }
 
 /// Conditions of EtcdOpsTask and EtcdCopyBackupsTask.

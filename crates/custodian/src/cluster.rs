@@ -17,6 +17,7 @@ use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
     cache::{Cache, Cacheable, records_of},
     children::is_controlled_by,
+    pod::is_node_reporting,
     reconcile::Guarded,
     store::ENCRYPTION_FLAG,
 };
@@ -73,6 +74,11 @@ impl ObservedMember {
         ));
     }
 
+    /// The name of the pod's node.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.pod.as_ref()?.spec.as_ref()?.node_name.as_deref()
+    }
+
     /// Whether a condition of the pod is true; `None` without the pod or the condition.
     pub(crate) fn pod_condition(&self, type_: &str) -> Option<bool> {
         let mut conditions = self.pod.as_ref()?.status.as_ref()?.conditions.iter().flatten();
@@ -81,13 +87,11 @@ impl ObservedMember {
 
     /// Whether the kubelet sees etcd complete linearizable reads, whatever the steward does.
     pub(crate) fn passes_probe(&self) -> bool {
-        // Kubernetes marks the pods of a lost node as not ready, but not their containers.
-        let is_node_lost = self.pod_condition("ContainersReady") > self.pod_condition("Ready");
         let containers = self
             .pod
             .as_ref()
             .and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
-        !is_node_lost
+        self.pod.as_deref().is_some_and(is_node_reporting)
             && containers
                 .into_iter()
                 .flatten()

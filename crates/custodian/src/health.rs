@@ -248,7 +248,15 @@ pub(crate) fn not_serving(cluster: &ObservedCluster, members: &[AssessedMember<'
     let not_serving: Vec<_> = cluster
         .members
         .iter()
-        .filter_map(|member| Some(format!("{} ({})", member.name, reason(member)?)))
+        .filter_map(|member| {
+            let (name, reason) = (&member.name, reason(member)?);
+            Some(
+                match member.node().filter(|_| member_summary::SILENT.contains(&reason)) {
+                    Some(node) => format!("{name} on node {node} ({reason})"),
+                    None => format!("{name} ({reason})"),
+                },
+            )
+        })
         .collect();
     if not_serving.is_empty() {
         String::new()

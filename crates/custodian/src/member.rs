@@ -12,6 +12,7 @@ use k8s_openapi::{
     api::{coordination::v1::Lease, core::v1::Pod},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use operator::pod::is_node_reporting;
 
 use crate::{cluster::ObservedMember, heartbeats::renew_time};
 
@@ -217,6 +218,11 @@ fn assess(
     let Some(pod) = observed.pod.as_deref() else {
         return assessment(MemberStatus::NotReady, reason::POD_MISSING, None);
     };
+    let expires = expiry(observed, thresholds.unknown);
+    // With Kubernetes as a second witness, silence needs no grace period.
+    if !is_node_reporting(pod) && expires.is_some_and(|expires| expires <= now) {
+        return assessment(MemberStatus::NotReady, reason::NODE_NOT_READY, None);
+    }
     if pod.metadata.deletion_timestamp.is_some() {
         return assessment(MemberStatus::NotReady, reason::POD_TERMINATING, None);
     }
@@ -227,7 +233,7 @@ fn assess(
     if !are_containers_ready(pod) {
         return assessment(MemberStatus::NotReady, reason::CONTAINERS_NOT_READY, None);
     }
-    let Some(expires) = expiry(observed, thresholds.unknown) else {
+    let Some(expires) = expires else {
         return assessment(MemberStatus::Unknown, reason::NO_HEARTBEAT, None);
     };
     let silent_since = expires.max(thresholds.watched_since);

@@ -8,7 +8,7 @@ use api::{
     v1alpha1::{Condition, ConditionStatus},
 };
 
-use crate::cluster::ObservedCluster;
+use crate::cluster::{ObservedCluster, ObservedMember};
 
 /// `None` for a single member. `previous` stays while the result depends on pods without a node, as in each rollout.
 pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condition>) -> Option<Condition> {
@@ -17,11 +17,7 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
         return None;
     }
     let mut by_node = BTreeMap::<_, usize>::new();
-    for node in cluster
-        .members
-        .iter()
-        .filter_map(|member| member.pod.as_ref()?.spec.as_ref()?.node_name.as_deref())
-    {
+    for node in cluster.members.iter().filter_map(ObservedMember::node) {
         *by_node.entry(node).or_default() += 1;
     }
     let scheduled: usize = by_node.values().sum();

@@ -157,7 +157,8 @@ impl Report {
             )
         });
         let mut report = Self {
-            healthy: (asleep || quorate == ConditionStatus::True) && !problems.iter().any(|p| p.certain),
+            healthy: (asleep || (quorate == ConditionStatus::True && !problems::is_member_cut_off(etcd)))
+                && !problems.iter().any(|p| p.certain),
             quorate: if asleep {
                 "Asleep".to_owned()
             } else {
@@ -364,9 +365,9 @@ impl Member {
                 .filter(|summary| summary.status != MemberStatus::Unknown)
                 .map(|summary| summary.status == MemberStatus::Ready),
             reason: summary.map(|summary| summary.reason.clone()),
-            role: status
-                .role
-                .or_else(|| summary?.role.clone())
+            // A leader that is gone can't take its own report back.
+            role: summary
+                .map_or(status.role, |summary| summary.role.clone())
                 .map(|role| role.to_string()),
             state: status.state.map(|state| state.to_string()),
             version: status.etcd_version,

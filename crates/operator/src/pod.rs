@@ -3,7 +3,7 @@
 pub mod additions;
 
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EnvVar, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
+    Capabilities, Container, EnvVar, Pod, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
 };
 
 /// User and group of all containers, unless they run as root.
@@ -12,6 +12,21 @@ pub const USER: i64 = 65532;
 /// The steward's image of this version.
 pub fn default_steward_image() -> String {
     format!("druid/etcd-steward:{}", env!("CARGO_PKG_VERSION"))
+}
+
+/// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers, so this
+/// needs no right to read Nodes.
+pub fn is_node_reporting(pod: &Pod) -> bool {
+    let conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let is = |type_: &str, status: &str| {
+        conditions
+            .clone()
+            .any(|condition| condition.type_ == type_ && condition.status == status)
+    };
+    !(is("ContainersReady", "True") && is("Ready", "False"))
 }
 
 /// Escapes an argument or the value of a variable, in which the kubelet would replace `$(NAME)` and `$$`. Any other text

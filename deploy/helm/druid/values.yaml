@@ -156,7 +156,10 @@ podDisruptionBudget:
   # Creates a budget for each controller with more than one replica.
   enabled: true
 nodeSelector: {}
-tolerations: []
+# Controllers leave a lost node after 30 seconds instead of five minutes: they have to report it.
+tolerations:
+  - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+  - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
 affinity: {}
 topologySpreadConstraints: []
 priorityClassName: ""

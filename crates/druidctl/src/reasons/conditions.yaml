@@ -484,6 +484,10 @@ sections:
     with: NotReady
     meaning: There has been no heartbeat for a long time.
     next: Check the node, the steward and its permissions.
+  - reasons: [NodeNotReady]
+    with: NotReady
+    meaning: The heartbeats have ended, and the node doesn't report to Kubernetes.
+    next: Bring the node back. Or make sure that it is off, and delete its Node object.
   - reasons: [LeaseExpired]
     with: Unknown
     meaning: The last heartbeat is too old.

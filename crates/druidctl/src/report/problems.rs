@@ -3,8 +3,8 @@
 use api::{
     conditions::{
         all_members_ready, all_members_updated, backup_ready, bootstrapped_with_existing_cluster,
-        cluster_id_mismatch, compaction, data_volumes_ready, member as member_condition, members_spread,
-        policy_met, ready, shared, tls_ready,
+        cluster_id_mismatch, compaction, data_volumes_ready, member as member_condition, member_fault,
+        member_summary, members_spread, policy_met, ready, shared, tls_ready,
     },
     takeover::{sole_operator, taken_over},
     v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberSummary, MemberStatus},
@@ -107,6 +107,13 @@ impl Problem {
             .flat_map(|record| &record.status)
             .flat_map(|status| &status.conditions);
         let cause = conditions.find(|condition| condition.reason == summary.reason);
+        // A silent member says nothing itself. An error names its node, or else this condition does.
+        let cause = cause.or_else(|| {
+            let is_unexplained =
+                member_summary::SILENT.contains(&summary.reason.as_str()) && !has_lost_node(etcd);
+            etcd.condition(all_members_ready::TYPE)
+                .filter(|all| is_unexplained && all.is_false())
+        });
         let next = next_step(Subject::Member, None, &summary.reason, etcd, &summary.name);
         Self {
             certain: summary.status == MemberStatus::NotReady,
@@ -167,6 +174,17 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         ));
     }
     problems
+}
+
+/// Whether a member is silent, or its node is lost. `AllMembersReady` may not be false yet.
+pub(super) fn is_member_cut_off(etcd: &Etcd) -> bool {
+    has_lost_node(etcd)
+        || summaries(etcd).any(|summary| member_summary::SILENT.contains(&summary.reason.as_str()))
+}
+
+fn has_lost_node(etcd: &Etcd) -> bool {
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    errors.any(|error| error.code == member_fault::NODE_NOT_READY)
 }
 
 /// The causes behind those problems, and what else people should know.

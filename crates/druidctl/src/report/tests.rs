@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     output::page::Page,
     screen::{self, details},
+    testing,
 };
 
 fn table(reports: &[Report], with_namespace: bool, now: Timestamp) -> String {
@@ -135,6 +136,49 @@ fn judges_health_by_conditions() {
             (healthy, attention),
             "{status}"
         );
+    }
+}
+
+/// Either controller may have been on that node too, so what the other one reports has to do.
+#[test]
+fn a_dead_node_is_named_and_its_member_does_not_lead() {
+    let all_ready = |status, reason| json!({"type": "AllMembersReady", "status": status, "reason": reason, "message": "main-0 on node a"});
+    let error = json!([{"code": "NodeNotReady", "description": "node a of pod main-0 isn't ready"}]);
+    for (status, reason, all_ready, errors) in [
+        (
+            "Unknown",
+            "LeaseExpired",
+            all_ready("Unknown", "MemberStatusStale"),
+            json!([]),
+        ),
+        (
+            "NotReady",
+            "NodeNotReady",
+            all_ready("False", "NotAllMembersReady"),
+            json!([]),
+        ),
+        (
+            "NotReady",
+            "NodeNotReady",
+            all_ready("False", "NotAllMembersReady"),
+            error.clone(),
+        ),
+        ("Ready", "Serving", all_ready("True", "AllMembersReady"), error),
+    ] {
+        let mut cluster = testing::healthy();
+        cluster["members"][1]["status"]["role"] = json!("Leader");
+        let of_etcd = &mut cluster["etcd"]["status"];
+        of_etcd["members"][0] = json!({"name": "main-0", "status": status, "reason": reason});
+        of_etcd["members"][1]["role"] = json!("Leader");
+        of_etcd["conditions"][1] = all_ready;
+        of_etcd["lastErrors"] = errors;
+        let (report, screen) = (testing::report_of(&cluster), testing::screen_of(&cluster));
+        assert_eq!(
+            (report.health(), report.leader.as_deref()),
+            (Health::Degraded, Some("main-1"))
+        );
+        let counts = ["node a", "Leader"].map(|text| screen.matches(text).count());
+        assert_eq!(counts, [1, 1], "{screen}");
     }
 }
 

@@ -6,11 +6,12 @@ use api::conditions::member_fault;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt as _;
+use operator::pod::is_node_reporting;
 use serde_json::Value;
 
 use super::{excerpt, has_lasted};
 use crate::{
-    observe::pods::{container_statuses, is_node_reporting, pod_condition},
+    observe::pods::{container_statuses, pod_condition},
     progress::Blockage,
 };
 
@@ -56,8 +57,12 @@ pub(super) fn is_slow_to_start(pod: &Pod, now: Timestamp) -> bool {
 /// The fault of a pod that has outlasted its grace period, whose end is the deletion timestamp.
 pub(super) fn overdue_termination(pod: &Pod, now: Timestamp) -> Option<Blockage> {
     has_lasted(pod.metadata.deletion_timestamp.as_ref(), PATIENCE, now).then(|| {
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
         let remedy = match pod.finalizers() {
-            [] => "bring its node back, or delete the Node if it is gone for good".to_owned(),
+            [] => format!(
+                "bring its node {} back, or delete the Node if it is gone for good",
+                node.unwrap_or_default()
+            ),
             finalizers => format!("have its finalizers removed ({})", finalizers.join(", ")),
         };
         Blockage {

@@ -53,12 +53,6 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod_condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers.
-pub(crate) fn is_node_reporting(pod: &Pod) -> bool {
-    let is = |type_, status| pod_condition(pod, type_).is_some_and(|condition| condition.status == status);
-    !(is("ContainersReady", "True") && is("Ready", "False"))
-}
-
 /// Whether the steward in a pod can be asked.
 pub(crate) fn runs_steward(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && running_container(pod, "etcd-steward").is_some()

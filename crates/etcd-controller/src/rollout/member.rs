@@ -17,15 +17,15 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::Time,
 };
 use kube::ResourceExt as _;
-use operator::children::is_controlled_by;
+use operator::{children::is_controlled_by, pod::is_node_reporting};
 use steward_proto::v1 as proto;
 
 use crate::{
     observe::{
         member_objects::is_restoring,
         pods::{
-            container_statuses, is_node_reporting, is_ready, pod_condition, pod_of, running_container,
-            runs_steward, waiting_reason,
+            container_statuses, is_ready, pod_condition, pod_of, running_container, runs_steward,
+            waiting_reason,
         },
     },
     pending_update::is_marked,

@@ -81,6 +81,15 @@ async fn faults_in_the_status_of_a_pod_are_named() {
     }
 }
 
+/// Kubernetes deletes the pods of a lost node after five minutes, and waits for its kubelet.
+#[tokio::test]
+async fn the_node_of_a_pod_that_does_not_terminate_is_named() {
+    let server = with_pod(&json!({})).await;
+    let evicted = json!({"metadata": {"deletionTimestamp": LONG_AGO}, "spec": {"nodeName": "a"}});
+    server.patch::<Pod>("main-2", &evicted);
+    assert_reported(&server, "PodNotTerminated", "node a back").await;
+}
+
 #[tokio::test]
 async fn faults_that_only_events_show_are_named() {
     let claim = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]});

@@ -123,6 +123,36 @@ fn ready_agrees_with_what_clients_see() {
     }
 }
 
+/// The etcd-controller may have been on that node too, so nothing here depends on it.
+#[test]
+fn the_node_of_a_silent_leader_is_named() {
+    for (pod_ready, silence, all_ready, text) in [
+        ("False", 5, "True", "3 of 3 members serve"),
+        ("True", 70, "Unknown", "main-0 on node a (LeaseExpired)"),
+        ("False", 70, "False", "main-0 on node a (NodeNotReady)"),
+    ] {
+        let pod =
+            json!([{"type": "ContainersReady", "status": "True"}, {"type": "Ready", "status": pod_ready}]);
+        let status = TestCluster::new(3)
+            .set(0, "/pod/spec", json!({"nodeName": "a", "containers": []}))
+            .set(0, "/pod/status/conditions", pod)
+            .set(0, RENEW_TIME, json!(ago(silence)))
+            .set(1, "/etcdMember/status/role", json!("Leader"))
+            .set(1, "/etcdMember/status/raftTerm", json!(3))
+            .status();
+        let all = find_condition(&status.conditions, all_members_ready::TYPE).unwrap();
+        assert!(
+            all.status.to_string() == all_ready && all.message.ends_with(text),
+            "{all:?}"
+        );
+        assert_eq!(
+            (&status.members[0].role, leader(&status)),
+            (&None, Some("main-1"))
+        );
+        assert_condition(&status, ready::TYPE, ("True", "Quorate"));
+    }
+}
+
 #[test]
 fn a_majority_on_one_node_is_reported() {
     for (nodes, expected) in [

@@ -4,14 +4,14 @@ use api::{names, quorum::majority, v1alpha1::Etcd};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use operator::RequestError;
+use operator::{RequestError, pod::is_node_reporting};
 use service::error_chain;
 use steward_client::{StewardError, locator};
 use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use crate::{
     context::StepContext,
-    observe::pods::{is_node_reporting, list_pods, running_container},
+    observe::pods::{list_pods, running_container},
 };
 
 /// How far the members are with stopping.
