@@ -263,7 +263,7 @@ pub mod member {
     /// True: the second store had all backups when it was last compared. Only on the backup owner.
     pub const SECONDARY_BACKUP_READY: &str = "SecondaryBackupReady";
 
-    /// True while the member restarts its etcd for a new configuration; False while it waits for other
+    /// True while the member restarts its etcd for a new configuration or a drain; False while it waits for other
     /// members, which the message explains. Absent otherwise.
     pub const RESTARTING: &str = "Restarting";
 
@@ -282,6 +282,8 @@ pub mod member {
     pub const MEMBERS_AGREE: &str = "MembersAgree";
     pub const MEMBER_DIFFERS: &str = "MemberDiffers";
     pub const CONFIGURATION_CHANGED: &str = "ConfigurationChanged";
+    /// Of `Restarting`, True: the clients are moved to other members, and stay there for now.
+    pub const DRAINED: &str = "Drained";
     pub const WAITING_FOR_TURN: &str = "WaitingForTurn";
     /// Of `Initialized` and `Restarting`, False: the configuration has the peers speak TLS where the cluster
     /// has recorded that they don't, or the other way round. etcd isn't started with it.

@@ -117,7 +117,9 @@ impl<'a> AssessedMember<'a> {
             .reported
             .and_then(|status| status.observed_config_hash.as_ref());
         wanted.is_some_and(|wanted| running != Some(&wanted))
-            || self.condition(member_condition::RESTARTING).is_some()
+            || self
+                .condition(member_condition::RESTARTING)
+                .is_some_and(|restart| restart.reason != member_condition::DRAINED)
     }
 
     /// The message with which the member refuses its newest configuration.

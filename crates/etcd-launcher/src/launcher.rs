@@ -27,6 +27,7 @@ use tracing::{debug, info, warn};
 use crate::{
     child::{Cause, Etcd},
     config_file,
+    drain::{self, SharedEndpoint},
     exit_record::ExitRecord,
     files,
     probes::{self, Probes},
@@ -74,11 +75,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("listen on {} for probes", args.listen))?;
     let (running, receiver) = watch::channel(false);
+    let endpoint = SharedEndpoint::default();
     tokio::spawn(probes::serve(
         listener,
         Probes {
             running: receiver,
             etcd: args.etcd_health,
+            endpoint: endpoint.clone(),
         },
     ));
 
@@ -93,12 +96,17 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         etcd: None,
         etcd_pid,
         running,
+        endpoint,
     };
     tokio::select! {
         result = launcher.serve() => result?,
         _ = term.recv() => info!("SIGTERM: stopping"),
         _ = int.recv() => info!("SIGINT: stopping"),
     }
+    // Kubernetes takes a pod that terminates out of its Services, without a probe.
+    launcher
+        .endpoint
+        .send_modify(|endpoint| endpoint.is_withdrawn |= endpoint.can_be_drained());
     launcher.stop().await?;
     Ok(())
 }
@@ -133,6 +141,7 @@ struct Launcher {
     etcd_pid: EtcdPid,
     /// Whether etcd runs, for the probes.
     running: watch::Sender<bool>,
+    endpoint: SharedEndpoint,
 }
 
 impl Launcher {
@@ -141,6 +150,8 @@ impl Launcher {
         loop {
             let (events, commands) = self.connect().await?;
             let status = self.session(events, commands).await?;
+            self.endpoint
+                .send_modify(|endpoint| endpoint.is_withdrawn = false);
             warn!(
                 reason = status.message(),
                 running = self.etcd.is_some(),
@@ -210,6 +221,8 @@ impl Launcher {
         events: mpsc::Sender<RunRequest>,
         mut commands: Streaming<RunResponse>,
     ) -> anyhow::Result<tonic::Status> {
+        let (mut endpoint, mut in_service) = (self.endpoint.subscribe(), None);
+        endpoint.mark_changed();
         loop {
             let ended = async {
                 match &mut self.etcd {
@@ -221,6 +234,10 @@ impl Launcher {
                 record = ended => {
                     let record = record?;
                     Some(exited(&record, self.etcd_ended().await))
+                }
+                Ok(()) = endpoint.changed() => {
+                    let now = endpoint.borrow_and_update().can_be_drained();
+                    (in_service.replace(now) != Some(now)).then_some(Event::InService(now))
                 }
                 command = commands.message() => match command {
                     Ok(Some(RunResponse { command: Some(command) })) => self.execute(command).await?,
@@ -240,6 +257,13 @@ impl Launcher {
         match command {
             Command::Start(_) if self.etcd.is_some() => Ok(None),
             Command::Start(start) => self.start(&start.config, &start.config_hash).map(Some),
+            Command::Endpoint(wanted) => {
+                self.endpoint.send_modify(|endpoint| {
+                    endpoint.client_port = u16::try_from(wanted.client_port).ok().filter(|port| *port != 0);
+                    endpoint.is_withdrawn = wanted.withdrawn;
+                });
+                Ok(None)
+            }
             Command::Stop(stop) => {
                 info!(reason = stop.reason, "stopping etcd");
                 Ok(self.stop().await?.map(|record| exited(&record, Cause::default())))
@@ -275,6 +299,10 @@ impl Launcher {
         let Some(etcd) = &mut self.etcd else {
             return Ok(None);
         };
+        let endpoint = *self.endpoint.borrow();
+        if let Some(port) = endpoint.client_port.filter(|_| endpoint.is_withdrawn) {
+            drain::prepare_shutdown(port, self.args.etcd_health).await;
+        }
         let record = etcd
             .stop(Duration::from_secs(self.args.grace))
             .await

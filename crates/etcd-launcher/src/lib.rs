@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 mod child;
+mod drain;
 mod etcd_log;
 pub mod exit_record;
 pub mod files;

@@ -6,7 +6,7 @@ use axum::{
     Router,
     body::{Body, Bytes, to_bytes},
     extract::State,
-    http::StatusCode,
+    http::{HeaderMap, StatusCode, header::USER_AGENT},
     routing,
 };
 use http::Request;
@@ -17,6 +17,8 @@ use tokio::{
     sync::watch,
     time::timeout,
 };
+
+use crate::drain::SharedEndpoint;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// etcd's metrics have less than a tenth of it.
@@ -29,6 +31,7 @@ pub(crate) struct Probes {
     pub(crate) running: watch::Receiver<bool>,
     /// Where etcd answers `/readyz` in plain HTTP.
     pub(crate) etcd: SocketAddr,
+    pub(crate) endpoint: SharedEndpoint,
 }
 
 /// Serves the probes for as long as the launcher runs.
@@ -52,8 +55,23 @@ async fn started(State(probes): State<Probes>) -> (StatusCode, &'static str) {
     }
 }
 
+async fn ready(State(probes): State<Probes>, headers: HeaderMap) -> (StatusCode, String) {
+    let mut answer = etcd_ready(&probes).await;
+    let agent = headers.get(USER_AGENT);
+    probes.endpoint.send_modify(|endpoint| {
+        if endpoint.is_withdrawn {
+            let text = "clients are moved to other members\n";
+            answer = (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
+        }
+        if agent.is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/")) {
+            endpoint.record_probe(answer.0.is_success());
+        }
+    });
+    answer
+}
+
 /// Asks etcd, which makes a linearizable read.
-async fn ready(State(probes): State<Probes>) -> (StatusCode, String) {
+async fn etcd_ready(probes: &Probes) -> (StatusCode, String) {
     if !*probes.running.borrow() {
         return (StatusCode::SERVICE_UNAVAILABLE, "etcd doesn't run\n".to_owned());
     }

@@ -6,6 +6,7 @@ mod compaction;
 mod comparison;
 mod defragmentation;
 mod downgrade;
+mod drain;
 mod error;
 mod full_databases;
 mod handover;

@@ -6,6 +6,7 @@
 //! reads those of the others: since the API server orders the writes, at least one of two members that do so
 //! at the same time sees the other one and steps back.
 
+mod drain;
 mod peers;
 mod recorded_urls;
 mod restart_order;
@@ -22,12 +23,12 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use self::{
     peers::{RolloutError, configured_hash, query_peers, read_config},
     recorded_urls::{recorded_peer_urls, update_peer_urls},
-    restart_order::{OwnMember, Peer, RestartDecision, decide_restart},
+    restart_order::{OwnMember, Peer, RestartDecision, decide_drain, decide_restart},
 };
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
@@ -50,6 +51,14 @@ const RESTART_ALONE_AFTER: Duration = Duration::from_mins(1);
 const RESTART_ALONE_STAGGER: Duration = Duration::from_secs(20);
 const OUTDATED_CONFIG: &str = "the mounted configuration is outdated";
 
+/// Why etcd is restarted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Configuration,
+    /// Its clients are to move to other members.
+    Drain,
+}
+
 /// Restarts this member's etcd.
 #[derive(Debug)]
 pub struct Rollout {
@@ -70,6 +79,7 @@ impl Rollout {
         let mut running = self.context.etcd.running();
         let mut without_vote_since = None;
         loop {
+            self.follow_drain_request().await;
             let config = running.borrow_and_update().clone();
             self.report_certificates();
             let pause = match self.check(config, &mut without_vote_since).await {
@@ -79,8 +89,10 @@ impl Rollout {
                     POLL_INTERVAL
                 }
             };
+            self.context.etcd.drain.admit();
             tokio::select! {
                 () = sleep(pause) => {}
+                () = self.context.etcd.drain.pending() => {}
                 Ok(()) = file_changes.changed() => {}
                 Ok(()) = running.changed() => {}
             }
@@ -137,7 +149,7 @@ impl Rollout {
         } else if old_scheme.is_some() {
             self.switch_scheme(&configured).await?
         } else {
-            self.coordinate().await?
+            self.coordinate(Cause::Configuration).await?
         };
         if may_restart {
             info!(%running, %configured, "restarting etcd with the new configuration");
@@ -153,7 +165,7 @@ impl Rollout {
     /// newer hash, or the etcd-controller finds the announcement, and leaves the others their certificates.
     async fn switch_scheme(&self, configured: &ConfigHash) -> Result<bool, RolloutError> {
         let may_switch = self.is_wanted(configured).await?
-            && self.coordinate().await?
+            && self.coordinate(Cause::Configuration).await?
             && self.is_wanted(configured).await?;
         if may_switch {
             update_peer_urls(&self.context).await?;
@@ -188,7 +200,7 @@ impl Rollout {
             }
         }
         info!("the member has had no vote for long: its restart needs nobody's agreement");
-        self.report_restarting();
+        self.report_restarting(Cause::Configuration);
         Ok(true)
     }
 
@@ -201,9 +213,10 @@ impl Rollout {
     }
 
     /// Whether the other members let this one restart now.
-    async fn coordinate(&self) -> Result<bool, RolloutError> {
-        match self.decide().await? {
-            RestartDecision::Restart => return self.claim_restart().await,
+    async fn coordinate(&self, cause: Cause) -> Result<bool, RolloutError> {
+        match self.decide(cause).await? {
+            RestartDecision::Restart => return self.claim_restart(cause).await,
+            RestartDecision::Wait(why) if cause == Cause::Drain => debug!(why, "a drain waits for its turn"),
             RestartDecision::Wait(why) => self.report_waiting(&why),
             // This member restarts when the successor leads.
             RestartDecision::HandOver(successor) => self.hand_over(&successor).await?,
@@ -211,7 +224,7 @@ impl Rollout {
         Ok(false)
     }
 
-    async fn decide(&self) -> Result<RestartDecision, RolloutError> {
+    async fn decide(&self, cause: Cause) -> Result<RestartDecision, RolloutError> {
         let context = &self.context;
         if let Some(kubernetes) = &context.kubernetes
             && let Some(own) = kubernetes.own_member().await?
@@ -229,25 +242,41 @@ impl Rollout {
                 .status
                 .read(|status| status.role == Some(MemberRole::Leader)),
         };
-        Ok(decide_restart(own, &query_peers(context).await?))
+        let (peers, listed) = query_peers(context).await?;
+        Ok(match cause {
+            Cause::Configuration => decide_restart(own, &peers),
+            Cause::Drain => decide_drain(own, peers, listed),
+        })
     }
 
-    /// Announces the restart, then checks the others again. Returns false if another member was faster.
-    async fn claim_restart(&self) -> Result<bool, RolloutError> {
-        self.report_restarting();
-        let Some(kubernetes) = &self.context.kubernetes else {
-            return Ok(true);
-        };
-        let decision = match kubernetes.report_now(&self.context.status).await {
-            Ok(_) => self.decide().await,
-            Err(error) => Err(error.into()),
-        };
-        if let Ok(RestartDecision::Restart) = decision {
-            return Ok(true);
+    /// Returns false if another member was faster, or has failed meanwhile.
+    async fn claim_restart(&self, cause: Cause) -> Result<bool, RolloutError> {
+        self.report_restarting(cause);
+        let is_claimed = self.announce_and_withdraw(cause).await;
+        if let Ok(true) = is_claimed {
+            return is_claimed;
         }
-        self.report_waiting("another member is restarting");
+        self.context.etcd.drain.admit();
+        match cause {
+            Cause::Configuration => self.report_waiting("another member is restarting"),
+            Cause::Drain => self.context.status.remove_condition(condition::RESTARTING),
+        }
         sleep(POLL_INTERVAL.mul_f64(rand::random())).await;
-        decision.map(|_| false)
+        is_claimed
+    }
+
+    /// Announces the restart, and leaves the client Service. After each step, it checks the others again.
+    async fn announce_and_withdraw(&self, cause: Cause) -> Result<bool, RolloutError> {
+        if let Some(kubernetes) = &self.context.kubernetes {
+            kubernetes.report_now(&self.context.status).await?;
+            if self.decide(cause).await? != RestartDecision::Restart {
+                return Ok(false);
+            }
+        }
+        Ok(
+            !self.context.etcd.drain.withdraw().await
+                || self.decide(cause).await? == RestartDecision::Restart,
+        )
     }
 
     async fn hand_over(&self, successor: &Peer) -> Result<(), RolloutError> {
@@ -285,13 +314,19 @@ impl Rollout {
         serves
     }
 
-    fn report_restarting(&self) {
-        self.context.status.set_condition(
-            condition::RESTARTING,
-            ConditionStatus::True,
-            condition::CONFIGURATION_CHANGED,
-            "etcd is restarted with its new configuration",
-        );
+    fn report_restarting(&self, cause: Cause) {
+        let (reason, message) = match cause {
+            Cause::Configuration => (
+                condition::CONFIGURATION_CHANGED,
+                "etcd is restarted with its new configuration",
+            ),
+            Cause::Drain => (
+                condition::DRAINED,
+                "clients use the other members while this one is defragmented or removed",
+            ),
+        };
+        let status = &self.context.status;
+        status.set_condition(condition::RESTARTING, ConditionStatus::True, reason, message);
     }
 
     fn report_waiting(&self, why: &str) {

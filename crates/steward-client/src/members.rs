@@ -5,8 +5,8 @@ use std::{fmt::Debug, time::Duration};
 use async_trait::async_trait;
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use steward_proto::v1::{
-    CancelDowngradeRequest, EnableDowngradeRequest, HoldAction, HoldEtcdRequest, HoldEtcdResponse,
-    ListMembersRequest, Member, MoveLeaderRequest, MoveLeaderResponse, RemoveMemberRequest,
+    CancelDowngradeRequest, DrainRequest, DrainState, EnableDowngradeRequest, HoldAction, HoldEtcdRequest,
+    HoldEtcdResponse, ListMembersRequest, Member, MoveLeaderRequest, MoveLeaderResponse, RemoveMemberRequest,
 };
 
 use crate::{
@@ -28,6 +28,9 @@ pub trait MembersApi: Debug + Send + Sync {
 
     /// Removes another member than the steward's from the cluster. Returns false if the cluster doesn't list it.
     async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError>;
+
+    /// Has the clients of the steward's member moved to the others, or kept there. Returns how far that is.
+    async fn drain(&self, target: &Target) -> Result<DrainState, StewardError>;
 
     /// Stops the etcd of the steward's member, or lets it start again.
     async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError>;
@@ -126,6 +129,11 @@ impl MembersApi for StewardClient {
         };
         let response = self.members(target)?.remove_member(request).await;
         Ok(StewardError::answer(target, response)?.removed)
+    }
+
+    async fn drain(&self, target: &Target) -> Result<DrainState, StewardError> {
+        let response = self.members(target)?.drain(DrainRequest::default()).await;
+        Ok(StewardError::answer(target, response)?.state())
     }
 
     async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {

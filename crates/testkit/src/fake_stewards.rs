@@ -14,7 +14,7 @@ use steward_client::{MembersApi, StewardApi, StewardError, Target};
 use steward_proto::{
     error_info,
     v1::{
-        ClosedDatabase, CreateSnapshotRequest, HoldAction, HoldEtcdResponse, Member, MemberRole,
+        ClosedDatabase, CreateSnapshotRequest, DrainState, HoldAction, HoldEtcdResponse, Member, MemberRole,
         MoveLeaderResponse, Operation, OperationState,
     },
 };
@@ -33,6 +33,8 @@ pub struct FakeStewards {
     pub moves: Mutex<Vec<String>>,
     /// Whether they are too old to move the leadership.
     pub refuses_moves: bool,
+    /// Their answer to a request to move the clients.
+    pub drain_state: Mutex<DrainState>,
     /// Members that were removed.
     pub removed: Mutex<Vec<String>>,
     /// Whether the removal of members is refused.
@@ -181,6 +183,10 @@ impl MembersApi for FakeStewards {
             removed.push(member.to_owned());
         }
         Ok(is_listed)
+    }
+
+    async fn drain(&self, _: &Target) -> Result<DrainState, StewardError> {
+        Ok(*self.drain_state.lock().unwrap())
     }
 
     async fn hold_etcd(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {

@@ -710,12 +710,16 @@ sections:
 - title: Restarting of an EtcdMember
   subject: Member
   conditions: [Restarting]
-  about: This condition exists only while etcd doesn't run with its newest configuration.
+  about: This condition exists only while etcd doesn't run with its newest configuration, or the member is drained.
   entries:
   - reasons: [ConfigurationChanged]
     with: "True"
     meaning: etcd is being restarted.
     next: "If this persists, check the log of the etcd container: etcd may reject an option."
+  - reasons: [Drained]
+    with: "True"
+    meaning: The member is about to be defragmented or removed. Its pod isn't ready, and its etcd is restarted, so that clients move to the other members.
+    next: Wait until the defragmentation or the removal has ended.
   - reasons: [PeerTLSMismatch]
     with: "False"
     meaning: The new configuration switches TLS between the peers on or off, but not all members can reach peers of both kinds. etcd keeps running with the old configuration.

@@ -16,7 +16,7 @@ use steward_client::{
     locator::{self, Location},
     members::remove_member,
 };
-use steward_proto::v1::Member;
+use steward_proto::v1::{DrainState, Member};
 use tracing::info;
 
 use super::foreign_voters::{Dismissal, UNKNOWN_VOTER, dismissed, is_foreign_voter, next_dismissal};
@@ -193,6 +193,15 @@ pub(crate) async fn remove_last(
 ) -> Result<Progress, ChildError> {
     let (namespace, cluster) = (etcd.namespace_any(), etcd.name_any());
     let name = names::member(&cluster, etcd.spec.member_name_prefix.as_deref(), ordinal);
+    if has_pod && ordinal < layout.replicas {
+        // A steward that doesn't answer, or is too old, holds nothing up.
+        let drained = ctx.stewards.drain(&locator::location(etcd, ordinal).target).await;
+        if let Ok(DrainState::Draining) = drained {
+            return Ok(Progress::Preparing(format!(
+                "the clients of member {name} move to the other members"
+            )));
+        }
+    }
     let stewards: Vec<_> = (0..ordinal).map(|other| locator::location(etcd, other)).collect();
     match remove_member(ctx.stewards, &stewards, &name).await {
         Ok(true) => {

@@ -1,6 +1,7 @@
 //! Changes of the number of members: in which order members, pods and records go, and what stops that.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use steward_proto::v1::DrainState;
 
 use super::{volumes::size_of_new_volumes, *};
 
@@ -115,6 +116,25 @@ async fn stewards_need_not_answer_while_the_pod_of_a_removed_member_terminates()
         step(&server, &restarting).await;
         assert_eq!(last_operation(&server).0, state);
         assert!(server.get::<EtcdMember>("main-2").is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_member_is_removed_when_its_clients_have_left_or_cant() {
+    for end in [DrainState::Drained, DrainState::Skipped] {
+        let (server, stewards) = (formed().await, Arc::<FakeStewards>::default());
+        *stewards.drain_state.lock().unwrap() = DrainState::Draining;
+        want(&server, 1, |_| ());
+        for _ in 0..3 {
+            step(&server, &stewards).await;
+        }
+        let (state, description) = last_operation(&server);
+        assert_eq!((state.as_str(), replicas(&server)), ("Processing", 3));
+        assert!(description.contains("clients of member main-2"), "{description}");
+        assert!(stewards.removed.lock().unwrap().is_empty());
+        *stewards.drain_state.lock().unwrap() = end;
+        step(&server, &stewards).await;
+        assert_eq!(*stewards.removed.lock().unwrap(), ["main-2"]);
     }
 }
 

@@ -4,8 +4,8 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use futures::Stream;
 use steward_proto::v1::{
-    Exited, Hello, RunRequest, RunResponse, Start, Stop, bootstrap_service_server::BootstrapService,
-    run_request::Event, run_response::Command,
+    Endpoint, Exited, Hello, RunRequest, RunResponse, Start, Stop,
+    bootstrap_service_server::BootstrapService, run_request::Event, run_response::Command,
 };
 use tokio::{
     sync::{Mutex, mpsc},
@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use super::{Bootstrap, crash_backoff::CrashBackoff};
 use crate::{
     etcd_config::{ConfigHash, StartConfig, running::RunningConfig},
-    member::etcd_process::EtcdProcess,
+    member::{drain::MIN_VOTERS, etcd_process::EtcdProcess},
 };
 
 /// The exit code of a Go program that panics. etcd exits with 1 for errors such as an invalid option or a
@@ -40,6 +40,8 @@ enum SessionEvent {
     /// etcd can be started.
     Prepared(StartConfig),
     RestartRequested,
+    /// The pod is to leave the client Service, or may join it again.
+    Withdrawal,
     /// A message of the launcher, or the end of the session.
     Message(Result<Option<RunRequest>, Status>),
 }
@@ -69,6 +71,8 @@ impl LauncherService {
         let mut needs_start = hello.etcd_pid == 0;
         let mut restart_requests = etcd.restart_requests();
         etcd.set_running((!needs_start).then(|| ConfigHash::from(sanitize(&hello.config_hash))));
+        let mut withdrawn = etcd.drain.withdrawn();
+        withdrawn.mark_changed();
         loop {
             let event = if needs_start {
                 tokio::select! {
@@ -77,6 +81,8 @@ impl LauncherService {
                 }
             } else {
                 tokio::select! {
+                    biased;
+                    Ok(()) = withdrawn.changed() => SessionEvent::Withdrawal,
                     Ok(()) = restart_requests.changed() => SessionEvent::RestartRequested,
                     message = requests.message() => SessionEvent::Message(message),
                 }
@@ -95,6 +101,13 @@ impl LauncherService {
                         .to_owned();
                     send(&commands, Command::Stop(Stop { reason })).await
                 }
+                SessionEvent::Withdrawal => {
+                    let endpoint = Endpoint {
+                        client_port: self.port_to_drain().unwrap_or(0).into(),
+                        withdrawn: *withdrawn.borrow_and_update(),
+                    };
+                    send(&commands, Command::Endpoint(endpoint)).await
+                }
                 SessionEvent::Message(Ok(Some(message))) => {
                     needs_start |= self.handle_message(message).await;
                     true
@@ -109,6 +122,14 @@ impl LauncherService {
                 break;
             }
         }
+    }
+
+    /// etcd's port for clients, if the other members can serve them without this one.
+    fn port_to_drain(&self) -> Option<u16> {
+        let context = &self.bootstrap.context;
+        let url: http::Uri = context.member.client_urls.first()?.parse().ok()?;
+        url.port_u16()
+            .filter(|_| context.cluster.members.len() >= MIN_VOTERS)
     }
 
     async fn prepare_unless_held(&self) -> StartConfig {
@@ -135,6 +156,10 @@ impl LauncherService {
             Some(Event::Exited(exited)) => {
                 self.handle_exit(&exited).await;
                 true
+            }
+            Some(Event::InService(in_service)) => {
+                self.etcd().drain.set_in_service(in_service);
+                false
             }
             Some(Event::Hello(_)) | None => false,
         }

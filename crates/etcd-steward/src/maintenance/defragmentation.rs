@@ -1,6 +1,6 @@
 //! Defragmentation of all members, one at a time, since a member doesn't serve meanwhile. All members have to
 //! serve and to have caught up before the next one is defragmented. The leader is the last, and hands over
-//! first, so that writes stall for no longer than an election.
+//! first, so that writes stall for no longer than an election. The clients of a member with a large database leave before.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, members::ConnectedMember};
+use super::{Maintenance, MaintenanceError, drain::drain, members::ConnectedMember};
 use crate::{etcd::CALL_TIMEOUT, member::defragmentation, operations::ProgressReporter};
 
 /// The time that a member gets grows with its database: disks are expected to rewrite this many bytes a
@@ -23,6 +23,8 @@ const MIN_BYTES_PER_SECOND: u64 = 8 << 20;
 const MIN_TIMEOUT: Duration = Duration::from_mins(1);
 /// A member may be elected again after it has handed over the leadership. It tries so often in all.
 const MAX_LEADER_MOVES: usize = 5;
+/// Bytes in use from which the clients are moved. The pause for less disturbs them less than the restart of etcd.
+const DRAIN_FROM_BYTES: u64 = 128 << 20;
 
 /// How much space a defragmentation has to free to be worth the pause. All conditions must hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,6 +85,7 @@ impl Maintenance {
         let _lock = self.lock.lock().await;
         let (mut done, mut result) = (BTreeSet::new(), DefragmentResult::default());
         let (threshold, mut leader_moves) = (selection.threshold, 0);
+        let (mut drained, mut asked_to_drain) = (None, BTreeSet::new());
         loop {
             let mut members = self.intact_members().await?;
             let excluded = members
@@ -121,10 +124,27 @@ impl Maintenance {
                     Err(error) => return Err(error),
                 }
             }
+            // While the alarm is raised, no member accepts writes, and making room comes first.
+            if next.db_size_in_use() >= DRAIN_FROM_BYTES
+                && !next.has_no_space_alarm()
+                && asked_to_drain.insert(next.id)
+            {
+                progress.report(
+                    &format!("{}: moving its clients", next.name),
+                    count,
+                    total,
+                    "members",
+                );
+                drop(drained.take());
+                drained = Some(drain(&self.context, &next.name).await);
+                // That takes time, so all members are checked again.
+                continue;
+            }
             done.insert(next.id);
             let report =
                 |note: &str| progress.report(&format!("{}: {note}", next.name), count, total, "members");
             let defragmented = self.defragment_member(next, &selection.reason, report).await?;
+            drop(drained.take());
             if let Some(revision) = full_at {
                 self.record_attempt(next.id, revision, defragmented.db_size_after_bytes)
                     .await;

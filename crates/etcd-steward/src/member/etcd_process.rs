@@ -1,4 +1,4 @@
-//! The etcd process beside the steward, as the launcher reports it, and requests to restart or hold it.
+//! The etcd process beside the steward, as the launcher reports it, and requests to restart, hold or drain it.
 
 use std::time::Duration;
 
@@ -7,11 +7,13 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use super::drain::Drain;
 use crate::etcd_config::ConfigHash;
 
 /// Shared by the session with the launcher and by all that follow the process. Clones are the same process.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdProcess {
+    pub drain: Drain,
     running: watch::Sender<Option<ConfigHash>>,
     crash_loop: watch::Sender<Option<String>>,
     version: watch::Sender<String>,

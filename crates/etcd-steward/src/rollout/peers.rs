@@ -44,15 +44,16 @@ pub(super) fn configured_hash(context: &MemberContext, member: &str) -> Result<C
     ConfigHash::of(&read_config(context, member)?)
 }
 
-/// Asks all other wanted members.
-pub(super) async fn query_peers(context: &MemberContext) -> Result<Vec<Peer>, RolloutError> {
+/// Asks all other wanted members. Also returns how many members etcd lists.
+pub(super) async fn query_peers(context: &MemberContext) -> Result<(Vec<Peer>, usize), RolloutError> {
     let mut client = context.connector.local().await?;
     let listed = list_members(&mut client, Consistency::Local).await?;
     let members = context.cluster.members.iter().enumerate();
     let others = members.filter(|(_, member)| member.name != context.member.name);
     let queries =
         others.map(|(ordinal, member)| query_peer(context, ordinal, &member.name, listed.members()));
-    join_all(queries).await.into_iter().collect()
+    let peers = join_all(queries).await.into_iter().collect::<Result<_, _>>()?;
+    Ok((peers, listed.members().len()))
 }
 
 async fn query_peer(

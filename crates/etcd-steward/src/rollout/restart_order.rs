@@ -1,5 +1,7 @@
 //! Decides whether this member may restart now.
 
+use crate::member::drain::MIN_VOTERS;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct OwnMember {
     pub(super) ordinal: usize,
@@ -51,6 +53,20 @@ pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision 
         Some(successor) if own.is_leader => RestartDecision::HandOver(successor.clone()),
         _ => RestartDecision::Restart,
     }
+}
+
+/// A restart that only moves clients has no order, and must leave a quorum: each of the `listed` members of etcd has to be a
+/// voter whose state is known.
+pub(super) fn decide_drain(own: OwnMember, mut peers: Vec<Peer>, listed: usize) -> RestartDecision {
+    // The mounted configuration may still have a member that was removed.
+    peers.retain(|peer| peer.id != 0);
+    if listed < MIN_VOTERS || listed != peers.len() + 1 {
+        return RestartDecision::Wait("the cluster isn't known to have a voter to spare".to_owned());
+    }
+    for peer in &mut peers {
+        peer.is_updated = Some(true);
+    }
+    decide_restart(own, &peers)
 }
 
 #[cfg(test)]
@@ -121,6 +137,37 @@ mod tests {
                 let text = decide(ordinal, is_leader, &[missing.clone(), other.clone()]);
                 assert!(text.starts_with("member "), "{missing:?} {other:?}: {text}");
             }
+        }
+    }
+
+    #[test]
+    fn a_drain_needs_a_voter_to_spare() {
+        let own = OwnMember {
+            ordinal: 2,
+            is_leader: false,
+        };
+        let removed = Peer {
+            id: 0,
+            serves: false,
+            ..peer(3)
+        };
+        let down = Peer {
+            serves: false,
+            ..peer(1)
+        };
+        for (peers, listed, expected) in [
+            (vec![peer(0), peer(1)], 3, true),
+            (vec![peer(0), peer(1), removed.clone()], 3, true),
+            (vec![peer(0), removed], 2, false),
+            (vec![peer(0), down], 3, false),
+            (vec![peer(0), peer(1)], 4, false), // a foreign voter or a learner
+        ] {
+            let decision = decide_drain(own, peers.clone(), listed);
+            assert_eq!(
+                decision == RestartDecision::Restart,
+                expected,
+                "{listed} {peers:?}"
+            );
         }
     }
 

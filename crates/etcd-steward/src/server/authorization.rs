@@ -64,8 +64,11 @@ fn check(caller: &Caller, method: &Method, path: &str) -> Result<(), ApiError> {
         Caller::Anonymous => return Err(ApiError::Unauthenticated),
         Caller::Unlisted(_) => return Err(ApiError::NameNotAllowed),
         Caller::Client(_) => true,
-        // The steward that defragments a member tells that member's steward how it went. This changes nothing in etcd.
-        Caller::Member => only_reads(method, path) || rpc(path) == Some("RecordDefragmentation"),
+        // The steward that defragments a member has that member's steward move the clients, and tells it how it went. Neither
+        // changes data or members.
+        Caller::Member => {
+            only_reads(method, path) || matches!(rpc(path), Some("Drain" | "RecordDefragmentation"))
+        }
         Caller::Controller(name) => rpc(path).is_some_and(|rpc| calls_of(name).contains(&rpc)),
     };
     is_allowed.then_some(()).ok_or(ApiError::PermissionDenied)
@@ -78,6 +81,7 @@ fn calls_of(controller: &str) -> &'static [&'static str] {
         "etcd-controller" => &[
             "CancelDowngrade",
             "CreateSnapshot",
+            "Drain",
             "EnableDowngrade",
             "GetOperation",
             "HoldEtcd",
@@ -151,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_changes_nothing() {
+    fn a_member_changes_neither_data_nor_members() {
         assert_eq!(
             methods(&Caller::Member, &Err(ApiError::PermissionDenied)),
             [

@@ -12,10 +12,10 @@ use rustls::{
 };
 use steward_proto::v1::{
     CancelDowngradeRequest, CancelOperationRequest, CompactRequest, CreateSnapshotRequest, DefragmentRequest,
-    EnableDowngradeRequest, GetBackupStatusRequest, GetLatestSnapshotsRequest, GetMemberRequest,
-    GetOperationRequest, HashKeyspaceRequest, HoldEtcdRequest, ListMembersRequest, ListOperationsRequest,
-    ListSnapshotsRequest, MoveLeaderRequest, RemoveMemberRequest, SnapshotType, WaitOperationRequest,
-    WatchOperationRequest, maintenance_service_client::MaintenanceServiceClient,
+    DrainRequest, EnableDowngradeRequest, GetBackupStatusRequest, GetLatestSnapshotsRequest,
+    GetMemberRequest, GetOperationRequest, HashKeyspaceRequest, HoldEtcdRequest, ListMembersRequest,
+    ListOperationsRequest, ListSnapshotsRequest, MoveLeaderRequest, RemoveMemberRequest, SnapshotType,
+    WaitOperationRequest, WatchOperationRequest, maintenance_service_client::MaintenanceServiceClient,
     members_service_client::MembersServiceClient, operations_service_client::OperationsServiceClient,
     snapshots_service_client::SnapshotsServiceClient,
 };
@@ -157,6 +157,7 @@ async fn all_calls(channel: &Channel) -> Vec<CallResult> {
     answers.push(result_of("RemoveMember", removed));
     let held = members.hold_etcd(HoldEtcdRequest::default()).await;
     answers.push(result_of("HoldEtcd", held));
+    answers.push(result_of("Drain", members.drain(DrainRequest::default()).await));
     let mut maintenance = MaintenanceServiceClient::new(channel.clone());
     let defragmented = maintenance.defragment(DefragmentRequest::default()).await;
     answers.push(result_of("Defragment", defragmented));
@@ -309,13 +310,13 @@ async fn controllers_have_the_rights_that_they_need() -> anyhow::Result<()> {
         ),
         (
             controller("etcd-controller")?,
-            "CreateSnapshot ListMembers MoveLeader RemoveMember HoldEtcd EnableDowngrade CancelDowngrade \
+            "CreateSnapshot ListMembers MoveLeader RemoveMember HoldEtcd Drain EnableDowngrade CancelDowngrade \
              GetOperation",
         ),
         (controller("custodian")?, ""),
         (
             authority.member()?,
-            "GetLatestSnapshots ListSnapshots GetBackupStatus GetMember ListMembers ListOperations GetOperation \
+            "GetLatestSnapshots ListSnapshots GetBackupStatus GetMember ListMembers Drain ListOperations GetOperation \
              WaitOperation WatchOperation",
         ),
     ] {

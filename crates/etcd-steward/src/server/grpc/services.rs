@@ -8,9 +8,9 @@ use snapstore::SnapshotKind;
 use steward_proto::v1::{
     CancelDowngradeRequest, CancelDowngradeResponse, CancelOperationRequest, CancelOperationResponse,
     CompactRequest, CompactResponse, CreateSnapshotRequest, CreateSnapshotResponse, DefragmentRequest,
-    DefragmentResponse, EnableDowngradeRequest, EnableDowngradeResponse, GetBackupStatusRequest,
-    GetBackupStatusResponse, GetLatestSnapshotsRequest, GetLatestSnapshotsResponse, GetMemberRequest,
-    GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
+    DefragmentResponse, DrainRequest, DrainResponse, EnableDowngradeRequest, EnableDowngradeResponse,
+    GetBackupStatusRequest, GetBackupStatusResponse, GetLatestSnapshotsRequest, GetLatestSnapshotsResponse,
+    GetMemberRequest, GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
     GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, HashKeyspaceRequest, HashKeyspaceResponse,
     HoldEtcdRequest, HoldEtcdResponse, ListMembersRequest, ListMembersResponse, ListOperationsRequest,
     ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse, MoveLeaderRequest,
@@ -220,6 +220,11 @@ impl MembersService for Api {
         request: Request<HoldEtcdRequest>,
     ) -> Result<Response<HoldEtcdResponse>, Status> {
         Ok(Response::new(self.change_hold(request.get_ref().action())?))
+    }
+
+    async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<DrainResponse>, Status> {
+        let state = self.context.etcd.drain.change_request(request.get_ref().release);
+        Ok(Response::new(DrainResponse { state: state.into() }))
     }
 
     async fn remove_member(

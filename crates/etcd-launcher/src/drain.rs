@@ -1,0 +1,85 @@
+//! Moves clients to other members before etcd stops. A Service only directs new connections, and etcd only asks its clients
+//! to connect again when it shuts down. So the pod leaves the Service first, and etcd then has to shut down gracefully.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+
+use tokio::{
+    net::TcpStream,
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// The `failureThreshold` of the pod's readiness probe.
+const FAILURE_THRESHOLD: u8 = 3;
+/// The time that kube-proxy gets to drop an endpoint. If it takes longer, clients are refused and connect again.
+const PROPAGATION_TIME: Duration = Duration::from_secs(1);
+/// How long requests that are under way may take. Watches never end, and etcd would wait for them.
+const REQUEST_TIME: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The pod as an endpoint of the client Service.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Endpoint {
+    /// etcd's port for clients; `None` if no other member can take them over.
+    pub(crate) client_port: Option<u16>,
+    /// Whether the readiness probe fails on purpose.
+    pub(crate) is_withdrawn: bool,
+    /// How many more probes have to fail until the kubelet calls the pod unready.
+    failures_left: u8,
+}
+
+pub(crate) type SharedEndpoint = watch::Sender<Endpoint>;
+
+impl Endpoint {
+    /// Follows what the kubelet concludes from the result of a readiness probe.
+    pub(crate) fn record_probe(&mut self, is_ready: bool) {
+        self.failures_left = if is_ready {
+            FAILURE_THRESHOLD
+        } else {
+            self.failures_left.saturating_sub(1)
+        };
+    }
+
+    /// Whether the Service leads here, and could do without this member.
+    pub(crate) fn can_be_drained(self) -> bool {
+        self.client_port.is_some() && self.failures_left > 0
+    }
+}
+
+/// Prepares the shutdown of an etcd whose pod has just left the Service. Send SIGTERM when this returns. etcd serves its
+/// metrics at `health` until it is done with its clients.
+///
+/// Unless its JSON gateway is on, etcd aborts all requests as soon as the client port stops accepting (`serve` in
+/// `server/embed/serve.go`). Without TLS, it first waits for connections whose protocol it doesn't know yet. So a connection
+/// that stays silent gives the others the time to finish.
+pub(crate) async fn prepare_shutdown(client_port: u16, health: SocketAddr) {
+    let connecting = TcpStream::connect((Ipv4Addr::LOCALHOST, client_port));
+    let (silent, ()) = tokio::join!(timeout(PROPAGATION_TIME, connecting), sleep(PROPAGATION_TIME));
+    tokio::spawn(timeout(REQUEST_TIME, async move {
+        while TcpStream::connect(health).await.is_ok() {
+            sleep(POLL_INTERVAL).await;
+        }
+        drop(silent);
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_leaves_the_service_with_the_third_failure_in_a_row() {
+        let mut endpoint = Endpoint {
+            client_port: Some(2379),
+            ..Endpoint::default()
+        };
+        let seen = [false, true, false, false, true, false, false, false].map(|is_ready| {
+            endpoint.record_probe(is_ready);
+            endpoint.can_be_drained()
+        });
+        assert_eq!(seen, [false, true, true, true, true, true, true, false]);
+    }
+}
