@@ -1,14 +1,19 @@
 //! The annotations by which Druid's programs instruct each other, as types. Programs of different releases run side by
 //! side, so keys and values keep their spelling.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use kube::{Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::{
     labels::annotation as key,
-    v1alpha1::{EtcdMember, Recovery},
+    v1alpha1::{EtcdMember, PodAddress, Recovery},
 };
+
+/// By the ordinal of the pod.
+pub type PodAddresses = BTreeMap<u32, PodAddress>;
 
 /// What the etcd-controller tells a member's steward, and notes about the member. It is on the member's record: its
 /// EtcdMember or its Lease.
@@ -26,6 +31,8 @@ pub struct MemberOrders {
     /// When the last replacement of the member's serving pod began.
     pub pod_replaced_at: Option<Timestamp>,
     pub volume_lost_since: Option<Timestamp>,
+    /// The addresses of pods that were new when this was written.
+    pub addresses: PodAddresses,
 }
 
 impl MemberOrders {
@@ -40,6 +47,9 @@ impl MemberOrders {
             members: get(key::WANTED_MEMBERS).and_then(|text| text.parse().ok()),
             pod_replaced_at: time(key::POD_REPLACED_AT),
             volume_lost_since: time(key::VOLUME_LOST_SINCE),
+            addresses: get(key::POD_ADDRESSES)
+                .and_then(|text| serde_json::from_str(text).ok())
+                .unwrap_or_default(),
         }
     }
 
@@ -57,6 +67,7 @@ impl MemberOrders {
                 (key::WANTED_MEMBERS, text(orders.members)),
                 (key::POD_REPLACED_AT, text(orders.pod_replaced_at)),
                 (key::VOLUME_LOST_SINCE, text(orders.volume_lost_since)),
+                (key::POD_ADDRESSES, encode_addresses(&orders.addresses)),
             ],
         );
     }
@@ -115,6 +126,7 @@ pub enum OrderChange {
     Recovery(RecoveryOrder),
     PodReplacedAt(Timestamp),
     VolumeLostSince(Option<Timestamp>),
+    Addresses(PodAddresses),
 }
 
 impl OrderChange {
@@ -126,6 +138,7 @@ impl OrderChange {
             Self::Recovery(order) => (key::RECOVERY, order.encode()),
             Self::PodReplacedAt(time) => (key::POD_REPLACED_AT, Some(time.to_string())),
             Self::VolumeLostSince(time) => (key::VOLUME_LOST_SINCE, text(*time)),
+            Self::Addresses(addresses) => (key::POD_ADDRESSES, encode_addresses(addresses)),
         };
         json!({"metadata": {"annotations": {key: value}}})
     }
@@ -181,6 +194,10 @@ impl AppliedState {
             ],
         );
     }
+}
+
+fn encode_addresses(addresses: &PodAddresses) -> Option<String> {
+    (!addresses.is_empty()).then(|| json!(addresses).to_string())
 }
 
 fn text(value: Option<impl ToString>) -> Option<String> {

@@ -39,6 +39,6 @@ mod schema;
 mod tolerant;
 
 pub use self::{
-    annotations::{AppliedState, MemberOrders, OrderChange, RecoveryOrder},
+    annotations::{AppliedState, MemberOrders, OrderChange, PodAddresses, RecoveryOrder},
     namespaced::Namespaced,
 };

@@ -75,6 +75,8 @@ pub mod path {
     pub const STEWARD_TLS: &str = "/var/steward/tls";
     /// Where the launcher is copied to for the etcd container.
     pub const BIN: &str = "/var/druid/bin";
+    /// The names that etcd and the steward resolve without DNS.
+    pub const HOSTS: &str = "/etc/hosts";
     /// Socket and files shared by the containers of the pod.
     pub const RUN: &str = "/var/druid/run";
     /// Where the steward serves the launcher.

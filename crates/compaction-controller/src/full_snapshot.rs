@@ -172,6 +172,7 @@ mod tests {
         let target = || Target {
             address: "main-0:1".to_owned(),
             server_name: "main-0".to_owned(),
+            direct: None,
         };
         let operation = |state: OperationState| Operation {
             state: state.into(),

@@ -233,6 +233,7 @@ pub(crate) fn trim_pod(pod: &mut Pod) {
             .find(|container| container.name == "etcd");
         pod.status = Some(PodStatus {
             conditions: Some(conditions),
+            pod_ip: status.pod_ip,
             container_statuses: etcd.map(|ContainerStatus { name, ready, .. }| {
                 vec![ContainerStatus {
                     name,

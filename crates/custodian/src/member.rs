@@ -5,7 +5,9 @@ use std::{cmp::Reverse, time::Duration};
 use api::{
     MemberOrders,
     conditions::{member as member_condition, member_summary as reason},
-    v1alpha1::{Condition, EtcdMemberStatus, EtcdMemberSummary, MemberRole, MemberStatus, find_condition},
+    v1alpha1::{
+        Condition, EtcdMemberStatus, EtcdMemberSummary, MemberRole, MemberStatus, PodAddress, find_condition,
+    },
 };
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -144,9 +146,16 @@ impl<'a> AssessedMember<'a> {
     /// The member's entry in the Etcd's status. It keeps the transition time of `previous` unless the status
     /// differs.
     pub fn summary(&self, previous: &[EtcdMemberSummary], now: Timestamp) -> EtcdMemberSummary {
-        let unchanged = previous
-            .iter()
-            .find(|previous| previous.name == self.name() && previous.status == self.status);
+        let previous = previous.iter().find(|previous| previous.name == self.name());
+        let unchanged = previous.filter(|previous| previous.status == self.status);
+        let pod = self.observed.pod.as_ref();
+        let address = pod.and_then(|pod| pod.status.as_ref()?.pod_ip.clone()).map(|ip| {
+            let known = previous.and_then(|previous| previous.address.as_ref());
+            let since = known
+                .filter(|known| known.ip == ip)
+                .map_or(Time(now), |known| known.since.clone());
+            PodAddress { ip, since }
+        });
         EtcdMemberSummary {
             name: self.name().to_owned(),
             id: self.id.clone(),
@@ -156,6 +165,7 @@ impl<'a> AssessedMember<'a> {
             last_transition_time: unchanged
                 .and_then(|previous| previous.last_transition_time.clone())
                 .or(Some(Time(now))),
+            address,
         }
     }
 }

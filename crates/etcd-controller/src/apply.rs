@@ -1,5 +1,6 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
 
+pub(crate) mod addresses;
 pub(crate) mod client_service;
 mod network_labels;
 pub(crate) mod recovery;

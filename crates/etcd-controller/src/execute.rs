@@ -15,7 +15,7 @@ use crate::{
         resize::resize_volumes,
         version::change_version,
     },
-    apply::{self, Changes, recovery::pass_on_recovery},
+    apply::{self, Changes, addresses::pass_on_addresses, recovery::pass_on_recovery},
     build::{build, network_policy::network_policy},
     certificates::Certificates,
     children::held_secrets::{self, hold_secrets},
@@ -90,6 +90,7 @@ impl Executor {
         seen.takeover.publish(ctx, etcd).await?;
         if !is_watched {
             pass_on_recovery(ctx, etcd).await?;
+            Box::pin(pass_on_addresses(ctx, etcd)).await;
             regrant = Box::pin(grant_for_etcd(ctx, etcd)).await;
         }
         let mut result = Box::pin(async {

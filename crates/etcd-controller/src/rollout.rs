@@ -62,7 +62,7 @@ const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
 /// Pause before a cluster asks again for its place among those whose pods are replaced.
 const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a rollout asks for a member that is ready but doesn't answer the others. That is usual for a new pod, until
-/// DNS caches drop its old address, and no watch reports the end of it.
+/// they know its address, and no watch reports the end of it.
 const SILENT_MEMBER_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a rollout checks whether etcd has converted its data or has restarted, or an obstacle is gone.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);

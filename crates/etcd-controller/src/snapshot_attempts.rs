@@ -128,6 +128,7 @@ mod tests {
             target: Target {
                 address: "main-0:1".to_owned(),
                 server_name: "main".to_owned(),
+                direct: None,
             },
         };
         let operation = Operation::default();

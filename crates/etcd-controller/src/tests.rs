@@ -1,6 +1,7 @@
 //! Reconciles against an API server in memory.
 
 mod access;
+mod addresses;
 mod caches;
 mod certificates;
 mod deletion;

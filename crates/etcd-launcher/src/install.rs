@@ -10,6 +10,8 @@ use std::{
 
 use anyhow::Context as _;
 
+use crate::HOSTS_MARKER;
+
 const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Flags of `install`.
@@ -20,6 +22,9 @@ pub struct Args {
     /// Also copy this image's trusted CAs, if it has any, to this folder.
     #[arg(long, value_name = "FOLDER")]
     ca_folder: Option<PathBuf>,
+    /// Also copy this hosts file to `hosts` in the folder, for the steward to add to.
+    #[arg(long, value_name = "FILE")]
+    hosts: Option<PathBuf>,
 }
 
 /// Copies the program beside its final name first, so that a truncated one is never run.
@@ -28,6 +33,12 @@ pub fn run(args: &Args, name: &str) -> anyhow::Result<()> {
         fs::create_dir_all(folder)
             .and_then(|()| fs::copy(CA_BUNDLE, folder.join("ca-certificates.crt")))
             .with_context(|| format!("copy {CA_BUNDLE} to {}", folder.display()))?;
+    }
+    if let Some(hosts) = &args.hosts {
+        // In place: when a pod's sandbox is created again, the kubelet keeps its mounts of the copy.
+        fs::read_to_string(hosts)
+            .and_then(|text| fs::write(args.folder.join("hosts"), text + HOSTS_MARKER))
+            .with_context(|| format!("copy {} to {}", hosts.display(), args.folder.display()))?;
     }
     copy_to(&args.folder.join(name))
         .with_context(|| format!("install the launcher in {}", args.folder.display()))

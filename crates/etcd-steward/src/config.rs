@@ -72,6 +72,9 @@ pub struct Args {
     /// Socket for the launcher, in the folder that it shares with the steward.
     #[arg(long, default_value = path::SOCKET)]
     pub socket: PathBuf,
+    /// The hosts file to which the addresses of new pods are added, if `etcd-launcher install` has prepared it.
+    #[arg(long, env = "DRUID_HOSTS_FILE", default_value = path::HOSTS)]
+    pub hosts_file: PathBuf,
     /// Folder with etcd's certificates.
     #[arg(long, default_value = path::ETCD_TLS)]
     pub etcd_tls: PathBuf,

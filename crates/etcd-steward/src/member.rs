@@ -8,6 +8,7 @@ pub mod drain;
 pub mod etcd_process;
 pub mod foreign_voters;
 pub mod from_leader;
+pub mod hosts;
 pub mod kubernetes;
 pub mod learner;
 pub mod monitor;

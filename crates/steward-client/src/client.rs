@@ -8,6 +8,7 @@ use std::{
 
 use futures::StreamExt as _;
 use hyper_util::client::legacy::connect::HttpConnector;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
     Api, Client,
@@ -142,6 +143,10 @@ impl StewardClient {
             .borrow()
             .clone()
             .ok_or_else(|| StewardError::NoIdentity(self.secret.clone()))?;
+        let target = &Target {
+            direct: target.direct.filter(|(_, expiry)| Timestamp::now() < *expiry),
+            ..target.clone()
+        };
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         channels.sweep(now);
@@ -204,7 +209,10 @@ fn connect(target: &Target, identity: &ClientIdentity) -> Result<Channel, tonic:
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    Ok(Endpoint::from_shared(format!("https://{}", target.address))?
+    let address = target
+        .direct
+        .map_or_else(|| target.address.clone(), |(address, _)| address.to_string());
+    Ok(Endpoint::from_shared(format!("https://{address}"))?
         .tls_config(tls)?
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(CALL_TIMEOUT)
@@ -248,6 +256,7 @@ mod tests {
                 target: Target {
                     address: listener.local_addr().unwrap().to_string(),
                     server_name: "x".to_owned(),
+                    direct: None,
                 },
             });
             connections.push(tokio::spawn(async move { listener.accept().await.unwrap() }));
@@ -261,6 +270,25 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn the_address_of_a_pod_is_dialed_until_it_expires() {
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (named, pod, client) = (bind().await, bind().await, client());
+        for (expiry, expected) in [(Timestamp::MAX, "pod"), (Timestamp::now(), "name")] {
+            let target = Target {
+                address: named.local_addr().unwrap().to_string(),
+                server_name: "x".to_owned(),
+                direct: Some((pod.local_addr().unwrap(), expiry)),
+            };
+            let dialed = tokio::select! {
+                _ = pod.accept() => "pod",
+                _ = named.accept() => "name",
+                _ = crate::MembersApi::list_members(&client, &target) => "nothing",
+            };
+            assert_eq!(dialed, expected);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn unused_connections_are_dropped() {
         let client = client();
@@ -268,6 +296,7 @@ mod tests {
             let target = Target {
                 address: "127.0.0.1:0".to_owned(),
                 server_name: name.to_owned(),
+                direct: None,
             };
             client.channel(&target).unwrap();
             tokio::time::advance(MAX_UNUSED / 2).await;

@@ -3,6 +3,7 @@
 use std::{
     cmp::Reverse,
     hash::{DefaultHasher, Hash as _, Hasher as _},
+    net::SocketAddr,
     sync::Arc,
 };
 
@@ -11,6 +12,7 @@ use api::{
     steward::server_name,
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, MemberRole, MemberStatus},
 };
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 /// Where a steward listens, and the name that its certificate must have.
@@ -19,6 +21,8 @@ pub struct Target {
     /// `host:port`.
     pub address: String,
     pub server_name: String,
+    /// The address of its pod, and until when that is dialed in place of `address`, because DNS may be out of date.
+    pub direct: Option<(SocketAddr, Timestamp)>,
 }
 
 /// The steward in a pod.
@@ -138,11 +142,23 @@ fn ordinal(etcd: &Etcd, member: &str) -> Option<u32> {
 pub fn location(etcd: &Etcd, ordinal: u32) -> Location {
     let (name, namespace) = (etcd.name_any(), etcd.namespace_any());
     let host = names::pod_host(&name, &namespace, ordinal);
+    let member = names::member(&name, etcd.spec.member_name_prefix.as_deref(), ordinal);
+    let mut summaries = etcd.status.iter().flat_map(|status| &status.members);
+    let direct = summaries
+        .find(|summary| summary.name == member)
+        .and_then(|summary| {
+            let (address, port) = (
+                summary.address.as_ref()?,
+                etcd.spec.backup.port().try_into().ok()?,
+            );
+            Some((SocketAddr::new(address.ip.parse().ok()?, port), address.expiry()))
+        });
     Location {
         pod: names::pod(&name, ordinal),
         target: Target {
             address: format!("{host}:{}", etcd.spec.backup.port()),
             server_name: server_name(&name, &namespace),
+            direct,
         },
     }
 }
@@ -154,13 +170,14 @@ mod tests {
     use super::*;
 
     fn etcd(prefix: Option<&str>) -> Etcd {
+        let address = json!({"ip": "fd00::1", "since": "2026-01-01T12:00:00Z"});
         serde_json::from_value(json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
             "metadata": {"name": "main", "namespace": "ns"},
             "spec": {"replicas": 3, "memberNamePrefix": prefix, "backup": {"port": 9000}},
             "status": {"members": [
                 {"name": "main-0", "status": "Ready"},
-                {"name": "main-1", "role": "Leader", "status": "Ready"},
+                {"name": "main-1", "role": "Leader", "status": "Ready", "address": address},
             ]},
         }))
         .unwrap()
@@ -193,6 +210,16 @@ mod tests {
             found[0].target.server_name,
             "main.ns.steward.druid.gardener.cloud"
         );
+    }
+
+    #[test]
+    fn knows_the_address_of_a_pod_for_a_time() {
+        let direct = |ordinal| location(&etcd(None), ordinal).target.direct;
+        let expected = (
+            "[fd00::1]:9000".parse().unwrap(),
+            "2026-01-01T12:01:30Z".parse().unwrap(),
+        );
+        assert_eq!([direct(0), direct(1)], [None, Some(expected)]);
     }
 
     /// A node was lost, and the status of its member stays as it was.

@@ -17,6 +17,7 @@ async fn ask(refusals: Vec<(&'static str, Response)>) -> (String, String) {
         target: Target {
             address: format!("{name}:1"),
             server_name: "x".to_owned(),
+            direct: None,
         },
     });
     let fake = refusals

@@ -60,6 +60,7 @@ async fn call(ns: TestNamespace, stop: Arc<AtomicBool>) -> anyhow::Result<usize>
     let target = Target {
         address: format!("{}:8080", pod.context("a pod with an address")?),
         server_name: server_name("t1", &ns.name),
+        direct: None,
     };
     let secret = names::controller_client_secret("etcd-controller");
     let mut calls = 0;

@@ -65,6 +65,9 @@ keys! {
     /// meanwhile.
     POD_REPLACED_AT = "druid.gardener.cloud/pod-replaced-at",
         on "member's record", by [EtcdController], for [Steward];
+    /// The addresses of the Etcd's new pods by ordinal, as JSON, for as long as DNS caches may hide them.
+    POD_ADDRESSES = "druid.gardener.cloud/pod-addresses",
+        on "member's record", by [EtcdController], for [Steward];
     /// Since when the member's volume is known to be lost. It stays until the member serves again.
     VOLUME_LOST_SINCE = "druid.gardener.cloud/volume-lost-since",
         on "member's record", by [EtcdController], for [EtcdController, Custodian];

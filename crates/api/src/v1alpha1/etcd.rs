@@ -8,6 +8,7 @@ mod defaults;
 mod edits;
 mod jobs;
 mod maintenance;
+mod pod_address;
 mod restore_from;
 mod rules;
 mod status;
@@ -36,6 +37,7 @@ use k8s_openapi::{
 };
 use kube::{CustomResource, KubeSchema};
 pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
+pub use pod_address::PodAddress;
 pub use restore_from::RestoreFromSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

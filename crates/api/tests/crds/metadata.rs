@@ -32,7 +32,9 @@ fn orders_keep_their_spelling() {
         "task": "t", "uid": "u", "phase": "Stopping", "members": ["m-0"], "restoringMember": "m-0", "source": "Backup",
         "sourceClusterID": "", "minRevision": 1, "highestRevision": 2,
     });
+    let addresses = r#"{"1":{"ip":"10.0.0.1","since":"2026-01-01T12:00:00Z"}}"#;
     let stored: Lease = annotated(&json!({
+        "druid.gardener.cloud/pod-addresses": addresses,
         "druid.gardener.cloud/create-as-learner": "",
         "druid.gardener.cloud/leaves-cluster": "",
         "druid.gardener.cloud/recovery": recovery.to_string(),
@@ -47,6 +49,7 @@ fn orders_keep_their_spelling() {
         recovery: RecoveryOrder::Given(serde_json::from_value(recovery).unwrap()),
         config_hash: Some("c0".to_owned()),
         members: Some(3),
+        addresses: serde_json::from_str(addresses).unwrap(),
         pod_replaced_at: "2026-01-01T12:00:00.5Z".parse().ok(),
         volume_lost_since: "2026-01-02T12:00:00Z".parse().ok(),
     };

@@ -53,6 +53,17 @@ fn a_quorum_needs_a_majority_of_voters() {
     }
 }
 
+#[test]
+fn an_address_is_as_old_as_it_was_first_seen() {
+    let mut status = EtcdStatus::default();
+    for (ip, time, since) in [("10.0.0.1", 0, 0), ("10.0.0.1", 5, 0), ("10.0.0.2", 9, 9)] {
+        let cluster = TestCluster::new(1).set(0, &format!("{POD}/status/podIP"), json!(ip));
+        status.members = cluster.report(&status, in_secs(time)).status.members;
+        let address = status.members[0].address.clone().unwrap();
+        assert_eq!((address.ip.as_str(), address.since.0), (ip, in_secs(since)));
+    }
+}
+
 /// Members that join as learners have no vote yet.
 #[test]
 fn learners_do_not_change_the_quorum() {

@@ -64,11 +64,15 @@ pub fn spec(cluster: &ValidatedCluster, layout: &Layout) -> PodSpec {
     }
 }
 
-/// Copies the launcher to a volume of the etcd container, whose image doesn't have it.
+/// Copies the launcher to a volume of the etcd container, whose image doesn't have it, and the pod's hosts file.
 fn install_launcher(cluster: &ValidatedCluster) -> Container {
     Container {
         command: Some(vec![format!("/{LAUNCHER}")]),
-        args: Some(vec!["install".to_owned(), path::BIN.to_owned()]),
+        args: Some(vec![
+            "install".to_owned(),
+            path::BIN.to_owned(),
+            format!("--hosts={}", path::HOSTS),
+        ]),
         volume_mounts: Some(vec![mount("druid-bin", path::BIN, false)]),
         // A ResourceQuota requires them of every container. The pod doesn't need more: the steward starts afterwards.
         resources: Some(resources(cluster.pod.steward_resources.as_ref())),
@@ -87,6 +91,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         mount("druid-run", path::RUN, false),
         mount("druid-temp", path::TEMP, false),
         mount("druid-api-token", API_TOKEN, true),
+        hosts_mount(false),
     ];
     let added = cluster.pod.additions.steward.clone();
     mounts.extend(cluster.store.mounts.iter().cloned().chain(added.mounts));
@@ -153,6 +158,7 @@ fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
         mount("druid-etcd-tls", path::ETCD_TLS, true),
         mount("druid-bin", path::BIN, true),
         mount("druid-run", path::RUN, false),
+        hosts_mount(true),
     ];
     Container {
         // The launcher passes its environment on to etcd.
@@ -343,6 +349,15 @@ fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
         mount_path: path.to_owned(),
         read_only: read_only.then_some(true),
         ..VolumeMount::default()
+    }
+}
+
+/// The launcher's copy of the hosts file, to which the steward adds the addresses of new pods. Only root could write to the
+/// kubelet's.
+fn hosts_mount(read_only: bool) -> VolumeMount {
+    VolumeMount {
+        sub_path: Some("hosts".to_owned()),
+        ..mount("druid-bin", path::HOSTS, read_only)
     }
 }
 

@@ -84,6 +84,9 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
             .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(Timestamp::now())),
         status.and_then(|status| status.recovery.clone()),
         step,
+        // Only the custodian watches the pods.
+        status
+            .map(|status| Vec::from_iter(status.members.iter().filter_map(|member| member.address.clone()))),
         // Only the custodian watches the claims.
         status
             .and_then(|status| find_condition(&status.conditions, data_volumes_ready::TYPE))

@@ -8,7 +8,7 @@ pub mod snapshot_leases;
 use std::{fmt, sync::Arc, time::Duration};
 
 use api::{
-    MemberOrders, OrderChange, RecoveryOrder,
+    MemberOrders, OrderChange, PodAddresses, RecoveryOrder,
     member_record::{self, Record},
     steward::{ClusterConfig, StewardConfig},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, EtcdSpec},
@@ -60,6 +60,8 @@ pub struct Kubernetes {
     report_lock: Arc<Mutex<ReportState>>,
     /// The annotation of a recovery, as the watch of this member's object has seen it last.
     recovery: watch::Sender<RecoveryOrder>,
+    /// The addresses of new pods, from the same watch.
+    addresses: watch::Sender<PodAddresses>,
     /// Decides what is reported again after somebody has deleted the record.
     volume_contents: OwnVolumeContents,
 }
@@ -113,6 +115,7 @@ impl Kubernetes {
             reports_in_lease: steward.reports_in_leases,
             report_lock: Arc::default(),
             recovery: watch::Sender::default(),
+            addresses: watch::Sender::default(),
             volume_contents,
         })
     }
@@ -120,6 +123,11 @@ impl Kubernetes {
     /// This member's order of a recovery. It may be outdated: decisions read the record.
     pub fn watch_recovery(&self) -> watch::Receiver<RecoveryOrder> {
         self.recovery.subscribe()
+    }
+
+    /// The addresses of new pods that the etcd-controller has passed on.
+    pub fn watch_addresses(&self) -> watch::Receiver<PodAddresses> {
+        self.addresses.subscribe()
     }
 
     /// What this member has recorded.
@@ -279,6 +287,7 @@ pub(super) mod testing {
             name: "t1-0".to_owned(),
             reports_in_lease: false,
             recovery: watch::Sender::default(),
+            addresses: watch::Sender::default(),
             report_lock: Arc::default(),
             volume_contents: OwnVolumeContents::default(),
         }

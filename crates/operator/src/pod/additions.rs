@@ -17,10 +17,11 @@ use crate::store::StoreMounts;
 /// Where the steward finds the token of its ServiceAccount.
 pub const API_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Druid's folders and programs in members and Jobs, besides those of the stores.
-const OWN_PATHS: [&str; 8] = [
+const OWN_PATHS: [&str; 9] = [
     path::DATA,
     path::CONFIG,
     path::ETCD_TLS,
+    path::HOSTS,
     "/var/druid",
     "/var/steward",
     API_TOKEN,

@@ -210,6 +210,7 @@ mod tests {
             target: Target {
                 address: String::new(),
                 server_name: String::new(),
+                direct: None,
             },
         };
         let operation = Operation {

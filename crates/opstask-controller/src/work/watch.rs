@@ -149,6 +149,7 @@ mod tests {
             steward: Target {
                 address: "x:1".to_owned(),
                 server_name: "x".to_owned(),
+                direct: None,
             },
             id: "a".to_owned(),
         };

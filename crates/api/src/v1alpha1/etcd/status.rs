@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, KnownRevision, MAX_TASK_INTENTS, Recovery,
-    TaskIntent,
+    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, KnownRevision, MAX_TASK_INTENTS,
+    PodAddress, Recovery, TaskIntent,
 };
 use crate::{
     open_enum::open_enum,
@@ -213,6 +213,9 @@ pub struct EtcdMemberSummary {
     /// When `status` last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
+    /// The address of the member's pod. While it is new, Druid uses it in place of what DNS says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<PodAddress>,
 }
 
 open_enum! {

@@ -202,7 +202,7 @@ impl Kubernetes {
     }
 }
 
-/// Yields when the object was created again. Its watch also follows the annotation of a recovery.
+/// Yields when the object was created again. Its watch also follows the annotations of a recovery and of new pods.
 fn recreations<K>(
     api: Api<PartialObjectMeta<K>>,
     kubernetes: &Kubernetes,
@@ -211,6 +211,7 @@ where
     K: Resource<DynamicType = ()> + Clone + Debug + Send + 'static,
 {
     let (name, recovery) = (&kubernetes.name, kubernetes.recovery.clone());
+    let addresses = kubernetes.addresses.clone();
     let own = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let objects = watcher(api, own).default_backoff();
     let mut last_uid = None;
@@ -224,10 +225,11 @@ where
             })
             .ok()
             .inspect(|object| {
-                let new = MemberOrders::of(object).recovery;
-                if *recovery.borrow() != new {
-                    recovery.send_replace(new);
+                let orders = MemberOrders::of(object);
+                if *recovery.borrow() != orders.recovery {
+                    recovery.send_replace(orders.recovery);
                 }
+                addresses.send_replace(orders.addresses);
             })
             .and_then(|object| object.metadata.uid);
         let is_new = uid.is_some() && last_uid.is_some() && uid != last_uid;

@@ -1,0 +1,36 @@
+//! The addresses of new pods reach all members, once.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::*;
+
+#[tokio::test]
+async fn only_new_addresses_are_passed_on_even_while_the_spec_is_suspended() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 3));
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let summary = |ordinal: u32, age| {
+        let since = Timestamp::now() - SignedDuration::from_secs(age);
+        let address = json!({"ip": format!("10.0.0.{ordinal}"), "since": since.to_string()});
+        json!({"name": format!("main-{ordinal}"), "status": "Ready", "address": address})
+    };
+    let mut stored = json!(server.get::<Etcd>("main").unwrap());
+    stored["metadata"]["annotations"] = json!({annotation::SUSPEND_SPEC_RECONCILE: ""});
+    stored["status"]["members"] = json!([summary(0, 600), summary(1, 2)]);
+    server.put::<Etcd>(stored);
+
+    let mut versions = Vec::new();
+    for _ in 0..2 {
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let members = ["main-0", "main-1", "main-2"].map(|name| server.get::<EtcdMember>(name).unwrap());
+        for member in &members {
+            let addresses = member.orders().addresses.into_iter();
+            let found: Vec<_> = addresses
+                .map(|(ordinal, address)| (ordinal, address.ip))
+                .collect();
+            assert_eq!(found, [(1, "10.0.0.1".to_owned())]);
+        }
+        versions.push(members.map(|member| member.resource_version()));
+    }
+    assert_eq!(versions[0], versions[1], "the second reconcile writes nothing");
+}
