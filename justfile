@@ -131,6 +131,11 @@ bench-storage size="1" profile="dev":
     {{ tools }} etcd-3.6
     cargo bench --profile {{ profile }} --workspace --bench storage -- {{ size }}
 
+# Seconds and failed writes of a snapshot, a defragmentation, a rollout and scaling, with a database of so many MiB
+[group("by hand")]
+bench-planned-work mebibytes="200": install
+    DATABASE_MIB={{ mebibytes }} {{ unlimited }} --test drills planned_work
+
 # Requests, CPU time and memory of the controllers for so many Etcds, built as for their images
 [group("by hand")]
 bench-operators etcds="200":
@@ -144,10 +149,10 @@ bench-operators etcds="200":
 fresh *args:
     e2e/fresh.sh {{ args }}
 
-# Build all programs, and what the tests on loopback run: each version of etcd, and the checker of linearizability
+# Build all programs, and what the tests on loopback run: each version of etcd, its Go client, and the checker of linearizability
 [group("code")]
 build:
-    {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable
+    {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable clients
     cargo build --workspace --bins
 
 # The chart's package, the images and the command lines, with SBOMs and checksums, in target/dist. `release dev` doesn't optimize

@@ -10,6 +10,8 @@
 
 pub mod age;
 pub mod chain;
+pub mod client_service;
+pub mod clients;
 pub mod defragmentation;
 pub mod etcd_server;
 pub mod fake_api;

@@ -2,6 +2,7 @@
 
 mod changes;
 mod gcs;
+mod planned_work;
 mod reactions;
 mod steady;
 mod takeover;

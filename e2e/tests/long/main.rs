@@ -2,6 +2,7 @@
 
 mod additions;
 mod certificates;
+mod clients;
 mod drains;
 mod druidctl;
 mod encryption;

@@ -1,9 +1,11 @@
 //! etcd's process, its options and versions, and what its steward reports.
 
+mod drains;
 mod etcd_options;
 mod hangs;
 mod idle_callers;
 mod launcher;
+mod new_pods;
 mod reports_in_leases;
 mod traces;
 mod versions;

@@ -120,6 +120,16 @@ impl Member {
         Ok(response.map(|response| response.into_inner().removed))
     }
 
+    /// Has the steward move the clients of its member to the others, or let them come back.
+    pub async fn drain(&self, release: bool) -> anyhow::Result<proto::DrainState> {
+        let mut members = MembersServiceClient::connect(self.api_url()).await?;
+        Ok(members
+            .drain(proto::DrainRequest { release })
+            .await?
+            .get_ref()
+            .state())
+    }
+
     /// Has the steward stop its etcd, or start it again.
     pub async fn hold_etcd(&self, action: proto::HoldAction) -> anyhow::Result<proto::HoldEtcdResponse> {
         let mut members = MembersServiceClient::connect(self.api_url()).await?;
