@@ -5,6 +5,7 @@ mod policies;
 
 use anyhow::{Context as _, Result, ensure};
 use api::{
+    crd::foreign::WITNESS,
     labels::CLASS,
     v1alpha1::{Etcd, EtcdCopyBackupsTask},
 };
@@ -139,27 +140,19 @@ async fn wait(ns: &TestNamespace) -> Result<()> {
 
 /// Writes a CRD of Etcds that lacks fields of Druid, as that of etcd-druid does, and waits until it has them again.
 async fn put_older_crd_back(ns: &TestNamespace) -> Result<()> {
-    const FIELDS: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
     let crds = Api::<CustomResourceDefinition>::all(ns.client.clone());
     let name = "etcds.druid.gardener.cloud";
-    let mut older = json!(crds.get(name).await?);
-    older["metadata"]["annotations"] = Value::Null;
-    let fields = older
-        .pointer_mut(FIELDS)
-        .and_then(Value::as_object_mut)
-        .context("a status")?;
-    let complete = fields.len();
-    fields.retain(|field, _| !["retained", "version", "reason"].contains(&field.as_str()));
-    ensure!(fields.len() < complete, "the CRD has none of these fields");
+    let complete = crds.get(name).await?;
+    let mut older = json!(complete);
+    let root = &mut older["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+    root.as_object_mut().context("a schema")?.remove(WITNESS);
+    let status = root["status"]["properties"].as_object_mut().context("a status")?;
+    status.remove("retained").context("no such field")?;
     crds.replace(name, &PostParams::default(), &serde_json::from_value(older)?)
         .await?;
     eventually(async || {
-        let crd = json!(crds.get(name).await?);
-        let fields = crd
-            .pointer(FIELDS)
-            .and_then(Value::as_object)
-            .context("a status")?;
-        ensure!(fields.len() == complete, "the CRD still lacks fields");
+        let versions = crds.get(name).await?.spec.versions;
+        ensure!(versions == complete.spec.versions, "the CRD still differs");
         Ok(())
     })
     .await
