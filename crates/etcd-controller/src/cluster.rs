@@ -21,8 +21,9 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
 use operator::{
+    additions::Additions,
     platform::{Admission, Platform},
-    pod::{add_default_env, additions::Additions},
+    pod::add_default_env,
     store::StoreMounts,
 };
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,7 @@ use api::{
 };
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
-use operator::{Context, children::delete_orphans, pod::additions::Additions};
+use operator::{Context, additions::Additions, children::delete_orphans};
 use service::error_chain;
 use tracing::warn;
 

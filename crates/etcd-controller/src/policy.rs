@@ -15,7 +15,7 @@ use k8s_openapi::api::{
 };
 use operator::{
     Context,
-    pod::additions::Additions,
+    additions::Additions,
     policy::{Refusal, Review},
 };
 

@@ -9,7 +9,7 @@ pub(crate) mod version;
 
 use api::{Namespaced, v1alpha1::Etcd};
 use kube::{Resource as _, ResourceExt as _};
-use operator::pod::additions::Additions;
+use operator::additions::Additions;
 use serde_json::{Map, Value};
 
 use crate::{

@@ -2,6 +2,7 @@
 //! Jobs, and what pods need to use object stores. Nothing here decides about etcd clusters.
 
 pub mod account;
+pub mod additions;
 pub mod apply;
 pub mod cache;
 pub mod children;

@@ -1,7 +1,5 @@
 //! What all pods that run the steward's image have in common. Pure.
 
-pub mod additions;
-
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, EnvVar, Pod, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
 };

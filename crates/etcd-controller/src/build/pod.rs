@@ -16,8 +16,9 @@ use k8s_openapi::{
     },
     apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
 };
-use operator::pod::{
-    additions::API_TOKEN, env_var, literal, malloc_arena_env, pod_security, restricted_container,
+use operator::{
+    additions::API_TOKEN,
+    pod::{env_var, literal, malloc_arena_env, pod_security, restricted_container},
 };
 use serde_json::json;
 

@@ -49,7 +49,7 @@ pub enum ValidateError {
     #[error("{field}: {url:?} must have only a host and a port, like https://10.0.0.1:2380")]
     MemberUrl { field: &'static str, url: String },
     #[error(transparent)]
-    Addition(#[from] operator::pod::additions::AdditionError),
+    Addition(#[from] operator::additions::AdditionError),
     #[error("{0}: not a port number")]
     Port(&'static str),
     /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete them.

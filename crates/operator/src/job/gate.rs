@@ -11,8 +11,8 @@ use service::Reason;
 
 use crate::{
     account,
+    additions::AdditionError,
     platform::Platform,
-    pod::additions::AdditionError,
     policy::{Refusal, Review, Violations},
     request::{RequestError, request_error},
     runtime::Context,

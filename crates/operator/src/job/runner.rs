@@ -25,8 +25,8 @@ use super::{
     store::JobStore,
 };
 use crate::{
+    additions::Additions,
     children::{create, delete},
-    pod::additions::Additions,
     policy::{Review, Violations},
     request::RequestError,
     runtime::Context,

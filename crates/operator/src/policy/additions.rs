@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Volume;
 use serde_json::json;
 
 use super::Review;
-use crate::pod::additions::{Additions, overlapping};
+use crate::additions::{Additions, overlapping};
 
 /// These give a pod only what its namespace's Secrets have. The chart's admission policy for Jobs allows them too.
 const PLAIN_VOLUMES: [&str; 2] = ["emptyDir", "secret"];
