@@ -45,7 +45,7 @@ pub(super) fn spawn(
         Some(Ok(Some(StoreProvider::Local)))
     );
     if let Some(backups) = backups.clone().filter(|_| !is_local) {
-        let handover = maintenance.clone().hand_over_failing_backups(backups);
+        let handover = Box::pin(maintenance.clone().hand_over_failing_backups(backups));
         let handover = tasks.shutdown.clone().run_until_cancelled_owned(handover);
         tasks.spawn("handover", async { handover.await.unwrap_or(()) });
     }
