@@ -38,7 +38,7 @@ pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
             match write(&wanted) {
                 Ok(()) => info!(hosts = wanted, "following the addresses of new pods"),
                 Err(error) => {
-                    warn!(%error, "failed to write the hosts file: new pods are found by DNS alone")
+                    warn!(%error, "failed to write the hosts file: new pods are found by DNS alone");
                 }
             }
             written = Some(wanted);
