@@ -207,8 +207,9 @@ async fn a_steward_that_compares_no_keys_gets_the_time_to_receive_them() {
             waits,
             "{key}: {description}"
         );
+        let asked = std::mem::take(&mut *stewards.snapshots.lock().unwrap());
+        assert_eq!(asked.is_empty(), waits, "{key}");
     }
-    assert_eq!(stewards.snapshots.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]
