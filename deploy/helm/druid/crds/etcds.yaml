@@ -4655,6 +4655,23 @@ spec:
                 items:
                   description: A member, in short.
                   properties:
+                    address:
+                      description: >-
+                        The address of the member's pod. While it is new, Druid uses it in place of
+                        what DNS says.
+                      properties:
+                        ip:
+                          description: "`status.podIP` of the pod."
+                          maxLength: 45
+                          type: string
+                        since:
+                          description: When it was first seen.
+                          format: date-time
+                          type: string
+                      required:
+                      - ip
+                      - since
+                      type: object
                     id:
                       description: ID of the member in etcd, in hexadecimal.
                       maxLength: 16

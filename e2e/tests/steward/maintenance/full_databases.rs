@@ -86,7 +86,7 @@ async fn the_recovery_waits_for_no_scheduled_snapshot() -> anyhow::Result<()> {
 /// The events of this deletion exceed etcd's limit for one message.
 #[tokio::test]
 async fn the_history_is_compacted_at_a_deletion_of_many_keys() -> anyhow::Result<()> {
-    let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    let rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
     let mut client = rig.client().await?;
     for batch in 0..625 {
         let put = |key| TxnOp::put(format!("/registry/many/{batch:04}/{key:04}"), "", None);
