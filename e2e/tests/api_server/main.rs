@@ -7,6 +7,7 @@ mod jobs;
 mod kept_pods;
 mod limits;
 mod lost_volumes;
+mod new_pods;
 mod other_controllers;
 mod permissions;
 mod profiles;

@@ -5,7 +5,6 @@ mod etcd_options;
 mod hangs;
 mod idle_callers;
 mod launcher;
-mod new_pods;
 mod reports_in_leases;
 mod traces;
 mod versions;

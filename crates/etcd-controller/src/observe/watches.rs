@@ -85,8 +85,10 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         status.and_then(|status| status.recovery.clone()),
         step,
         // Only the custodian watches the pods.
-        status
-            .map(|status| Vec::from_iter(status.members.iter().filter_map(|member| member.address.clone()))),
+        status.map(|status| {
+            let addresses = status.members.iter().filter_map(|member| member.address.clone());
+            addresses.collect::<Vec<_>>()
+        }),
         // Only the custodian watches the claims.
         status
             .and_then(|status| find_condition(&status.conditions, data_volumes_ready::TYPE))

@@ -3,16 +3,20 @@
 use std::{fs, os::unix::fs::MetadataExt as _};
 
 use anyhow::ensure;
-use api::labels::annotation;
+use api::{labels::annotation, v1alpha1::EtcdMember};
+use e2e::{
+    TestNamespace,
+    api_server::{ADMIN, ApiServer, install_crds},
+};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     machine::{built_binary, execute},
-    rig::{Rig, Setup},
+    rig::{Rig, Setup, member_objects},
 };
 
 #[tokio::test]
+#[ignore = "needs kube-apiserver"]
 async fn an_address_is_in_the_hosts_file_until_it_expires() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let (of_kubelet, hosts) = (folder.path().join("kubelet"), folder.path().join("hosts"));
@@ -26,11 +30,17 @@ async fn an_address_is_in_the_hosts_file_until_it_expires() -> anyhow::Result<()
     let (prepared, inode) = (fs::read_to_string(&hosts)?, fs::metadata(&hosts)?.ino());
     fs::write(&hosts, format!("{prepared}10.0.0.1\tof-an-earlier-steward\n"))?;
 
-    let (api, mut rig) = (
-        KubeApi::start().await?,
+    let api = ApiServer::start(&[]).await?;
+    install_crds(&api.client().await?).await?;
+    let ns = TestNamespace::create(&api.client().await?, "lab").await?;
+    let [mut member, _] = member_objects("t1-0", false);
+    ns.apply::<EtcdMember>(&member).await?;
+    let (kubeconfig, mut rig) = (
+        folder.path().join("kubeconfig"),
         Rig::new(Setup::without_backups(1, "3.6"))?,
     );
-    api.connect(&mut rig)?;
+    api.write_kubeconfig(ADMIN, api.port, &kubeconfig)?;
+    rig.use_kubeconfig(&kubeconfig, &ns.name)?;
     rig.members[0].set_env("DRUID_HOSTS_FILE", hosts.display().to_string());
     rig.start_all()?;
     rig.wait_until_ready().await?;
@@ -45,9 +55,10 @@ async fn an_address_is_in_the_hosts_file_until_it_expires() -> anyhow::Result<()
     has("").await?;
 
     // The configuration doesn't have this member yet.
-    let since = Timestamp::now() - SignedDuration::from_secs(80);
+    let since = Timestamp::now() - SignedDuration::from_secs(75);
     let addresses = json!({"1": {"ip": "10.0.0.2", "since": since.to_string()}});
-    api.annotate("t1-0", &json!({annotation::POD_ADDRESSES: addresses.to_string()}))?;
+    member["metadata"]["annotations"][annotation::POD_ADDRESSES] = json!(addresses.to_string());
+    ns.apply::<EtcdMember>(&member).await?;
     has("10.0.0.2\tt1-1.t1-peer.lab.svc\tt1-1.t1-peer.lab.svc.cluster.local\n").await?;
     has("").await?;
     ensure!(
