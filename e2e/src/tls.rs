@@ -8,7 +8,8 @@ use api::{
 use etcd_client::{Certificate, Identity, TlsOptions};
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use rcgen::{
-    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
 };
 use serde_json::{Value, json};
 
@@ -68,6 +69,8 @@ impl TestNamespace {
         let ca_key = KeyPair::generate()?;
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // OpenSSL takes a certificate that has the name of its issuer for self-signed.
+        ca.distinguished_name.push(DnType::CommonName, "CA");
         ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let ca_cert = ca.self_signed(&ca_key)?;
         let namespace = &self.name;
