@@ -1,5 +1,5 @@
 //! TLS for clients that is switched in the same edit as the number of members. New members join those that still serve
-//! the old way, because these restart only when all members vote.
+//! the old way, because these restart only when all members vote. And clients with TLS that leave a member.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,11 @@ use anyhow::{Context as _, ensure};
 use api::{names, steward::tls, v1alpha1::MemberRole};
 use etcd_controller::pki::{Authority, CertificateSpec, Usage};
 use k8s_openapi::ByteString;
+use serde_json::json;
+use steward_proto::v1::DrainState;
 use testkit::{
+    client_service::ClientService,
+    clients::Clients,
     kube_api::KubeApi,
     rig::{Rig, Setup},
 };
@@ -88,4 +92,30 @@ async fn members_join_while_tls_for_clients_is_switched_on() -> anyhow::Result<(
 #[tokio::test]
 async fn members_join_while_tls_for_clients_is_switched_off() -> anyhow::Result<()> {
     switch_and_scale_out(false).await
+}
+
+/// With TLS, only the gateway makes etcd wait for the requests that are under way.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_the_gateway_no_write_fails_while_a_follower_is_drained() -> anyhow::Result<()> {
+    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let setup = Setup {
+        options: json!({"enable-grpc-gateway": true}),
+        ..Setup::without_backups(3, "3.6")
+    };
+    let mut rig = Rig::new(setup.with_steady_leader())?;
+    start_with(&mut rig, &api, &certificates, true)?;
+    let service = ClientService::start(&rig).await?;
+    let files = format!("-tls={}", rig.members[0].temp().with_file_name("tls").display());
+    let clients = Clients::start(&service.url, &["-pause=5ms", &files]).await?;
+    let leads = rig.members[0].etcd_metric("etcd_server_is_leader").await? > 0.0;
+    let follower = &rig.members[usize::from(leads)];
+    rig.wait_until("the follower is drained", async || {
+        let state = follower.drain(false).await?;
+        ensure!(state == DrainState::Drained, "{state:?}");
+        Ok(())
+    })
+    .await?;
+    follower.drain(true).await?;
+    service.wait_for_all(&rig).await?;
+    clients.stop().await?.check(0)
 }
