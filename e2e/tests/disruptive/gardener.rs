@@ -204,7 +204,8 @@ async fn migrate(source: &MovingEtcd, ns: TestNamespace) -> Result<()> {
         .delete("copy", &DeleteParams::default())
         .await?;
 
-    let peer_tls = target.manifest["spec"]["etcd"]["peerUrlTls"].take();
+    let config = target.manifest["spec"]["etcd"].as_object_mut();
+    let peer_tls = config.and_then(|config| config.remove("peerUrlTls"));
     ns.apply::<Etcd>(&target.manifest).await?;
     wait(&ns).await?;
     let restored = target.probe_version().await?;
@@ -221,8 +222,14 @@ async fn migrate(source: &MovingEtcd, ns: TestNamespace) -> Result<()> {
     ns.wait_until_deleted::<Pod>("t1-0").await?;
     ns.wait_for_events("Hibernating", "t1", 1).await?;
     let snapshots = ns.list_store(Store::S3).await?.snapshots;
-    let last = snapshots.last().context("no snapshot")?;
-    ensure!(last.name.is_final, "{last:?} isn't final");
+    let last = snapshots
+        .iter()
+        .map(|snapshot| (snapshot.name.last_revision, snapshot.name.is_final))
+        .max();
+    ensure!(
+        matches!(last, Some((_, true))),
+        "the last snapshot isn't final: {snapshots:?}"
+    );
     delete(&ns).await
 }
 
