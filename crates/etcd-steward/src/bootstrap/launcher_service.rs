@@ -77,14 +77,14 @@ impl LauncherService {
             let event = if needs_start {
                 tokio::select! {
                     config = self.prepare_unless_held() => SessionEvent::Prepared(config),
-                    message = requests.message() => SessionEvent::Message(message),
+                    message = self.next_message(&mut requests) => SessionEvent::Message(message),
                 }
             } else {
                 tokio::select! {
                     biased;
                     Ok(()) = withdrawn.changed() => SessionEvent::Withdrawal,
                     Ok(()) = restart_requests.changed() => SessionEvent::RestartRequested,
-                    message = requests.message() => SessionEvent::Message(message),
+                    message = self.next_message(&mut requests) => SessionEvent::Message(message),
                 }
             };
             let is_connected = match event {
@@ -124,6 +124,19 @@ impl LauncherService {
         }
     }
 
+    /// The next message about the process. Reports about the Service are noted on the way, because each message that
+    /// is returned cancels the preparation of a start, which may be a restore. Cancel safe.
+    async fn next_message(&self, requests: &mut Streaming<RunRequest>) -> Result<Option<RunRequest>, Status> {
+        loop {
+            match requests.message().await? {
+                Some(RunRequest {
+                    event: Some(Event::InService(in_service)),
+                }) => self.etcd().drain.set_in_service(in_service),
+                other => return Ok(other),
+            }
+        }
+    }
+
     /// etcd's port for clients, if the other members can serve them without this one.
     fn port_to_drain(&self) -> Option<u16> {
         let context = &self.bootstrap.context;
@@ -157,11 +170,7 @@ impl LauncherService {
                 self.handle_exit(&exited).await;
                 true
             }
-            Some(Event::InService(in_service)) => {
-                self.etcd().drain.set_in_service(in_service);
-                false
-            }
-            Some(Event::Hello(_)) | None => false,
+            Some(Event::Hello(_) | Event::InService(_)) | None => false,
         }
     }
 
