@@ -33,10 +33,8 @@ impl BackupContext {
             at: Instant::now(),
         };
         self.update_state(|state| state.failures.add(kind, failure));
-        self.report_failing_type();
+        self.report_remaining().await;
         self.metrics.snapshot_failed(reason);
-        self.status
-            .set_condition(condition::BACKUP_READY, ConditionStatus::False, reason, &message);
         if self.reported.is_new_failure(reason) {
             warn!(reason, message, "backups don't work, trying again and again");
             if let Some(kubernetes) = &self.kubernetes {

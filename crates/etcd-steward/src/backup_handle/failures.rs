@@ -24,9 +24,15 @@ pub struct BackupFailures {
 }
 
 impl BackupFailures {
+    /// A fault of the Secrets stands for the failures that it causes, because its message has the remedy.
     pub fn newest(&self) -> Option<&BackupFailure> {
         let all = [&self.common, &self.full, &self.delta, &self.secrets];
-        all.into_iter().flatten().max_by_key(|failure| failure.at)
+        let newest = all.into_iter().flatten().max_by_key(|failure| failure.at)?;
+        let cause = self
+            .secrets
+            .as_ref()
+            .filter(|fault| fault.reason == newest.reason);
+        cause.or(Some(newest))
     }
 
     /// The newest failure that affects snapshots of this kind.
