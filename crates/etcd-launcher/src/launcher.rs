@@ -221,7 +221,8 @@ impl Launcher {
         events: mpsc::Sender<RunRequest>,
         mut commands: Streaming<RunResponse>,
     ) -> anyhow::Result<tonic::Status> {
-        let (mut endpoint, mut in_service) = (self.endpoint.subscribe(), None);
+        // An earlier steward names no port, and so gets no report: each message makes it prepare the start anew.
+        let (mut endpoint, mut in_service) = (self.endpoint.subscribe(), false);
         endpoint.mark_changed();
         loop {
             let ended = async {
@@ -237,7 +238,7 @@ impl Launcher {
                 }
                 Ok(()) = endpoint.changed() => {
                     let now = endpoint.borrow_and_update().can_be_drained();
-                    (in_service.replace(now) != Some(now)).then_some(Event::InService(now))
+                    (std::mem::replace(&mut in_service, now) != now).then_some(Event::InService(now))
                 }
                 command = commands.message() => match command {
                     Ok(Some(RunResponse { command: Some(command) })) => self.execute(command).await?,

@@ -71,6 +71,7 @@ impl LauncherService {
         let mut needs_start = hello.etcd_pid == 0;
         let mut restart_requests = etcd.restart_requests();
         etcd.set_running((!needs_start).then(|| ConfigHash::from(sanitize(&hello.config_hash))));
+        etcd.drain.set_in_service(false);
         let mut withdrawn = etcd.drain.withdrawn();
         withdrawn.mark_changed();
         loop {
