@@ -255,7 +255,7 @@ pub(super) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         (
             true,
             &format!(
-                "port {} needs a client certificate, and the sidecar's metrics are on port {}",
+                "port {} needs a client certificate (but see anonymousSnapshots), and the sidecar's metrics are on port {}",
                 spec.backup.port(),
                 port::STEWARD_HEALTH
             ),
