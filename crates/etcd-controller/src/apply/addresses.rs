@@ -7,10 +7,13 @@ use kube::ResourceExt as _;
 use service::error_chain;
 use tracing::info;
 
-use crate::{children::members::annotate_member, context::StepContext};
+use crate::{children::members::annotate_member, context::StepContext, observe::pods::container};
 
 /// Annotates the members that lack an address. A failure holds nothing up: DNS has the addresses soon.
 pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
+    if !new_pods_follow_addresses(ctx, etcd) {
+        return;
+    }
     let (name, now) = (etcd.name_any(), Timestamp::now());
     let summaries = etcd.status.iter().flat_map(|status| &status.members);
     let wanted: PodAddresses = summaries
@@ -36,4 +39,14 @@ pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
             info!(error = error_chain(&error), "a member has to wait for DNS");
         }
     }
+}
+
+/// Pods of etcd-druid or with a pinned steward may know only DNS. A rollout must not find such pods sooner than they find each
+/// other, or it would replace the last member that connects them.
+fn new_pods_follow_addresses(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let set = ctx.caches.stateful_set(etcd);
+    let pod = set.and_then(|set| set.spec?.template.spec);
+    let image = |name: &str| container(pod.as_ref()?, name)?.image.clone();
+    let steward = image("etcd-steward");
+    steward.is_some() && steward == image("install")
 }

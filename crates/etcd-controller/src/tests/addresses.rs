@@ -34,3 +34,18 @@ async fn only_new_addresses_are_passed_on_even_while_the_spec_is_suspended() {
     }
     assert_eq!(versions[0], versions[1], "the second reconcile writes nothing");
 }
+
+#[tokio::test]
+async fn members_with_a_pinned_steward_are_left_to_dns() {
+    let (server, mut pinned) = (Server::new(), etcd("main", 3));
+    pinned["spec"]["backup"]["image"] = json!("steward:earlier");
+    server.put::<Etcd>(pinned);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let address = json!({"ip": "10.0.0.1", "since": Timestamp::now().to_string()});
+    let mut stored = json!(server.get::<Etcd>("main").unwrap());
+    stored["status"]["members"] = json!([{"name": "main-1", "status": "Ready", "address": address}]);
+    server.put::<Etcd>(stored);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let member: EtcdMember = server.get("main-0").unwrap();
+    assert!(member.orders().addresses.is_empty());
+}
