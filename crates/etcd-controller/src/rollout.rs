@@ -258,6 +258,8 @@ async fn replace_only(
     Ok(
         match Box::pin(preflight::check(ctx.client(), etcd, old, &new)).await? {
             Verdict::Clear => {
+                // No other member has to give way, but druidctl tells the outage from a fault by this.
+                announce(ctx, etcd, member).await?;
                 replace(ctx.operator, etcd, pods, member, "it is the only member").await?;
                 Attempt::Continue(Some(NEXT_STEP_AFTER))
             }
