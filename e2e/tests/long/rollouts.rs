@@ -38,7 +38,7 @@ fn is_ready(pod: &Pod) -> bool {
 /// reaches the broken one first, and no restart changes the membership.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
-async fn sts_01_scl_09_a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()> {
+async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()> {
     run("rollout", |ns| async move {
         let plain = etcd("t1", 3, &json!({}));
         ns.start_etcd(&plain).await?;
