@@ -50,7 +50,7 @@ test: check build
     e2e/lint-chart.sh
     {{ tools }} actionlint
     actionlint
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
@@ -67,6 +67,7 @@ test-long: down
     just down shake 8 1 4 shake-cluster 4 1 4
     {{ tools }} cert-manager prometheus etcd-druid-objects
     {{ cluster }}/images.sh etcd:3.4
+    {{ unlimited }} --test steward process::drains::
     {{ scenarios }} --test long --test disruptive
     e2e/releases/build.sh
     {{ scenarios }} --test upgrades
