@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask};
+use api::{
+    crd::foreign::WITNESS,
+    v1alpha1::{Etcd, EtcdMember, EtcdOpsTask},
+};
 use e2e::{
     TestNamespace,
     namespace::{WAIT_TIMEOUT, etcd, has_error, has_no_errors, reach_condition, run},
@@ -18,13 +21,13 @@ use kube::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Removes all rules from a schema, except for the field that tasks are selected by.
+/// Removes all rules from a schema, except for the field that tasks are selected by, and the one that marks it as Druid's.
 fn accept_anything(crd: &mut Value) {
     for version in crd["spec"]["versions"].as_array_mut().into_iter().flatten() {
         let anything = || json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
         let (mut schema, mut spec) = (anything(), anything());
         spec["properties"] = json!({"etcdName": {"type": "string"}});
-        schema["properties"] = json!({"spec": spec});
+        schema["properties"] = json!({"spec": spec, WITNESS: {"type": "boolean", "default": true}});
         version["schema"] = json!({"openAPIV3Schema": schema});
     }
 }
