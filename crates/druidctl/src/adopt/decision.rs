@@ -289,10 +289,13 @@ fn stop_next(facts: &Facts, are_names_settled: bool) -> Option<Next> {
     let (source, running) = (&facts.source, facts.source.ordinals());
     let pod = source.pod_name(running.clone().last()?);
     let uid = source.set.uid().unwrap_or_default();
+    // Kubernetes only releases the claims of pods that exist, and not those that an earlier scale-in has left.
+    let suffix = format!("-{pod}");
     let mut owners = facts
         .objects
         .claims
         .iter()
+        .filter(|claim| claim.name_any().ends_with(&suffix))
         .flat_map(kube::ResourceExt::owner_references);
     Some(if owners.any(|owner| owner.uid == uid) {
         Next::Wait("Kubernetes releases the old volumes from their StatefulSet".to_owned())
@@ -353,19 +356,20 @@ pub(super) fn backward(facts: &Facts, are_names_settled: bool) -> Next {
         .old_members()
         .filter(|(_, member)| !member.is_learner)
         .collect();
-    if voters
-        .iter()
-        .filter(|(_, member)| member.serving.is_some())
-        .count()
-        < majority(voters.len())
-    {
+    let serving = voters.iter().filter(|(_, member)| member.serving.is_some());
+    // The last old member may not serve until it has its name back: peers call it and check its certificate by that.
+    let moved_headless = services(facts)
+        .find(|service| service.name_any() == source.service && clients::is_moved(facts, service));
+    if moved_headless.is_none() && serving.count() < majority(voters.len()) {
         return Next::Wait("too few old members serve for a quorum of their own".to_owned());
     }
     if facts.objects.slice.is_some() {
         return Next::Take(Step::DeleteSlice, "end the names of the stopped pods".to_owned());
     }
-    if let Some((service, patch)) =
-        services(facts).find_map(|service| Some((service, clients::restore_patch(service)?)))
+    if let Some((service, patch)) = moved_headless
+        .into_iter()
+        .chain(services(facts))
+        .find_map(|service| Some((service, clients::restore_patch(service)?)))
     {
         return patch_service(service, patch, "give Service", " back to the old members");
     }

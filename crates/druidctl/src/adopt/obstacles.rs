@@ -362,6 +362,7 @@ fn between_members(facts: &Facts) -> Vec<Obstacle> {
         (&new, ports.old_peer, "the new members from the old ones"),
         (&old, ports.new_peer, "the old members from the new ones"),
         (&new, ports.new_peer, "the new members from each other"),
+        (&new, ports.new_client, "the new members from each other"),
     ];
     let paths = paths.into_iter().filter(|_| !facts.wishes.ignores_policies);
     paths

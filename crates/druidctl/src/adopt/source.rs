@@ -306,7 +306,7 @@ impl Source {
         whole.chain(single).collect()
     }
 
-    /// The flags in the command, also within a script for a shell, and in a mounted script that it names.
+    /// The flags in the command, also within a script for a shell, and in a mounted script that it names. Comments don't count.
     fn flags(&self) -> Vec<(String, String)> {
         let arguments = self
             .container
@@ -315,7 +315,8 @@ impl Source {
             .chain(&self.container.args)
             .flatten();
         let script = |path: &str| self.file(path).filter(|text| text.starts_with("#!"));
-        let words = arguments.flat_map(|text| script(text).unwrap_or(text).split_whitespace());
+        let lines = arguments.flat_map(|text| script(text).unwrap_or(text).lines());
+        let words = lines.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
         let mut words = words
             .map(|word| word.replace(['"', '\'', '\\', ';'], ""))
             .filter(|word| !word.is_empty())

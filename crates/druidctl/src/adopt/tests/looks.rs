@@ -52,7 +52,7 @@ fn flags_win_over_variables_and_a_file_over_both() {
     let mut world = World::new(1);
     world.set_variable("PORT", "4001");
     let script = "exec etcd --listen-client-urls \"http://127.0.0.1:2379,http://0.0.0.0:${PORT}\" \\\n --heartbeat-interval=300 \
-                  --enable-grpc-gateway=false --max-txn-ops $OPS";
+                  --enable-grpc-gateway=false --max-txn-ops $OPS\n# --heartbeat-interval=900";
     world.container()["command"] = json!(["sh", "-c", script]);
     let etcd = world.facts().manifest["spec"]["etcd"].clone();
     assert_eq!(
@@ -191,6 +191,7 @@ fn network_policies_have_to_admit_members_and_clients() {
         found.ends_with("from the new members that reach the old ones: app"),
         "{found}"
     );
+    assert!(found.contains("from each other, at port 2379"), "{found}");
     let locked_in =
         json!({"podSelector": old, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": old}]}]});
     let (found, _) = with(&[&locked_in], &client);

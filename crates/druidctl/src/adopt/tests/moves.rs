@@ -107,6 +107,35 @@ fn a_move_is_aborted_anywhere_while_an_old_member_is_left() {
     }
 }
 
+#[test]
+fn an_abort_gives_the_last_old_member_its_name_back_before_it_waits_for_it() {
+    let (states, ..) = run(World::new(1), forward);
+    let mut world = states.into_iter().find(|world| world.slice.is_some()).unwrap();
+    world.cluster.members[0].serving = None;
+    while let Next::Take(step, _) = backward(&world.facts(), true) {
+        world.take(&step);
+    }
+    assert!(world.slice.is_none() && !world.leads_to_new(1));
+    assert!(
+        world.leads_to_new(0),
+        "the clients have lost the members that serve"
+    );
+    assert_eq!(
+        backward(&world.facts(), true),
+        Next::Wait("too few old members serve for a quorum of their own".to_owned())
+    );
+}
+
+#[test]
+fn a_claim_that_a_scale_in_has_left_holds_no_pod_back() {
+    let mut world = before_first_stop();
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "old", "uid": "set"});
+    let claim = json!({"metadata": {"name": "data-old-3", "ownerReferences": [owner]}});
+    world.others.claims.push(typed(&claim));
+    let (_, steps, _) = run(world, forward);
+    assert_eq!(steps[0], "stop pod old-2");
+}
+
 /// The hook removes the new members, and then Helm sets back what its chart has.
 #[test]
 fn a_move_goes_on_after_an_upgrade_of_the_chart() {
