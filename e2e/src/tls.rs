@@ -66,6 +66,11 @@ impl TestNamespace {
 
     /// Creates the Secrets `<name>-ca` and `<name>-server`, with all DNS names of an Etcd's members.
     pub async fn certificates(&self, name: &str, etcd: &str) -> anyhow::Result<()> {
+        self.certificates_with(name, etcd, &[]).await
+    }
+
+    /// Like [`Self::certificates`], with `further` names.
+    pub async fn certificates_with(&self, name: &str, etcd: &str, further: &[String]) -> anyhow::Result<()> {
         let ca_key = KeyPair::generate()?;
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -74,7 +79,7 @@ impl TestNamespace {
         ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let ca_cert = ca.self_signed(&ca_key)?;
         let namespace = &self.name;
-        let names = vec![
+        let mut names = vec![
             format!("{etcd}-local"),
             format!("{etcd}-client"),
             "localhost".to_owned(),
@@ -83,6 +88,7 @@ impl TestNamespace {
             format!("*.{etcd}-peer.{namespace}.svc.cluster.local"),
             format!("{etcd}-client.{namespace}.svc"),
         ];
+        names.extend_from_slice(further);
         let mut leaf = CertificateParams::new(names)?;
         leaf.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

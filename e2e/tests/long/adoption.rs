@@ -9,10 +9,12 @@ use e2e::{
     namespace::{has, run},
     probe::WriteProbe,
     store::Store,
+    tls::{tls, value},
 };
+use etcd_client::{Certificate, Identity, TlsOptions};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
-    core::v1::{PersistentVolumeClaim, Secret, Service},
+    core::v1::{PersistentVolumeClaim, Pod, Secret, Service},
 };
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
@@ -27,29 +29,80 @@ const OLD: &str = include_str!("../../../crates/druidctl/src/adopt/tests/old.yam
 const PASSWORD: &str = "pass word";
 const STEP_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Starts the old cluster with authentication, and a writer at its Service.
-async fn start_old(ns: &TestNamespace) -> Result<WriteProbe> {
-    let [client, headless, secret, set]: [Value; 4] = serde_saphyr::from_str(OLD)?;
+/// Starts the old cluster with a `change` of its StatefulSet, and returns the address of its Service.
+async fn apply_old(ns: &TestNamespace, change: impl FnOnce(&mut Value)) -> Result<String> {
+    let [client, headless, secret, mut set]: [Value; 4] = serde_saphyr::from_str(OLD)?;
+    change(&mut set);
     let service = ns.apply::<Service>(&client).await?;
     ns.apply::<Service>(&headless).await?;
     ns.apply::<Secret>(&secret).await?;
     ns.apply::<StatefulSet>(&set).await?;
     let is_ready = |set: &StatefulSet| {
-        set.status
-            .as_ref()
-            .is_some_and(|status| status.ready_replicas == Some(3))
+        let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
+        ready == set.spec.as_ref().and_then(|spec| spec.replicas)
     };
     ns.wait_until("old", "be ready", is_ready).await?;
+    service
+        .spec
+        .and_then(|spec| spec.cluster_ip)
+        .context("no address")
+}
+
+/// Starts the old cluster with authentication, and a writer at its Service.
+async fn start_old(ns: &TestNamespace) -> Result<WriteProbe> {
+    let address = apply_old(ns, |_| {}).await?;
     ns.etcdctl("old-0", &["user", "add", &format!("root:{PASSWORD}")])
         .await?;
     ns.etcdctl("old-0", &["user", "grant-role", "root", "root"])
         .await?;
     ns.etcdctl("old-0", &["auth", "enable"]).await?;
-    let address = service
-        .spec
-        .and_then(|spec| spec.cluster_ip)
-        .context("no address")?;
     WriteProbe::start_as_root(ns, format!("http://{address}:2379"), PASSWORD).await
+}
+
+/// Leaves one member in the `domain`, which has the certificates `client` and `peer`, and asks both sides for theirs.
+fn secure_single_member(set: &mut Value, domain: &str) {
+    let variables = json!([
+        {"name": "ETCD_NAME", "value": "old-0"},
+        {"name": "ETCD_DATA_DIR", "value": "/data/etcd"},
+        {"name": "ETCD_QUOTA_BACKEND_BYTES", "value": "268435456"},
+        {"name": "ETCD_LISTEN_METRICS_URLS", "value": "http://0.0.0.0:2381"},
+    ]);
+    let command = format!(
+        "etcd --listen-client-urls=https://0.0.0.0:2379 --advertise-client-urls=https://old-0.{domain}:2379 \
+         --listen-peer-urls=https://0.0.0.0:2380 --initial-advertise-peer-urls=https://old-0.{domain}:2380 \
+         --initial-cluster=old-0=https://old-0.{domain}:2380 \
+         --client-cert-auth --trusted-ca-file=/client/ca.crt --cert-file=/client/tls.crt --key-file=/client/tls.key \
+         --peer-client-cert-auth --peer-trusted-ca-file=/peer/ca.crt --peer-cert-file=/peer/tls.crt \
+         --peer-key-file=/peer/tls.key"
+    );
+    set["spec"]["replicas"] = json!(1);
+    let pod = &mut set["spec"]["template"]["spec"];
+    let volumes = ["client", "peer"].map(|name| {
+        let sources = ["ca", "server"].map(|part| json!({"secret": {"name": format!("{name}-{part}")}}));
+        json!({"name": name, "projected": {"sources": sources}})
+    });
+    let mounts =
+        ["data", "client", "peer"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+    pod["volumes"] = json!(volumes);
+    let container = &mut pod["containers"][0];
+    container["command"] = json!(command.split_whitespace().collect::<Vec<_>>());
+    container["env"] = variables;
+    container["readinessProbe"]["httpGet"]["port"] = json!(2381);
+    container["volumeMounts"] = json!(mounts);
+}
+
+/// The certificates of a client that expects the name of the old Service.
+async fn old_client_tls(ns: &TestNamespace) -> Result<TlsOptions> {
+    let secrets = ns.api::<Secret>();
+    let (ca, own) = (
+        secrets.get("client-ca").await?,
+        secrets.get("client-server").await?,
+    );
+    let pem = |secret: &Secret, key: &str| value(secret, key).map(|pem| pem.0.clone()).context("no such key");
+    Ok(TlsOptions::new()
+        .ca_certificate(Certificate::from_pem(pem(&ca, "ca.crt")?))
+        .identity(Identity::from_pem(pem(&own, "tls.crt")?, pem(&own, "tls.key")?))
+        .domain_name("old"))
 }
 
 fn adopt(ns: &TestNamespace, flags: &[&str]) -> Result<Command> {
@@ -177,6 +230,33 @@ async fn an_abort_gives_the_clients_back_to_the_old_members() -> Result<()> {
             "the Etcd is left"
         );
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_single_member_with_tls_moves_under_a_writer() -> Result<()> {
+    run("adopt-tls", |ns| async move {
+        let domain = format!("old-pods.{}.svc.cluster.local", ns.name);
+        let old_names = ["old".to_owned(), format!("*.{domain}")];
+        for port in ["client", "peer"] {
+            ns.certificates_with(port, "t1", &old_names).await?;
+        }
+        let address = apply_old(&ns, |set| secure_single_member(set, &domain)).await?;
+        let certificates = old_client_tls(&ns).await?;
+        let probe = WriteProbe::start_at(&ns, format!("https://{address}:2379"), Some(certificates)).await?;
+
+        let (file, backup) = (tempfile::NamedTempFile::new()?, ns.backup(Store::S3).await?);
+        let config = json!({"clientUrlTls": tls("client"), "peerUrlTls": tls("peer")});
+        let etcd = json!({"metadata": {"name": "t1"}, "spec": {"etcd": config, "backup": backup}});
+        fs::write(file.path(), etcd.to_string())?;
+        let path = file.path().to_string_lossy();
+        let (code, found) = report(&ns, &["--move", "--yes", "--timeout=10m", "-f", &path]).await?;
+        ensure!(code == Some(0) && found["state"] == "Moved", "{found}");
+        ns.wait_until_deleted::<Pod>("old-0").await?;
+        probe.stop().await?;
+        ns.check_cluster("t1", 3).await
     })
     .await
 }
