@@ -10,11 +10,14 @@ use tracing::info;
 
 use super::membership::drain;
 use crate::{
-    children::members::annotate_member,
+    children::{claims::mark_claim, members::annotate_member},
     context::StepContext,
     error::ReconcileError,
     observation::Observed,
-    observe::pods::{pod_of, runs_steward},
+    observe::{
+        claims::Mark,
+        pods::{pod_of, runs_steward},
+    },
     progress::Progress,
     requests::get,
 };
@@ -103,9 +106,23 @@ pub(crate) async fn withdraw_orders(ctx: StepContext<'_>, seen: &Observed<'_>) -
         if seen.is_ordered_to_leave(&name) {
             let pod: Option<Pod> = get(ctx.client(), etcd, &names::pod(&etcd.name_any(), ordinal)).await?;
             if pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_none()) {
+                end_turn(ctx, etcd, ordinal).await?;
                 annotate_member(ctx, etcd, &name, &OrderChange::Stays, "let a member stay").await?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Has the rollout choose this member anew, once all serve: after a recovery, the others may be missing.
+async fn end_turn(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32) -> Result<(), RequestError> {
+    let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
+    let claim: Option<PersistentVolumeClaim> = get(ctx.client(), etcd, &name).await?;
+    if let Some(claim) = claim
+        && Mark::of(&claim) == Some(Mark::Leaving)
+        && claim.metadata.deletion_timestamp.is_none()
+    {
+        mark_claim(ctx.client(), &claim, Some(Mark::Outdated)).await?;
     }
     Ok(())
 }

@@ -122,21 +122,34 @@ impl<'a> Replacement<'a> {
         pod_condition(pod, "Ready").filter(|ready| ready.status == "True")
     }
 
+    /// The mark that a claim is to have. If the data has outgrown the new size, a member that still has its claim loses its turn.
+    fn mark(&self, found: ComparedClaim<'_>) -> Option<Mark> {
+        let stays = self.is_too_small() && found.claim.metadata.deletion_timestamp.is_none();
+        match found.mark() {
+            Some(Mark::Leaving) if stays => Some(Mark::Outdated),
+            mark => mark,
+        }
+    }
+
     /// The member whose turn it is. Scaling in comes first.
     pub(super) fn leaving(&self) -> Option<u32> {
         let mut outdated = self.outdated(self.cluster.wanted_replicas.min(self.running));
-        let (ordinal, _) = outdated.find(|(_, found)| found.mark() == Some(Mark::Leaving))?;
+        let (ordinal, _) = outdated.find(|(_, found)| self.mark(*found) == Some(Mark::Leaving))?;
         (self.cluster.has_formed && self.running > 1).then_some(ordinal)
     }
 
     /// The marks that have to change. They must be written before the StatefulSet forgets the edit.
-    pub(super) fn marks(&self) -> impl Iterator<Item = Action> + use<'a> {
+    pub(super) fn marks(&self) -> impl Iterator<Item = Action> {
         let (has_spare, wanted) = (self.has_spare(), self.cluster.wanted_replicas);
         self.claims().filter_map(move |(ordinal, found)| {
             let before = Mark::of(found.claim);
             let is_spare =
                 ordinal == SPARE && (has_spare || (before == Some(Mark::Spare) && wanted <= SPARE));
-            let mark = if is_spare { Some(Mark::Spare) } else { found.mark() };
+            let mark = if is_spare {
+                Some(Mark::Spare)
+            } else {
+                self.mark(found)
+            };
             (mark != before).then_some(Action::MarkClaim(ordinal, mark))
         })
     }

@@ -243,6 +243,28 @@ async fn a_member_keeps_its_volume_while_the_others_have_no_quorum() {
     );
 }
 
+#[tokio::test]
+async fn a_member_loses_its_turn_if_the_data_outgrows_the_new_size() {
+    let stewards = FakeStewards {
+        keeps_members: true,
+        ..FakeStewards::default()
+    };
+    let mut cluster = Cluster {
+        stewards: Arc::new(stewards),
+        ..Cluster::start(3).await
+    };
+    cluster.edit(3, "storageCapacity", "2Gi");
+    cluster.run(8).await;
+    assert_eq!(cluster.claims()[1], "old 8Gi leaving");
+
+    cluster.db_size = Some("1600Mi");
+    cluster.follow();
+    cluster.run(2).await;
+    assert_eq!(cluster.claims(), ["old 8Gi outdated"; 3]);
+    let last = last_operation(&cluster.server);
+    assert!(last.1.contains("has 1600Mi, and doesn't fit"), "{last:?}");
+}
+
 /// A recovery waits until all members have joined, and the spec waits for the recovery.
 #[tokio::test]
 async fn a_member_stays_while_the_spec_waits() {
@@ -262,8 +284,9 @@ async fn a_member_stays_while_the_spec_waits() {
     cluster.server.patch::<Etcd>("main", &suspend(Some("")));
     cluster.run(2).await;
     assert!(!leaves() && cluster.removed().is_empty());
+    assert_eq!(cluster.claims(), ["old 8Gi outdated"; 3]);
     cluster.server.patch::<Etcd>("main", &suspend(None));
-    cluster.run(20).await;
+    cluster.run(22).await;
     assert_eq!(cluster.claims(), ["new 8Gi"; 3]);
 }
 
