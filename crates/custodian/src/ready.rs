@@ -4,7 +4,7 @@ use api::{
     conditions::{member_fault, member_summary, no_alarms, ready, shared},
     quorum::majority,
     startup::MemberData,
-    v1alpha1::{Alarm, Condition, ConditionStatus, EtcdStatus, MemberStatus, find_condition},
+    v1alpha1::{Alarm, Condition, ConditionStatus, EtcdStatus, MemberRole, MemberStatus, find_condition},
 };
 
 use crate::{
@@ -51,9 +51,13 @@ pub(crate) fn assess(
             (reason, message) => condition(False, reason, message),
         };
     }
-    let voters = voters(cluster, members);
-    let quorum = majority(voters);
     let serving = members.iter().filter(|member| serves(member)).count();
+    let voters = match voters(cluster, members) {
+        // One of two voters only serves with the other's vote, which a promoted learner gives before its pod is ready.
+        2 if serving == 1 && members.iter().any(is_unready_follower) => 1,
+        all => all,
+    };
+    let quorum = majority(voters);
     let message = format!(
         "{serving} of {voters} members serve, {quorum} are needed{}",
         not_serving(cluster, members)
@@ -85,6 +89,15 @@ fn is_endpoint(member: &ObservedMember) -> bool {
 fn serves(member: &AssessedMember<'_>) -> bool {
     member.is_ready()
         || (member.reason == member_summary::CONTAINERS_NOT_READY && member.observed.passes_probe())
+}
+
+/// Whether the member has a pod and says that it follows, but doesn't serve.
+fn is_unready_follower(member: &AssessedMember<'_>) -> bool {
+    let pod = member.observed.pod.as_ref();
+    pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_none())
+        && member.role == Some(MemberRole::Follower)
+        && !member.is_leaving()
+        && !may_serve(member)
 }
 
 /// Whether the etcd-controller has begun to hibernate or to delete the Etcd.

@@ -85,6 +85,19 @@ fn learners_do_not_change_the_quorum() {
 }
 
 #[test]
+fn a_second_voter_whose_pod_is_not_ready_yet_costs_no_quorum() {
+    let unready = |cluster: TestCluster, ordinal| {
+        let conditions = json!([{"type": "ContainersReady", "status": "False"}]);
+        cluster.set(ordinal, "/pod/status/conditions", conditions)
+    };
+    let promoted = unready(TestCluster::new(2), 1);
+    assert_condition(&promoted.status(), ready::TYPE, ("True", "Quorate"));
+    for cluster in [promoted.clone().set(1, POD, Value::Null), unready(promoted, 0)] {
+        assert_condition(&cluster.status(), ready::TYPE, ("False", "QuorumLost"));
+    }
+}
+
+#[test]
 fn the_status_of_a_member_depends_on_all_its_objects() {
     use MemberStatus::{NotReady, Ready, Unknown};
     for (path, value, expected, reason) in [
