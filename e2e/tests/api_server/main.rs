@@ -15,5 +15,6 @@ mod profiles;
 mod protection;
 mod rollouts;
 mod scope;
+mod services;
 mod stand_ins;
 mod users;

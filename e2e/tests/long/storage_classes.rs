@@ -1,13 +1,21 @@
 //! Members get volumes of another class or a lower size. No Etcd here has backups.
 
-use anyhow::ensure;
-use api::v1alpha1::Etcd;
+use anyhow::{Context as _, ensure};
+use api::{
+    names,
+    v1alpha1::{Etcd, EtcdUser},
+};
 use e2e::{
     TestNamespace, WriteProbe,
+    installation::eventually,
     namespace::{etcd, has_no_errors, is_processing, observed, run},
+    probe::{client_address, connect},
+    tls::value,
+    users::user,
 };
+use etcd_client::{Certificate, Identity, TlsOptions};
 use k8s_openapi::api::{
-    core::v1::{Namespace, PersistentVolumeClaim},
+    core::v1::{Namespace, PersistentVolumeClaim, Secret},
     storage::v1::StorageClass,
 };
 use kube::{
@@ -15,6 +23,7 @@ use kube::{
     api::{DeleteParams, ListParams, PostParams},
 };
 use serde_json::{Value, json};
+use testkit::steps::expect_error;
 
 /// Creates a class like the default one, with the name of the namespace. It goes with that.
 async fn create_class(ns: &TestNamespace) -> anyhow::Result<()> {
@@ -39,8 +48,8 @@ async fn start(ns: &TestNamespace, replicas: u32) -> anyhow::Result<Value> {
     Ok(manifest)
 }
 
-/// Waits until the cluster serves its keys from the volumes of the manifest, and has no other claims.
-async fn check(ns: &TestNamespace, manifest: &Value, replicas: usize) -> anyhow::Result<()> {
+/// Waits until the cluster serves from the volumes of the manifest, and has no other claims.
+async fn check_volumes(ns: &TestNamespace, manifest: &Value, replicas: usize) -> anyhow::Result<()> {
     ns.wait_until_ready("t1").await?;
     ns.wait_until("t1", "have no errors", has_no_errors).await?;
     ns.check_cluster("t1", replicas).await?;
@@ -54,6 +63,12 @@ async fn check(ns: &TestNamespace, manifest: &Value, replicas: usize) -> anyhow:
     let (found, spec): (Vec<_>, _) = (found.collect(), &manifest["spec"]);
     let wanted = json!([spec["storageClass"], spec["storageCapacity"]]);
     ensure!(found == vec![wanted; replicas], "the claims are {found:?}");
+    Ok(())
+}
+
+/// Checks the volumes, and the keys of [`start`].
+async fn check(ns: &TestNamespace, manifest: &Value, replicas: usize) -> anyhow::Result<()> {
+    check_volumes(ns, manifest, replicas).await?;
     ensure!(ns.count_keys("t1-0", "/kept/").await? == 5, "keys are missing");
     Ok(())
 }
@@ -85,6 +100,63 @@ async fn an_only_member_changes_its_class_under_a_writer() -> anyhow::Result<()>
 #[ignore = "needs Druid in the dev cluster"]
 async fn three_members_change_their_class_under_a_writer() -> anyhow::Result<()> {
     run("class-three", |ns| change_under_a_writer(ns, 3)).await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn an_only_member_with_tls_and_authentication_keeps_its_keys_and_users() -> anyhow::Result<()> {
+    run("class-users", |ns| async move {
+        create_class(&ns).await?;
+        let (mut manifest, managed) = (etcd("t1", 1, &json!({})), json!({"managed": {}}));
+        manifest["spec"]["etcd"] =
+            json!({"authentication": true, "clientUrlTls": managed, "peerUrlTls": managed});
+        ns.apply::<EtcdUser>(&user("app", "Certificate")).await?;
+        ns.start_etcd(&manifest).await?;
+        ns.wait_for_user("app", "AccessGranted").await?;
+        let secret = ns.api::<Secret>().get(&names::user_secret("app")).await?;
+        let file = |key: &str| {
+            value(&secret, key)
+                .map(|bytes| bytes.0.clone())
+                .context("a file of the user")
+        };
+        let tls = TlsOptions::new()
+            .ca_certificate(Certificate::from_pem(file("ca.crt")?))
+            .identity(Identity::from_pem(file("tls.crt")?, file("tls.key")?))
+            .domain_name(format!("t1-client.{}.svc", ns.name));
+        let urls = [format!("https://{}:2379", client_address(&ns, "t1").await?)];
+        eventually(async || {
+            let mut client = connect(&urls, Some(tls.clone())).await?;
+            client.put("/app/key", "kept", None).await?;
+            Ok(())
+        })
+        .await?;
+
+        manifest["spec"]["storageClass"] = json!(ns.name);
+        ns.apply::<Etcd>(&manifest).await?;
+        check_volumes(&ns, &manifest, 1).await?;
+        ns.wait_for_user("app", "AccessGranted").await?;
+        eventually(async || {
+            let mut client = connect(&urls, Some(tls.clone())).await?;
+            let found = client.get("/app/key", None).await?;
+            ensure!(
+                found.kvs().iter().any(|pair| pair.value() == b"kept"),
+                "the key is missing"
+            );
+            expect_error(client.get("/other/key", None).await, "permission denied")
+        })
+        .await?;
+
+        // The CAs outlive the Etcd only if the new claim owns them.
+        let claim = ns.api::<PersistentVolumeClaim>().get("t1-t1-0").await?.uid();
+        let is_owned = move |secret: &Secret| {
+            let mut owners = secret.owner_references().iter();
+            owners.any(|owner| Some(&owner.uid) == claim.as_ref())
+        };
+        ns.wait_until("t1-managed-tls", "belong to the new claim", is_owned)
+            .await
+            .map(drop)
+    })
+    .await
 }
 
 /// The Etcd hibernates, or is deleted and created again, while only the spare member has the data.
