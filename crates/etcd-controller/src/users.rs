@@ -260,7 +260,10 @@ impl UsersOfEtcd {
         };
         let mut faults = Vec::new();
         for (user, written) in users.iter().zip(&written) {
-            let access = written.as_ref().and(applied.as_ref());
+            // The steward's fault comes first: one that is too old may not report what the Secret waits for.
+            let access = applied
+                .as_ref()
+                .and_then(|applied| written.as_ref().and(Ok(applied)));
             let access = access.map(|is_enforced| status::Access {
                 is_enforced: *is_enforced,
                 needs_certificate: secrets.lack_certificates(),

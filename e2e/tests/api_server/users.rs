@@ -15,18 +15,16 @@ use e2e::{
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, Patch, PatchParams};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::stand_ins::Controller;
 
-async fn start_etcd(ns: &TestNamespace) -> Result<()> {
+async fn start_etcd(ns: &TestNamespace, member: Value) -> Result<()> {
     let mut manifest = etcd("t1", 1, &json!({}));
     manifest["spec"]["etcd"] = json!({"authentication": true, "clientUrlTls": {"managed": {}}});
     ns.apply::<Etcd>(&manifest).await?;
     ns.wait_until("t1-0", "exist", |_: &EtcdMember| true).await?;
-    let status = json!({"status": {
-        "clusterID": "c1", "clientTLSEnabled": true, "capabilities": Capability::reported(), "observedUsersHash": "1",
-    }});
+    let status = json!({"status": member});
     let (params, members) = (PatchParams::default(), ns.api::<EtcdMember>());
     members
         .patch_status("t1-0", &params, &Patch::Merge(status))
@@ -50,7 +48,10 @@ async fn each_user_gets_its_own_secret_and_no_other() -> Result<()> {
             ns.apply::<EtcdUser>(&user(name, credentials)).await?;
         }
         ns.wait_for_user("app", "EtcdNotFound").await?;
-        start_etcd(&ns).await?;
+        let member = json!({
+            "clusterID": "c1", "clientTLSEnabled": true, "capabilities": Capability::reported(), "observedUsersHash": "1",
+        });
+        start_etcd(&ns, member).await?;
         ns.wait_for_user("app", "AccessGranted").await?;
         ns.wait_for_user("api", "AccessGranted").await?;
         ns.wait_for_user("taken", "NotOurs").await?;
@@ -76,6 +77,20 @@ async fn each_user_gets_its_own_secret_and_no_other() -> Result<()> {
         ns.wait_for_user("app", "AccessGranted").await?;
         let second = secrets.get("app-etcd-user").await?;
         ensure!(value(&second, "password").context("a password")? != value(&app, "password").context("a password")?);
+        controller.stop().await
+    })
+    .await
+}
+
+/// The steward of the first release reports neither capabilities nor whether its etcd has TLS.
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_user_names_an_old_steward_as_the_cause() -> Result<()> {
+    run(&[], async |ns| {
+        let controller = Controller::start(&ns);
+        start_etcd(&ns, json!({"clusterID": "c1"})).await?;
+        ns.apply::<EtcdUser>(&user("app", "Password")).await?;
+        ns.wait_for_user("app", "StewardOutdated").await?;
         controller.stop().await
     })
     .await
