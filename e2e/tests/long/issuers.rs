@@ -1,5 +1,7 @@
 //! Certificates of etcd that cert-manager issues.
 
+mod users;
+
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
