@@ -37,3 +37,9 @@ pub fn unique_cluster_token() -> String {
     let second = Timestamp::now().as_second();
     format!("restore-{second}-{:032x}", rand::random::<u128>())
 }
+
+/// A Raft index that no earlier cluster has reached: the microseconds since 1970. A simple token names the index of its login, and
+/// etcd waits for that index before it refuses the token. With a lower one, its client would time out and never log in again.
+pub fn unreached_raft_index() -> u64 {
+    Timestamp::now().as_microsecond().try_into().unwrap_or(0)
+}

@@ -65,6 +65,7 @@ impl Member {
 pub struct NewCluster {
     id: Id,
     members: Vec<Member>,
+    skipped_entries: u64,
 }
 
 /// Why etcd would refuse to bootstrap a cluster.
@@ -110,7 +111,27 @@ impl NewCluster {
         Ok(Self {
             id: hashed_id(&ids),
             members: all,
+            skipped_entries: 0,
         })
+    }
+
+    /// Lets the Raft log begin after this index, instead of at 1. All members need the same.
+    #[must_use]
+    pub fn with_log_after(self, index: u64) -> Self {
+        Self {
+            skipped_entries: index,
+            ..self
+        }
+    }
+
+    /// The index of the entry that adds each member, which are the first of the log.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (u64, &Member)> {
+        (self.skipped_entries + 1..).zip(&self.members)
+    }
+
+    /// The index of the last of these entries.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.skipped_entries + self.members.len() as u64
     }
 
     pub fn id(&self) -> Id {

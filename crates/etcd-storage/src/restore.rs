@@ -230,7 +230,7 @@ fn count_alarms(db: &Db) -> Result<u64, bolt::Error> {
 
 /// The `meta` bucket for the new log. Nothing of the old raft state may stay.
 fn meta_bucket(cluster: &NewCluster, storage_version: Option<String>) -> Result<BucketContent, Error> {
-    let index = cluster.members().len() as u64;
+    let index = cluster.last_index();
     let conf_state = serde_json::to_vec(&ConfStateJson::new(cluster)).map_err(json_error)?;
     let mut meta = BTreeMap::from([
         (key::CONSISTENT_INDEX.to_vec(), index.to_be_bytes().to_vec()),

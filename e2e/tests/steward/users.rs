@@ -1,5 +1,7 @@
 //! The stewards switch authentication, keep a user of their own, and make those of EtcdUsers.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use api::steward::auth::STEWARD;
 use etcd_client::{Client, ConnectOptions, GetOptions};
@@ -11,6 +13,7 @@ use testkit::{
     rig::{Rig, Setup, put_key},
     steps::expect_error,
 };
+use tokio::time::timeout;
 
 const APP: &str = "app.etcduser";
 
@@ -117,6 +120,32 @@ async fn neither_a_restore_nor_a_lost_secret_locks_the_steward_out() -> anyhow::
     switch_on(&mut rig, "second")?;
     let revision = put_key(&mut wait_for_steward(&rig, "second").await?, "/later", "x").await?;
     rig.wait_until_stored(revision).await
+}
+
+/// etcd waits for the Raft index in a simple token before it looks the token up.
+#[tokio::test]
+async fn a_token_from_before_a_restore_is_refused_at_once() -> anyhow::Result<()> {
+    let mut rig = Rig::new(Setup::single())?;
+    switch_on(&mut rig, "own")?;
+    // The second round's token is from a cluster that was itself restored.
+    for _ in 0..2 {
+        let (mut client, mut revision) = (wait_for_steward(&rig, "own").await?, 0);
+        for _ in 0..500 {
+            revision = put_key(&mut client, "/key", "x").await?;
+        }
+        let earlier = log_in(&rig, STEWARD, "own").await?;
+        rig.wait_until_stored(revision).await?;
+        rig.kill_all();
+        rig.members[0].wipe_volume()?;
+        switch_on(&mut rig, "own")?;
+        wait_for_steward(&rig, "own").await?;
+        let answer = timeout(Duration::from_secs(30), earlier.kv_client().get("/key", None)).await;
+        expect_error(
+            answer.context("etcd has waited for the token")?,
+            "invalid auth token",
+        )?;
+    }
+    Ok(())
 }
 
 #[tokio::test]

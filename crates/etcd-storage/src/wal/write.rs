@@ -52,9 +52,7 @@ impl LogBuilder {
             record_type::SNAPSHOT,
             Some(WalSnapshot::default().encode_to_vec()),
         );
-        let mut index = 0;
-        for member in cluster.members() {
-            index += 1;
+        for (index, member) in cluster.entries() {
             let change = ConfChange {
                 id: 0,
                 kind: 0,
@@ -70,6 +68,7 @@ impl LogBuilder {
             };
             self.add_record(record_type::ENTRY, Some(entry.encode_to_vec()));
         }
+        let index = cluster.last_index();
         let vote = cluster.members().first().map_or(0, |first| first.id().0);
         let state = HardState {
             term: FIRST_TERM,

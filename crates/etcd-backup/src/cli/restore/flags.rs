@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use crate::{
     cli::{error::CliError, output::Output, store::StoreArgs},
-    restore::{Destination, OnDamage, RestorePoint, Rules, unique_cluster_token},
+    restore::{Destination, OnDamage, RestorePoint, Rules, unique_cluster_token, unreached_raft_index},
 };
 
 #[derive(Debug, clap::Args)]
@@ -151,13 +151,14 @@ impl ClusterArgs {
             None => vec![own],
             Some(text) => parse_members(text)?,
         };
-        let token = match &self.initial_cluster_token {
-            Some(token) => token.clone(),
-            None if members.len() == 1 => unique_cluster_token(),
-            None => format!("restore-{:08x}", source()?),
+        let (token, index) = match &self.initial_cluster_token {
+            Some(token) => (token.clone(), 0),
+            None if members.len() == 1 => (unique_cluster_token(), unreached_raft_index()),
+            None => (format!("restore-{:08x}", source()?), 0),
         };
         let cluster = NewCluster::new(&token, members)
-            .map_err(|error| CliError::Usage(format!("--initial-cluster: {error}")))?;
+            .map_err(|error| CliError::Usage(format!("--initial-cluster: {error}")))?
+            .with_log_after(index);
         if cluster.member(&self.name).is_none() {
             let name = &self.name;
             return Err(CliError::Usage(format!(

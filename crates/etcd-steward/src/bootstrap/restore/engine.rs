@@ -8,6 +8,7 @@ use std::{
 
 use etcd_backup::restore::{
     MIN_REVISION_BUMP, NewDataDir, Plan, Refusal, RemoteChain, RunError as _, unique_cluster_token,
+    unreached_raft_index,
 };
 use etcd_storage::{
     assemble::{self, History, Progress},
@@ -167,7 +168,8 @@ fn options(
         cluster: NewCluster::new(
             &unique_cluster_token(),
             [(member.name.clone(), member.peer_urls.clone())],
-        )?,
+        )?
+        .with_log_after(unreached_raft_index()),
         member: member.name.clone(),
         target: source.target,
         // The history must leave room for writes.
