@@ -72,7 +72,7 @@ impl Users {
         // The member may be behind, or cut off.
         revision(&mut client).await?;
         sleep(COMMIT_DELAY).await;
-        let accounts = accounts(&self.context)?;
+        let accounts = accounts(&self.context).await?;
         let deadline = Instant::now() + CALL_BUDGET;
         let response = |complete| ApplyUsersResponse {
             complete,
@@ -98,8 +98,12 @@ impl Users {
     }
 }
 
-fn accounts(context: &MemberContext) -> Result<Accounts, UsersError> {
-    Accounts::of_data_dir(&context.data_dir).map_err(UsersError::Database)
+/// Isn't cached by the revision of the authentication, since a restore can bring other users with the same one.
+async fn accounts(context: &MemberContext) -> Result<Accounts, UsersError> {
+    let data_dir = context.data_dir.clone();
+    let read = spawn_blocking(move || Accounts::of_data_dir(&data_dir)).await;
+    read.unwrap_or_else(|aborted| Err(aborted.into()))
+        .map_err(UsersError::Database)
 }
 
 fn check_own_cluster(context: &MemberContext) -> Result<(), UsersError> {

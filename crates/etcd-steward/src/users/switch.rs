@@ -67,7 +67,7 @@ impl Switch {
         let password = self.context.connector.user.wanted_password();
         let prepared = password.as_ref().map(|_| MemberAuthentication::Prepared);
         let status = self.context.status.clone();
-        let accounts = match accounts(&self.context) {
+        let accounts = match accounts(&self.context).await {
             Ok(accounts) => accounts,
             Err(error) if leads && self.wanted.is_some() => return Err(error),
             // There is no database yet.
