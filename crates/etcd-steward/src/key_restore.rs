@@ -54,7 +54,7 @@ impl KeyRestore {
     /// Goes through the keys once to find all that stands in the way, and with a consent once more to write them.
     pub async fn run(&self, progress: &ProgressReporter) -> Result<RestoreKeysResult, KeyRestoreError> {
         let limits = Limits::of(&self.config);
-        let mut live = LiveKeys::connect(&self.context, self.consent.as_ref()).await?;
+        let live = LiveKeys::connect(&self.context, self.consent.as_ref()).await?;
         live.check_room(limits, 0).await?;
         let mut source =
             Source::read(&self.context, &self.backups, &self.prefix, self.point(), progress).await?;
@@ -167,7 +167,7 @@ impl Pass<'_> {
 
     async fn judge(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
         let (found, revision) = self.live.read(batch).await?;
-        self.deletions.catch_up(self.live.client(), revision).await?;
+        self.deletions.catch_up(revision).await?;
         let verdicts = batch.iter().zip(found).map(|(entry, found)| {
             let was_deleted = self.deletions.contains(&entry.key);
             self.terms.judge(entry.had_lease, found, was_deleted)

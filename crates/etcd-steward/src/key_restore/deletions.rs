@@ -7,7 +7,7 @@ use etcd_backup::{
     keys::{self, LogItem, Note, Span},
     restore::{Refusal, RestorePoint},
 };
-use etcd_client::{Client, ResponseHeader, WatchFilterType, WatchOptions, WatchStream};
+use etcd_client::{ResponseHeader, WatchFilterType, WatchOptions, WatchStream};
 use etcd_storage::object::RestoreTarget;
 use sha2::{Digest as _, Sha256};
 use snapstore::SnapshotKind;
@@ -20,7 +20,7 @@ use super::{error::KeyRestoreError, source};
 use crate::{
     backup_handle::{BackupHandle, SnapshotMarks},
     bootstrap::source_check::rules_for_keys,
-    etcd::{CALL_TIMEOUT, EtcdError, call},
+    etcd::{CALL_TIMEOUT, Connector, EtcdError, call},
     member::MemberContext,
     operations::ProgressReporter,
 };
@@ -67,10 +67,10 @@ impl<'a> Deletions<'a> {
         self.keys.contains(&hash(key))
     }
 
-    /// Learns all deletions up to `revision`, which the member of `client` has applied.
-    pub(super) async fn catch_up(&mut self, client: &Client, revision: i64) -> Result<(), KeyRestoreError> {
+    /// Learns all deletions up to `revision`, which this steward's member has applied.
+    pub(super) async fn catch_up(&mut self, revision: i64) -> Result<(), KeyRestoreError> {
         while self.known_until < revision {
-            let watched = timeout(CATCH_UP_TIMEOUT, self.watch_until(client, revision)).await;
+            let watched = timeout(CATCH_UP_TIMEOUT, self.watch_until(revision)).await;
             if let Watched::Compacted = watched.map_err(|_| KeyRestoreError::WatchEnded)?? {
                 self.watch = None;
                 self.read_backups().await?;
@@ -79,13 +79,13 @@ impl<'a> Deletions<'a> {
         Ok(())
     }
 
-    async fn watch_until(&mut self, client: &Client, revision: i64) -> Result<Watched, KeyRestoreError> {
+    async fn watch_until(&mut self, revision: i64) -> Result<Watched, KeyRestoreError> {
         let watch = match &mut self.watch {
             Some(watch) => watch,
             // It begins with a revision that is known, because some releases of etcd lose a deletion at the compact revision.
             None => self
                 .watch
-                .insert(watch_deletions(client, self.prefix, self.known_until).await?),
+                .insert(watch_deletions(&self.context.connector, self.prefix, self.known_until).await?),
         };
         while self.known_until < revision {
             call(CALL, CALL_TIMEOUT, watch.request_progress()).await?;
@@ -158,12 +158,17 @@ impl<'a> Deletions<'a> {
 }
 
 /// Returns when etcd has confirmed the watch: until then, a notice of progress could overtake its first events.
-async fn watch_deletions(client: &Client, prefix: &[u8], start: i64) -> Result<WatchStream, KeyRestoreError> {
+async fn watch_deletions(
+    connector: &Connector,
+    prefix: &[u8],
+    start: i64,
+) -> Result<WatchStream, KeyRestoreError> {
     let options = WatchOptions::new()
         .with_prefix()
         .with_start_revision(start)
         .with_filters([WatchFilterType::NoPut]);
-    // Deletions have no values.
+    let client = Box::pin(connector.local()).await?;
+    // Deletions have no values. `etcd::Watch` would begin anew after a large response, perhaps at the compact revision.
     let mut watches = client.watch_client().max_decoding_message_size(usize::MAX);
     let mut watch = call(CALL, CALL_TIMEOUT, watches.watch(prefix, Some(options))).await?;
     match call(CALL, CALL_TIMEOUT, watch.message()).await? {

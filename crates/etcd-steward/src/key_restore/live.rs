@@ -4,7 +4,7 @@ use std::{path::PathBuf, slice, time::Duration};
 
 use api::v1alpha1::Alarm;
 use etcd_backup::restore::Refusal;
-use etcd_client::{Client, Compare, CompareOp, ResponseHeader, StatusResponse, Txn, TxnOp, TxnOpResponse};
+use etcd_client::{Compare, CompareOp, ResponseHeader, StatusResponse, Txn, TxnOp, TxnOpResponse};
 use steward_proto::v1::KeysPreview;
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     verdict::{Entry, Found},
 };
 use crate::{
-    etcd::{self, CALL_TIMEOUT, EtcdError, call, hex_id},
+    etcd::{self, CALL_TIMEOUT, EtcdError, call, hex_id, session::Session},
     maintenance::has_space,
     member::MemberContext,
     volume,
@@ -26,7 +26,7 @@ const MAX_ANSWER_BYTES: usize = 8 << 20;
 
 /// One cluster, through this steward's member.
 pub(super) struct LiveKeys {
-    client: Client,
+    session: Session,
     cluster_id: u64,
     volume: PathBuf,
 }
@@ -37,13 +37,13 @@ impl LiveKeys {
         context: &MemberContext,
         consent: Option<&KeysPreview>,
     ) -> Result<Self, KeyRestoreError> {
-        let mut client = context.connector.local().await?;
-        let cluster_id = status(&mut client)
+        let session = Session::local(&context.connector).await?;
+        let cluster_id = status(&session)
             .await?
             .header()
             .map_or(0, ResponseHeader::cluster_id);
-        let mut live = Self {
-            client,
+        let live = Self {
+            session,
             cluster_id,
             volume: context.volume.clone(),
         };
@@ -55,21 +55,19 @@ impl LiveKeys {
         Ok(live)
     }
 
-    pub(super) fn client(&self) -> &Client {
-        &self.client
-    }
-
     pub(super) fn cluster_id(&self) -> String {
         hex_id(self.cluster_id)
     }
 
-    pub(super) async fn revision(&mut self) -> Result<i64, EtcdError> {
-        etcd::revision(&mut self.client).await
+    pub(super) async fn revision(&self) -> Result<i64, EtcdError> {
+        self.session
+            .request(|mut client| async move { etcd::revision(&mut client).await })
+            .await
     }
 
     /// Fails unless the database leaves room for other clients after it has grown by `growth` bytes. Free pages are used first.
-    pub(super) async fn check_room(&mut self, limits: Limits, growth: u64) -> Result<(), KeyRestoreError> {
-        let status = status(&mut self.client).await?;
+    pub(super) async fn check_room(&self, limits: Limits, growth: u64) -> Result<(), KeyRestoreError> {
+        let status = status(&self.session).await?;
         if etcd::alarms(&status).any(|(_, alarm)| alarm == Alarm::NoSpace) {
             return Err(KeyRestoreError::NoSpace);
         }
@@ -107,12 +105,15 @@ impl LiveKeys {
         batch: &[Entry],
         max_bytes: usize,
     ) -> Result<(Vec<Option<Found>>, i64), KeyRestoreError> {
-        let gets: Vec<_> = batch
-            .iter()
-            .map(|entry| TxnOp::get(entry.key.clone(), None))
-            .collect();
-        let mut kv = self.client.kv_client().max_decoding_message_size(max_bytes);
-        let answer = call("read the keys", TXN_TIMEOUT, kv.txn(Txn::new().and_then(gets))).await?;
+        let read = self.session.request(|client| async move {
+            let gets: Vec<_> = batch
+                .iter()
+                .map(|entry| TxnOp::get(entry.key.clone(), None))
+                .collect();
+            let mut kv = client.kv_client().max_decoding_message_size(max_bytes);
+            call("read the keys", TXN_TIMEOUT, kv.txn(Txn::new().and_then(gets))).await
+        });
+        let answer = read.await?;
         // The client connects again by itself, also to an etcd that has been restored.
         let header = answer
             .header()
@@ -133,21 +134,26 @@ impl LiveKeys {
     }
 
     /// Writes all of the keys if each still has the modification revision beside it, and else none.
-    pub(super) async fn put_if_unchanged(&mut self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
-        let (guards, puts): (Vec<_>, Vec<_>) = writes
-            .iter()
-            .map(|(Entry { key, value, .. }, revision)| {
-                (
-                    Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
-                    TxnOp::put(key.clone(), value.clone(), None),
-                )
-            })
-            .unzip();
-        let txn = self.client.txn(Txn::new().when(guards).and_then(puts));
-        Ok(call("write the keys", TXN_TIMEOUT, txn).await?.succeeded())
+    pub(super) async fn put_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
+        let write = self.session.request(|mut client| async move {
+            let (guards, puts): (Vec<_>, Vec<_>) = writes
+                .iter()
+                .map(|(Entry { key, value, .. }, revision)| {
+                    (
+                        Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
+                        TxnOp::put(key.clone(), value.clone(), None),
+                    )
+                })
+                .unzip();
+            let txn = client.txn(Txn::new().when(guards).and_then(puts));
+            call("write the keys", TXN_TIMEOUT, txn).await
+        });
+        Ok(write.await?.succeeded())
     }
 }
 
-async fn status(client: &mut Client) -> Result<StatusResponse, EtcdError> {
-    call("ask for the status", CALL_TIMEOUT, client.status()).await
+async fn status(session: &Session) -> Result<StatusResponse, EtcdError> {
+    let ask = session
+        .request(|mut client| async move { call("ask for the status", CALL_TIMEOUT, client.status()).await });
+    ask.await
 }
