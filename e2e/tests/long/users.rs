@@ -3,6 +3,7 @@
 mod patroni;
 
 use std::{
+    collections::BTreeMap,
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
@@ -11,17 +12,18 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use api::{
-    names,
+    names, port,
     v1alpha1::{Etcd, EtcdUser},
 };
 use e2e::{
     TestNamespace,
     api_server::ApiServer,
+    audit::AuditLog,
     edits::{Edit, TestEtcd, is_settled},
     installation::eventually,
     namespace::{has, run},
     probe::{client_address, connect},
-    store::Store,
+    store::{Store, state_dir},
     tasks::snapshot,
     tls::{has_valid_certificates, value},
     users::user,
@@ -36,7 +38,7 @@ use serde_json::json;
 use testkit::steps::expect_error;
 use tokio::time::sleep;
 
-use self::patroni::Patroni;
+use self::patroni::{Patroni, Release};
 
 const GRANTED: &str = "AccessGranted";
 
@@ -134,7 +136,9 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
         let (mut etcd, url) = start(&ns, 3).await?;
         let (_server, a) = start_api_server(&mount(&ns, "a", folder).await?, &url, "a").await?;
         let (_server, b) = start_api_server(&mount(&ns, "b", folder).await?, &url, "b").await?;
-        let patroni = Patroni::start(&folder.join("db"), &mount(&ns, "patroni", folder).await?, &url)?;
+        let secret = mount(&ns, "patroni", folder).await?;
+        let older = Patroni::start(Release::System, folder, &secret, &url).await?;
+        let patroni = Patroni::start(Release::Pinned, folder, &secret, &url).await?;
         // Each API server gets a ConfigMap for this step, and must have those of the earlier ones, but none of the other.
         let check = async |steps: &[&str]| {
             let step = steps.last().context("a step")?;
@@ -143,6 +147,7 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
                 let found = create(guest, &format!("{name}-{step}")).await?;
                 ensure!(found == wanted, "{found:?}");
             }
+            older.check(step).await?;
             patroni.check(step).await
         };
         let timeline = eventually(async || check(&["1-start"]).await).await?;
@@ -159,9 +164,11 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
         check(&["1-start", "2-renewal"]).await?;
         change(&mut etcd, &[Edit::Label(1)]).await?;
         let steps = ["1-start", "2-renewal", "3-rollout"];
-        // A member forgets its simple tokens when it restarts, and Patroni 3.0 demotes itself before it logs in again.
         let promotions = eventually(async || check(&steps).await).await? - timeline;
-        eprintln!("Patroni was promoted {promotions} times in the rollout");
+        ensure!(
+            promotions == 0,
+            "Patroni has demoted its primary {promotions} times"
+        );
 
         let mut gone = with_certificate(&mount(&ns, "gone", folder).await?, &url).await?;
         ns.run_task("users", &snapshot("full")).await?;
@@ -181,8 +188,6 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
         ns.run_task("rewind", &config).await?;
 
         ns.wait_for_user("late", GRANTED).await?;
-        // Its requests with the token from before the rewind time out, so it never logs in again.
-        patroni.restart(&folder.join("db")).await?;
         eventually(async || check(&["1-start", "2-renewal", "3-rollout", "5-rewind"]).await).await?;
         with_certificate(&late, &url)
             .await?
@@ -192,6 +197,44 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
         expect_error(gone.get("/gone/key", None).await, "permission denied")
     })
     .await
+}
+
+/// The proposals that etcd has committed, and the revision of its users and roles.
+async fn etcd_counters(ns: &TestNamespace) -> Result<(u64, u64)> {
+    let (namespace, port) = (&ns.name, port::ETCD_METRICS);
+    let path = format!("/api/v1/namespaces/{namespace}/pods/t1-0:{port}/proxy/metrics");
+    let request = http::Request::get(path).body(Vec::new())?;
+    let metrics = ns.client.request_text(request).await?;
+    let read = |name: &'static str| -> Result<u64> {
+        let mut lines = metrics.lines();
+        let found = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(found.context(name)?.parse()?)
+    };
+    let proposals = read("etcd_server_proposals_committed_total")?;
+    Ok((proposals, read("etcd_debugging_auth_revision")?))
+}
+
+/// The controller lists the EtcdUsers before it reads their Secrets or calls a steward, so the audit log shows those too.
+async fn check_idle_minute(ns: &TestNamespace) -> Result<()> {
+    let mut log = AuditLog::new(state_dir().join("logs/audit.log"));
+    log.skip()?;
+    let before = etcd_counters(ns).await?;
+    sleep(Duration::from_mins(1)).await;
+    let after = etcd_counters(ns).await?;
+    log.read()?;
+    let mut counts = BTreeMap::<_, usize>::new();
+    for request in log.take() {
+        if request.namespace == ns.name && !request.kind.starts_with("watch ") {
+            *counts.entry(request.kind).or_default() += 1;
+        }
+    }
+    let proposals = after.0 - before.0;
+    eprintln!("in an idle minute: {proposals} proposals, and the requests {counts:?}");
+    ensure!(counts.contains_key("patch leases"), "the log has no heartbeats");
+    let concerns_users = counts.keys().any(|kind| kind.contains("etcdusers"));
+    ensure!(!concerns_users, "{counts:?}");
+    ensure!(after.1 == before.1, "etcd's users were written");
+    Ok(())
 }
 
 #[tokio::test]
@@ -230,7 +273,8 @@ async fn two_hundred_users_take_one_full_snapshot() -> Result<()> {
         };
         let ready = versions().await?;
         // A burst of changes is over after 15 quiet seconds.
-        sleep(Duration::from_mins(1)).await;
+        sleep(Duration::from_secs(30)).await;
+        check_idle_minute(&ns).await?;
         let taken = fulls().await? - before;
         eprintln!("they have caused {taken} full snapshots");
         ensure!((1..=2).contains(&taken), "{taken} full snapshots");

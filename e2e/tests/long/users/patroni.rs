@@ -1,4 +1,4 @@
-//! Patroni with a real PostgreSQL, as Debian packages them. It knows etcd only through the JSON gateway.
+//! Patroni with a real PostgreSQL. It knows etcd only through the JSON gateway.
 
 use std::{
     fs::{self, File},
@@ -8,23 +8,30 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use testkit::machine::{execute, free_port};
-use tokio::{
-    process::{Child, Command},
-    sync::Mutex,
-};
+use testkit::machine::{execute, free_port, tool};
+use tokio::process::{Child, Command};
 
 /// PostgreSQL doesn't run as root.
 const NOBODY: u32 = 65534;
 
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Release {
+    /// Whatever is installed. Before 3.3.9, an invalid token in the renewal of its lease makes Patroni demote itself.
+    System,
+    /// That of `e2e/cluster/build.sh`, which logs in again.
+    Pinned,
+}
+
 pub(super) struct Patroni {
-    process: Mutex<Child>,
+    process: Child,
     url: String,
 }
 
 impl Patroni {
-    /// Starts it in `folder`, with the files of a Secret in `secret`, and the prefix `/patroni/`.
-    pub(super) fn start(folder: &Path, secret: &Path, endpoint: &str) -> Result<Self> {
+    /// Starts it in a new folder `below` another, with the files of a Secret in `secret`, and the prefix `/patroni/`.
+    pub(super) async fn start(release: Release, below: &Path, secret: &Path, endpoint: &str) -> Result<Self> {
+        let scope = format!("{release:?}");
+        let folder = &below.join(&scope);
         let (api, postgres) = (
             format!("127.0.0.1:{}", free_port()?),
             format!("127.0.0.1:{}", free_port()?),
@@ -33,7 +40,7 @@ impl Patroni {
             .next()
             .context("PostgreSQL")??;
         let config = json!({
-            "namespace": "/patroni/", "scope": "db", "name": "one",
+            "namespace": "/patroni/", "scope": scope, "name": "one",
             "restapi": {"listen": api, "connect_address": api},
             "etcd3": {
                 "host": endpoint.trim_start_matches("https://"), "protocol": "https", "use_proxies": true,
@@ -53,17 +60,9 @@ impl Patroni {
         chown(folder, Some(NOBODY), Some(NOBODY))?;
         fs::write(folder.join("patroni.yaml"), config.to_string())?;
         Ok(Self {
-            process: Mutex::new(spawn(folder)?),
+            process: spawn(release, folder).await?,
             url: format!("http://{api}"),
         })
-    }
-
-    pub(super) async fn restart(&self, folder: &Path) -> Result<()> {
-        let mut process = self.process.lock().await;
-        terminate(&process);
-        process.wait().await?;
-        *process = spawn(folder)?;
-        Ok(())
     }
 
     /// Fails unless it holds the leader's key, and can write to etcd and read that back. Returns PostgreSQL's timeline,
@@ -87,24 +86,28 @@ impl Patroni {
     }
 }
 
+/// SIGKILL would leave PostgreSQL behind.
 impl Drop for Patroni {
     fn drop(&mut self) {
-        terminate(self.process.get_mut());
+        if let Some(pid) = self.process.id() {
+            let _ = std::process::Command::new("kill").arg(pid.to_string()).status();
+        }
     }
 }
 
-fn spawn(folder: &Path) -> Result<Child> {
+async fn spawn(release: Release, folder: &Path) -> Result<Child> {
     let log = File::create(folder.join("log"))?;
-    let mut command = Command::new("patroni");
-    command.arg("patroni.yaml").current_dir(folder);
+    let mut command = Command::new("/usr/bin/python3");
+    if let Release::Pinned = release {
+        // The cache may be in root's home.
+        let (cached, copy) = (tool("patroni-modules")?, folder.join("modules"));
+        execute("cp", &["-R", &cached.to_string_lossy(), &copy.to_string_lossy()]).await?;
+        command.env("PYTHONPATH", copy);
+    }
+    command
+        .args(["-m", "patroni", "patroni.yaml"])
+        .current_dir(folder);
     command.uid(NOBODY).gid(NOBODY);
     command.stdout(log.try_clone()?).stderr(log);
     command.spawn().context("start patroni")
-}
-
-/// SIGKILL would leave PostgreSQL behind.
-fn terminate(process: &Child) {
-    if let Some(pid) = process.id() {
-        let _ = std::process::Command::new("kill").arg(pid.to_string()).status();
-    }
 }
