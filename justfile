@@ -65,7 +65,7 @@ test: check build
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
     just down shake 8 1 4 shake-cluster 4 1 4
-    {{ tools }} cert-manager prometheus etcd-druid-objects
+    {{ tools }} cert-manager prometheus etcd-druid-objects patroni
     {{ cluster }}/images.sh etcd:3.4
     {{ unlimited }} --test steward process::drains::
     {{ scenarios }} --test long --test disruptive
@@ -137,9 +137,11 @@ bench-storage size="1" profile="dev":
     {{ tools }} etcd-3.6
     cargo bench --profile {{ profile }} --workspace --bench storage -- {{ size }}
 
-# Seconds and failed writes of a snapshot, a defragmentation, a rollout and scaling, with a database of so many MiB
+# Seconds and failed writes of a snapshot, a defragmentation, a rollout and scaling, with so many MiB and optimized programs
 [group("by hand")]
-bench-planned-work mebibytes="200": install
+bench-planned-work mebibytes="200":
+    cargo build --release --workspace --bins
+    DRUID_PROGRAMS=release just install
     DATABASE_MIB={{ mebibytes }} {{ unlimited }} --test drills planned_work
 
 # Requests, CPU time and memory of the controllers for so many Etcds, built as for their images
