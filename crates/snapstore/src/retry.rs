@@ -55,6 +55,11 @@ impl Attempts {
         self.backoff.failures()
     }
 
+    /// Allows one more attempt than the policy, but none after its budget.
+    pub(crate) fn grant_another(&mut self) {
+        self.policy.attempts += 1;
+    }
+
     /// How long to wait after one more failure, or `None` to give up. `retry_after`: the wait that the store
     /// asks for.
     pub(crate) fn next_wait(&mut self, retry_after: Option<Duration>) -> Option<Duration> {

@@ -1,7 +1,11 @@
 //! HTTP clients that repeat failed requests with backoff and jitter for a bounded time. The requests of
 //! `object_store` go through them too.
 
-use std::time::Duration;
+use std::{
+    mem,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use go_net::{proxy::Proxies, tls::Certificates};
@@ -19,7 +23,7 @@ use super::{
 };
 use crate::{
     config::StoreConfig,
-    error::Error,
+    error::{Error, ErrorKind},
     retry::{Attempts, RetryPolicy},
 };
 
@@ -95,6 +99,7 @@ impl Connector {
             inner: ReqwestService::new(options, connect_timeout)?,
             retry: self.retry,
             region: self.region.clone(),
+            successes: AtomicU64::default(),
         }))
     }
 }
@@ -121,21 +126,32 @@ struct RetryingService {
     inner: ReqwestService,
     retry: RetryPolicy,
     region: Option<String>,
+    /// How many requests have succeeded.
+    successes: AtomicU64,
 }
 
 #[async_trait]
 impl HttpService for RetryingService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut attempts = Attempts::new(self.retry);
+        let mut successes = self.successes.load(Ordering::Relaxed);
         loop {
             let failure = match self.inner.call(request.clone()).await {
-                Ok(response) if !is_failure(&response) => return Ok(response),
+                Ok(response) if !is_failure(&response) => {
+                    self.successes.fetch_add(1, Ordering::Relaxed);
+                    return Ok(response);
+                }
                 Ok(response) => {
                     let context = RequestContext::new(&request, self.region.as_deref());
                     RequestFailure::from_response(&context, response).await
                 }
                 Err(error) => RequestFailure::from_connection(&error),
             };
+            // Under a rate limit, the other requests of a restore can take one request's turn many times.
+            let before = mem::replace(&mut successes, self.successes.load(Ordering::Relaxed));
+            if failure.kind == ErrorKind::Throttled && successes > before {
+                attempts.grant_another();
+            }
             let wait = attempts.next_wait(failure.retry_after);
             let Some(wait) = wait.filter(|_| failure.is_retryable()) else {
                 return Err(HttpError::new(HttpErrorKind::Unknown, failure));

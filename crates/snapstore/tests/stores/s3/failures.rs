@@ -68,6 +68,21 @@ async fn repeats_requests_after_temporary_failures() {
     assert_eq!(proxy.count(&Method::DELETE), 4);
 }
 
+/// The upload is refused more often than the policy has attempts.
+#[tokio::test]
+#[ignore = "needs an object store"]
+async fn a_throttled_request_waits_while_others_are_served() {
+    let (proxy, store) = store_with(|method, _, before| match *method {
+        Method::PUT if before < 7 => Fault::Respond(503, "<Error><Code>SlowDown</Code></Error>"),
+        _ => Fault::None,
+    })
+    .await;
+    let others = async { while store.list().await.unwrap().snapshots.is_empty() {} };
+    let name = full(1, 0);
+    tokio::join!(put(&store, &name, content(1000)), others);
+    assert_eq!(proxy.count(&Method::PUT), 8);
+}
+
 /// Permanent failures aren't repeated.
 #[tokio::test]
 #[ignore = "needs an object store"]
