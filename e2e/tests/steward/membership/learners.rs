@@ -113,7 +113,7 @@ async fn a_learner_reports_its_progress() -> anyhow::Result<()> {
         );
         let (reason, message) = rig.members[1].condition("Ready").await?;
         ensure!(
-            reason == "LearnerCatchingUp" && message.contains("entries behind"),
+            reason == "LearnerCatchingUp" && message.contains("learner, catching up"),
             "{reason}: {message}"
         );
         let mut shares = shares.lock().map_err(|_| anyhow!("a panic"))?;

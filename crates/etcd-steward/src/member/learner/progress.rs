@@ -24,8 +24,7 @@ impl LearnerProgress {
             "learner, catching up: no other member answers".to_owned()
         } else {
             format!(
-                "learner, catching up: {} entries behind, {} of {} MiB received",
-                newest.raft_index,
+                "learner, catching up: {} of {} MiB received",
                 mebibytes(received),
                 mebibytes(newest.db_size)
             )
@@ -101,7 +100,7 @@ mod tests {
         assert_eq!(percentages, [20, 20, 50, 99]);
         let behind = progress(7, 3 << 20);
         assert_eq!(behind.entries_behind, 7);
-        assert!(behind.message.contains("7 entries behind"), "{}", behind.message);
+        assert!(behind.message.contains("of 3 MiB received"), "{}", behind.message);
         assert!(progress(0, 0).message.contains("no other member"));
     }
 
