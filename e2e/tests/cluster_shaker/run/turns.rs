@@ -33,6 +33,8 @@ impl Run {
                 let backup = &mut self.etcd.manifest["spec"]["backup"];
                 backup["garbageCollectionPolicy"] = json!("LimitBased");
                 backup["maxBackupsLimitBasedGC"] = json!(1);
+                // The API wants it longer than the period of deltas.
+                backup["deltaSnapshotPeriod"] = json!("4s");
                 self.edit_backup("garbageCollectionPeriod", json!("5s")).await
             }
             Turn::ReplaceKey => {
