@@ -69,7 +69,8 @@ async fn both_kinds_connect_and_a_copy_has_their_keys_but_refuses_them() -> Resu
         copy["spec"]["restoreFrom"] = json!({"store": original["spec"]["backup"]["store"]});
         copy["spec"]["etcd"] = json!({"clientUrlTls": tls});
         ns.apply::<Etcd>(&copy).await?;
-        ns.wait_for_error("copy", "set spec.etcd.authentication to true").await?;
+        ns.wait_for_error("copy", "set spec.etcd.authentication to true")
+            .await?;
         copy["spec"]["etcd"]["authentication"] = json!(true);
         ns.start_etcd(&copy).await?;
         // The restored users are deleted although the copy has no EtcdUser.
