@@ -112,10 +112,8 @@ async fn a_learner_reports_its_progress() -> anyhow::Result<()> {
             "{progress:?}"
         );
         let (reason, message) = rig.members[1].condition("Ready").await?;
-        ensure!(
-            reason == "LearnerCatchingUp" && message.contains("learner, catching up"),
-            "{reason}: {message}"
-        );
+        let has_figure = message.contains("MiB received") || message.contains("entries behind");
+        ensure!(reason == "LearnerCatchingUp" && has_figure, "{reason}: {message}");
         let mut shares = shares.lock().map_err(|_| anyhow!("a panic"))?;
         shares.push(progress.done);
         shares.dedup();
