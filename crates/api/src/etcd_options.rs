@@ -1,4 +1,42 @@
-//! Options of etcd that `spec.etcd.extraOptions` can't set.
+//! The options of etcd: those that `spec.etcd.extraOptions` can set, and those that it can't.
+
+mod table;
+
+pub use self::table::OPTIONS;
+
+/// What values an option takes. The configuration file has durations in nanoseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Boolean,
+    Duration,
+    Integer,
+    /// Separated by commas.
+    List,
+    Text,
+}
+
+/// An option of etcd 3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EtcdOption {
+    pub name: &'static str,
+    pub kind: Kind,
+    /// The first minor version that knows it, of those that Druid supports.
+    pub since: u32,
+    /// The last minor version that knows it; `None` if the newest one does.
+    pub until: Option<u32>,
+}
+
+impl EtcdOption {
+    /// Whether etcd 3 has the option in this minor version.
+    pub fn is_known_to(&self, minor: u32) -> bool {
+        minor >= self.since && self.until.is_none_or(|until| minor <= until)
+    }
+}
+
+/// The option of this name, if `spec.etcd.extraOptions` can set it.
+pub fn find(name: &str) -> Option<&'static EtcdOption> {
+    OPTIONS.iter().find(|option| option.name == name)
+}
 
 /// Options that have a field of their own in the spec.
 pub const WITH_FIELD: [(&str, &str); 12] = [

@@ -3,38 +3,15 @@
 
 pub(crate) mod in_pod;
 mod rules;
-mod table;
 
 use api::{
     duration::GoDuration,
-    etcd_options::{MANAGED, WITH_FIELD},
+    etcd_options::{Kind, MANAGED, WITH_FIELD, find},
 };
 use serde_json::Value;
 
-pub use self::{rules::check, table::OPTIONS};
+pub use self::rules::check;
 use crate::etcd_version::EtcdVersion;
-
-/// What values an option takes. The configuration file has durations in nanoseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Boolean,
-    Duration,
-    Integer,
-    /// Separated by commas.
-    List,
-    Text,
-}
-
-/// An option of etcd 3.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EtcdOption {
-    pub name: &'static str,
-    pub kind: Kind,
-    /// The first minor version that knows it, of those that Druid supports.
-    pub since: u32,
-    /// The last minor version that knows it; `None` if the newest one does.
-    pub until: Option<u32>,
-}
 
 /// Why an option can't be set. The texts follow its name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -67,50 +44,39 @@ pub fn convert(name: &str, value: &str, version: Option<EtcdVersion>) -> Result<
         return Err(OptionError::Managed);
     }
     let option = find(name).ok_or(OptionError::Unknown)?;
-    if let Some(version) = version.filter(|version| !option.is_known_to(*version)) {
+    if let Some(version) = version.filter(|version| !option.is_known_to(version.minor)) {
         let instead = name.strip_prefix("experimental-").and_then(find);
         return Err(OptionError::OtherVersion {
             version,
             instead: instead
-                .filter(|option| option.is_known_to(version))
+                .filter(|option| option.is_known_to(version.minor))
                 .map(|option| option.name),
         });
     }
-    option.kind.parse(value)
+    parse(option.kind, value)
 }
 
-fn find(name: &str) -> Option<&'static EtcdOption> {
-    OPTIONS.iter().find(|option| option.name == name)
-}
-
-impl EtcdOption {
-    fn is_known_to(&self, version: EtcdVersion) -> bool {
-        version.minor >= self.since && self.until.is_none_or(|until| version.minor <= until)
-    }
-}
-
-impl Kind {
-    fn parse(self, value: &str) -> Result<Value, OptionError> {
-        let (parsed, expected) = match self {
-            Self::Boolean => (value.parse().ok().map(Value::Bool), "true or false"),
-            Self::Duration => {
-                let duration = GoDuration::new(value).parse().ok();
-                let nanoseconds = duration.and_then(|duration| u64::try_from(duration.as_nanos()).ok());
-                (nanoseconds.map(Value::from), "a duration like 5m")
-            }
-            Self::Integer => (value.parse::<u64>().ok().map(Value::from), "a number from 0 on"),
-            Self::List => (Some(value.split(',').map(str::trim).collect()), "a list"),
-            Self::Text => (Some(Value::from(value)), "a text"),
-        };
-        parsed.ok_or_else(|| OptionError::Value {
-            value: value.to_owned(),
-            expected,
-        })
-    }
+fn parse(kind: Kind, value: &str) -> Result<Value, OptionError> {
+    let (parsed, expected) = match kind {
+        Kind::Boolean => (value.parse().ok().map(Value::Bool), "true or false"),
+        Kind::Duration => {
+            let duration = GoDuration::new(value).parse().ok();
+            let nanoseconds = duration.and_then(|duration| u64::try_from(duration.as_nanos()).ok());
+            (nanoseconds.map(Value::from), "a duration like 5m")
+        }
+        Kind::Integer => (value.parse::<u64>().ok().map(Value::from), "a number from 0 on"),
+        Kind::List => (Some(value.split(',').map(str::trim).collect()), "a list"),
+        Kind::Text => (Some(Value::from(value)), "a text"),
+    };
+    parsed.ok_or_else(|| OptionError::Value {
+        value: value.to_owned(),
+        expected,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use api::etcd_options::OPTIONS;
     use serde_json::json;
 
     use super::*;

@@ -7,9 +7,10 @@ use std::{
 };
 
 use anyhow::ensure;
+use api::etcd_options::{EtcdOption, Kind, OPTIONS};
 use etcd_controller::{
     etcd_version::EtcdVersion,
-    extra_options::{EtcdOption, Kind, OPTIONS, check, convert},
+    extra_options::{check, convert},
 };
 use serde_json::{Map, Value, json};
 use testkit::machine::{free_port, tool};
