@@ -1,5 +1,5 @@
-//! The commands for backups: `list`, `verify`, `restore`, `compact`, `copy`, `explain`, `prune`, `keys` and `dump` need
-//! no running etcd, `snapshot` takes a snapshot of one, and `prove` starts its own.
+//! The commands for backups: `list`, `verify`, `restore`, `compact`, `copy`, `explain`, `prune`, `probe`, `keys` and `dump`
+//! need no running etcd, `snapshot` takes a snapshot of one, and `prove` starts its own.
 //!
 //! Results go to standard output, as a table or as one JSON document; progress, warnings and errors go to
 //! standard error. For exit codes see [`Exit`].
@@ -16,6 +16,7 @@ mod keys;
 mod list;
 mod output;
 mod packing;
+mod probe;
 mod progress;
 mod prove;
 mod prune;
@@ -52,6 +53,8 @@ pub enum Command {
     Explain(explain::Args),
     /// Delete old backups of an Etcd whose members don't run.
     Prune(prune::Args),
+    /// Try a store and its keys: list it, and write, read and delete a small object.
+    Probe(probe::Args),
     /// Show what fills the database, what has changed when, and earlier values.
     #[command(subcommand)]
     Keys(Box<keys::Verb>),
@@ -72,6 +75,7 @@ impl Command {
             Self::Explain(args) => args.common.output.format,
             Self::Prove(args) => args.common.output.format,
             Self::Prune(args) => args.common.output.format,
+            Self::Probe(args) => args.common.output.format,
             // Streams of records, to which no error can be added.
             Self::Dump(_) | Self::Keys(_) => Format::Table,
             Self::Snapshot(args) => args.common.output.format,
@@ -92,6 +96,7 @@ pub async fn run(command: Command) -> ExitCode {
         Command::Explain(args) => explain::run(args).await,
         Command::Prove(args) => Interrupt::or(Box::pin(prove::run(args))).await,
         Command::Prune(args) => Interrupt::or(prune::run(args)).await,
+        Command::Probe(args) => Interrupt::or(probe::run(args)).await,
         Command::Keys(verb) => Interrupt::or(Box::pin(keys::run(*verb))).await,
         Command::Dump(args) => dump::run(args),
         Command::Snapshot(args) => snapshot::run(args).await,

@@ -98,10 +98,16 @@ pub(super) struct SourceArgs {
 
 impl StoreArgs {
     pub(super) fn open(&self) -> Result<Arc<SnapshotStore>, CliError> {
+        self.open_as(StoreRole::Primary)
+    }
+
+    /// Opens the store with the credentials that the environment has for this role.
+    pub(super) fn open_as(&self, role: StoreRole) -> Result<Arc<SnapshotStore>, CliError> {
         let missing = || CliError::Usage("--store-provider says where the backups are".to_owned());
         let provider = self.provider.ok_or_else(missing)?;
         let config = StoreConfig {
             endpoint: self.endpoint.clone(),
+            role,
             ..StoreConfig::new(provider, &self.container, &self.prefix)
         };
         self.open_with_settings(config)

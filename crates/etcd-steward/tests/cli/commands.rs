@@ -470,3 +470,20 @@ fn tables_are_the_default() {
         "beyond the number of full snapshots to keep",
     ]);
 }
+
+#[test]
+fn a_probe_leaves_the_store_as_it_was() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = store_of("leases", dir.path());
+    let entries = || fs::read_dir(&store).unwrap().count();
+    let before = entries();
+    let probe = on(&store, "probe", &["-o", "json"]).ok().json();
+    assert!(probe["snapshots"].as_u64() > Some(0), "{probe}");
+    assert_eq!((probe.get("notDeleted"), entries()), (None, before));
+
+    let keys = dir.path().join("keys");
+    fs::write(&keys, "no key").unwrap();
+    let flag = format!("--encryption-keys={}", keys.display());
+    let refused = on(&store, "probe", &[&flag, "-o", "json"]).json();
+    assert!(refused["error"]["message"].is_string(), "{refused}");
+}
