@@ -239,6 +239,87 @@ tests:
     exp_samples:
     - {labels: '{alertname="EtcdTaskStuck", etcd="a"}', value: 1}
 
+- name: a split brain alerts, but not members that join after a recovery
+  interval: 1m
+  input_series:
+  - series: etcddruid_etcd_condition{job="druid/druid-controllers", namespace="ns", etcd="a", type="ClusterIDMismatch", status="True", reason="MultipleClusterIDsDetected"}
+    values: 1+0x20 stale
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="a", member="a-2", status="Ready", reason="Serving"}
+    values: 1+0x60
+  - series: etcddruid_etcd_condition{job="druid/druid-controllers", namespace="ns", etcd="b", type="ClusterIDMismatch", status="True", reason="MultipleClusterIDsDetected"}
+    values: 1+0x20 stale
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="b", member="b-2", status="NotReady", reason="Recovering"}
+    values: 1+0x9 stale
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="b", member="b-2", status="NotReady", reason="WaitingToJoin"}
+    values: _x10 1+0x10 stale
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 4m
+    exp_samples: []
+  - expr: *firing
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="EtcdSplitBrain", etcd="a"}', value: 1}
+  - expr: *firing
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="EtcdSplitBrain", etcd="a"}', value: 1}
+  - expr: *firing
+    eval_time: 22m
+    exp_samples: []
+
+- name: a restoration alerts although it fails for another reason, but not while it only takes long
+  interval: 1m
+  input_series:
+  - series: etcddruid_etcd_members{job="druid/druid-controllers", namespace="ns", etcd="a"}
+    values: 3+0x60
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="a", member="a-0", status="NotReady", reason="EncryptionKeyMissing"}
+    values: 1 1 stale
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="a", member="a-0", status="NotReady", reason="ChainDamaged"}
+    values: _ _ 1+0x10 stale
+  - series: etcddruid_etcd_members{job="druid/druid-controllers", namespace="ns", etcd="b"}
+    values: 3+0x60
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="b", member="b-0", status="NotReady", reason="NotServing"}
+    values: 1+0x60
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="b", member="b-1", status="NotReady", reason="FirstMemberRestoring"}
+    values: 1+0x60
+  - series: etcddruid_etcd_members{job="druid/druid-controllers", namespace="ns", etcd="c"}
+    values: 0+0x60
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="c", member="c-0", status="NotReady", reason="RestorationFailed"}
+    values: 1+0x60
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 2m
+    exp_samples: []
+  - expr: *firing
+    eval_time: 3m
+    exp_samples:
+    - {labels: '{alertname="EtcdRestorationFailed", etcd="a"}', value: 1}
+  - expr: *firing
+    eval_time: 14m
+    exp_samples: []
+
+- name: exchanged volumes alert once
+  interval: 1m
+  input_series:
+  - series: etcddruid_etcd_members{job="druid/druid-controllers", namespace="ns", etcd="a"}
+    values: 3+0x60
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="a", member="a-1", status="NotReady", reason="WrongVolume"}
+    values: 1+0x10 stale
+  - series: etcddruid_etcd_member_status{job="druid/druid-controllers", namespace="ns", etcd="a", member="a-2", status="NotReady", reason="WrongVolume"}
+    values: 1+0x10 stale
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 4m
+    exp_samples: []
+  - expr: *firing
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="EtcdWrongVolume", etcd="a"}', value: 1}
+  - expr: *firing
+    eval_time: 12m
+    exp_samples: []
+
 - name: a CRD that stays incomplete alerts, and so does etcd-druid
   interval: 1m
   input_series:

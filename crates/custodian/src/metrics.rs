@@ -2,6 +2,7 @@
 //! long as its Etcd.
 
 mod conditions;
+mod members;
 
 use api::{
     Namespaced,
@@ -94,7 +95,8 @@ impl Collector for StatusCollector {
             }
         }
         let decoded = etcds.iter().filter_map(|guard| guard.0.as_ref().ok());
-        conditions::encode(decoded, &mut encoder)
+        conditions::encode(decoded.clone(), &mut encoder)?;
+        members::encode(decoded, &mut encoder)
     }
 }
 
@@ -144,6 +146,7 @@ mod tests {
                         "lastAttemptTime": "1970-01-01T05:00:00Z", "lastProvenTime": "1970-01-01T00:02:00Z",
                     },
                     "conditions": [{"type": "Ready", "status": ready}],
+                    "members": [{"name": "m-0", "status": "NotReady", "reason": "WrongVolume"}],
                 },
             });
             serde_json::from_value::<Guarded<Etcd>>(etcd).unwrap()
@@ -158,6 +161,7 @@ mod tests {
         let text = metrics.encode().unwrap();
         for line in [
             r#"etcddruid_etcd_condition{namespace="ns",etcd="b",type="Ready",status="Unknown",reason=""} 1"#,
+            r#"etcddruid_etcd_member_status{namespace="ns",etcd="b",member="m-0",status="NotReady",reason="WrongVolume"} 1"#,
             r#"etcddruid_etcd_quorate{namespace="ns",etcd="a"} 1"#,
             r#"etcddruid_etcd_members{namespace="ns",etcd="b"} 3"#,
             r#"etcddruid_etcd_members_ready{namespace="ns",etcd="b"} 2"#,

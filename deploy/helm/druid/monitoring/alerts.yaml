@@ -19,6 +19,34 @@ EtcdMemberDown:
   summary: Not all members of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} serve.
   expr: |
     max by (namespace, etcd) (etcddruid_etcd_members{$controllers} - etcddruid_etcd_members_ready{$controllers}) > 0
+# After a restore or a recovery, members have the ID of the replaced cluster until they have joined the new one.
+EtcdSplitBrain:
+  severity: critical
+  for: 5m
+  summary: The members of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} belong to different clusters.
+  expr: |
+    max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="ClusterIDMismatch", status="True"})
+    unless on (namespace, etcd) etcddruid_etcd_member_status{$controllers,
+      reason=~"Recovering|FirstMemberRestoring|WaitingToJoin|LearnerCatchingUp"}
+# A member keeps the reason while it tries again.
+EtcdRestorationFailed:
+  severity: critical
+  for: 3m
+  summary: Etcd {{ $labels.namespace }}/{{ $labels.etcd }} can't be restored.
+  expr: |
+    max by (namespace, etcd) (
+      etcddruid_etcd_member_status{$controllers, reason=~"RestorationFailed|ChainDamaged|BackupsBehind|ForeignBackups|NewerDatabase"}
+      or etcddruid_etcd_member_status{$controllers, reason=~"EncryptionKeyMissing|CredentialsMissing|AuthenticationLost"}
+      or etcddruid_etcd_member_status{$controllers, reason=~"VolumeTooSmall|QuotaTooSmall|SnapshotTooLarge"}
+      or etcddruid_etcd_member_status{$controllers, reason=~"RestoreSourceUnusable|RecoverySourceUnusable"}
+    ) and $awake
+# Not by DataVolumesReady, where a lost volume of another member would hide it.
+EtcdWrongVolume:
+  severity: warning
+  for: 5m
+  summary: A member of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} has mounted somebody else's volume.
+  expr: |
+    max by (namespace, etcd) (etcddruid_etcd_member_status{$controllers, reason="WrongVolume"}) and $awake
 # The age alone says nothing: an Etcd may take one snapshot a day. BackupReady knows its schedule.
 EtcdBackupStale:
   severity: critical
