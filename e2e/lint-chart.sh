@@ -7,6 +7,7 @@ chart=$HERE/../../deploy/helm/druid
 helm lint --strict --quiet "$chart"
 helm lint --strict --quiet "$chart" --values "$chart/values-gardener.yaml"
 "$HERE/../monitoring/check.sh"
+"$HERE/../lint-cluster-chart.sh"
 for controller in etcd-controller custodian compaction-controller opstask-controller; do
   objects=$(helm template druid "$chart" --kube-version 1.36 --set "controllers.$controller.enabled=false")
   if grep -qE "name: (druid-)?$controller\$" <<<"$objects"; then die "the $controller has objects although it is off"; fi

@@ -17,6 +17,8 @@ use crate::{
 };
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/druid");
+/// The chart for one cluster.
+pub const CLUSTER_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/etcd-cluster");
 
 /// An API server with RBAC, Druid's CRDs, and the controllers of Kubernetes that delete objects and aggregate roles.
 pub struct ControlPlane {

@@ -3,6 +3,7 @@
 mod accounts;
 mod authority;
 mod chart;
+mod cluster_chart;
 mod crds;
 mod jobs;
 mod kept_pods;

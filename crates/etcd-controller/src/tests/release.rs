@@ -34,3 +34,12 @@ fn the_default_etcd_is_the_one_that_the_tests_run() {
     let module = format!("go.etcd.io/etcd/server/v3 v{version}\n");
     assert!(read("e2e/cluster/tools/go.mod").contains(&module), "{module}");
 }
+
+#[test]
+fn the_chart_for_one_cluster_has_that_version_too() {
+    let chart: Value = serde_saphyr::from_str(&read("deploy/helm/etcd-cluster/Chart.yaml")).unwrap();
+    assert_eq!(
+        [&chart["version"], &chart["appVersion"]],
+        [env!("CARGO_PKG_VERSION"); 2]
+    );
+}

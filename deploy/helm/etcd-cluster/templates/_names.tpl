@@ -1,0 +1,43 @@
+{{/*
+The name of the Etcd. In a dependency, `.Chart.Name` is the alias, which tells two clusters of one release apart, and may have
+capitals and underscores. A name that doesn't fit is refused, because a shortened one could be another cluster's.
+*/}}
+{{- define "etcd-cluster.name" -}}
+{{- $alias := eq .Chart.Name "etcd-cluster" | ternary "etcd" .Chart.Name | lower | replace "_" "-" }}
+{{- $name := .Values.name | default (printf "%s-%s" .Release.Name $alias) }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
+{{- fail (printf "an Etcd can't be called %q: set the value `name` to at most 52 lower-case letters, digits and dashes, beginning with a letter" $name) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{/* The name of the EtcdUser for the key `user` of `users`. `root` is this chart's context. */}}
+{{- define "etcd-cluster.userName" -}}
+{{- $user := get (.root.Values.users | default dict) .user }}
+{{- if not $user }}
+{{- fail (printf "the value `users` has no entry %q" .user) }}
+{{- end }}
+{{- $name := $user.name | default (printf "%s-%s" (include "etcd-cluster.name" .root) .user) }}
+{{- if not (regexMatch "^[a-z0-9]([-a-z0-9]{0,44}[a-z0-9])?$" $name) }}
+{{- fail (printf "an EtcdUser can't be called %q: set the value `users.%s.name` to at most 46 lower-case letters, digits and dashes" $name .user) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{/* The name of the Secret that Druid makes for that user. Parent charts include this. */}}
+{{- define "etcd-cluster.userSecret" -}}
+{{ include "etcd-cluster.userName" . }}-etcd-user
+{{- end }}
+
+{{/* The metadata of the object called `name`. */}}
+{{- define "etcd-cluster.metadata" -}}
+{{- $labels := dict
+  "app.kubernetes.io/name" "etcd-cluster"
+  "app.kubernetes.io/instance" .root.Release.Name
+  "app.kubernetes.io/managed-by" .root.Release.Service
+  "helm.sh/chart" (printf "etcd-cluster-%s" .root.Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_.") }}
+{{- $metadata := dict "name" .name "namespace" .root.Release.Namespace }}
+{{- $_ := set $metadata "labels" (mergeOverwrite (deepCopy (.root.Values.labels | default dict)) $labels) }}
+{{- with .root.Values.annotations }}{{ $_ := set $metadata "annotations" . }}{{ end }}
+{{- toYaml $metadata }}
+{{- end }}

@@ -1,0 +1,20 @@
+{{- $etcd := include "etcd-cluster.name" . }}
+{{- $tls := (include "etcd-cluster.spec" . | fromJson).etcd.clientUrlTls | default dict }}
+{{- $keys := dict }}
+{{- range $key, $user := .Values.users }}
+{{- if $user }}
+{{- $name := include "etcd-cluster.userName" (dict "root" $ "user" $key) }}
+{{- if hasKey $keys $name }}
+{{- fail (printf "the values `users.%s` and `users.%s` both make the EtcdUser %q" (get $keys $name) $key $name) }}
+{{- end }}
+{{- $_ := set $keys $name $key }}
+{{- if and (eq ($user.credentials | default "") "Certificate") (not (pick $tls "managed" "issuerRef")) }}
+{{- fail (printf "the value `users.%s.credentials` can only be Certificate with `tls.enabled`" $key) }}
+{{- end }}
+---
+apiVersion: druid.gardener.cloud/v1alpha1
+kind: EtcdUser
+metadata: {{- include "etcd-cluster.metadata" (dict "root" $ "name" $name) | nindent 2 }}
+spec: {{- set (omit $user "name") "etcdName" $etcd | toYaml | nindent 2 }}
+{{- end }}
+{{- end }}

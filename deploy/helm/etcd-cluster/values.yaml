@@ -1,0 +1,58 @@
+# See docs/usage/cluster-chart.md. An empty value leaves the choice to Druid.
+
+# Name of the Etcd. Default: <release>-etcd, or <release>-<alias>. With another name, an upgrade makes another cluster.
+name: ""
+# Labels and annotations of the Etcd and the EtcdUsers, such as druid.gardener.cloud/class. Those of the pods go into `spec`.
+labels: {}
+annotations: {}
+
+# Number of members: 1, 3, 5, 7 or 9. With 0, the cluster hibernates.
+replicas: 3
+# The largest size of the database, like 2Gi.
+quota: ""
+# Size of each member's volume. Twice the quota plus 512Mi leaves room for maintenance.
+storageCapacity: ""
+# Default: global.defaultStorageClass, or else global.storageClass.
+storageClass: ""
+# Requests and limits of etcd's container.
+resources: {}
+# An image of etcd.
+image: ""
+# Names of Secrets with which images are pulled, besides those in global.imagePullSecrets.
+imagePullSecrets: []
+
+tls:
+  # TLS for clients and peers. Druid makes and renews the certificates.
+  enabled: true
+  # An issuer of cert-manager that signs them instead, like {name: my-ca, kind: ClusterIssuer}.
+  issuerRef: {}
+
+backup:
+  # S3, ABS, GCS, Swift, OSS, ECS, OCS or Local. Without it, there are no backups.
+  provider: ""
+  # The bucket.
+  container: ""
+  # A folder in it, of this cluster alone. Default: <namespace>/<name>.
+  prefix: ""
+  # URL of a server other than the provider's own.
+  endpointOverride: ""
+  # A Secret with the credentials. Without it, the pods use their cloud identity.
+  secretName: ""
+  # When a Job proves that the backups restore, like "0 4 * * *".
+  proofSchedule: ""
+
+# Whether etcd refuses clients that aren't one of the `users`.
+authentication: true
+# Each entry becomes the EtcdUser <name>-<key>, and gets the Secret <name>-<key>-etcd-user.
+users: {}
+#  app:
+#    permissions:
+#    - {prefix: /app/, access: ReadWrite}
+#    credentials: Password   # or Certificate
+#    name: app               # instead of <name>-<key>
+
+# Any other fields of the Etcd's spec. They win over the values above.
+spec: {}
+
+# Fails early if the Kubernetes cluster lacks Druid's CRDs. Switch it off if your tool renders the chart before it applies them.
+checkCRDs: true
