@@ -40,25 +40,27 @@ KEYS
   endpoint=http://s3.$namespace.svc:9000
 }
 
-step "Get the tools"
+start_cluster() {
+  "$HERE/build.sh" etcd-3.6 helm grpcurl s3
+  DRUID_NETWORK_POLICIES=no "$HERE/up.sh" 3
+  "$HERE/images.sh" etcd:3.6
+}
+
 "$HERE/build.sh" kubectl
 if external_cluster; then
   image_loader >/dev/null
   claim_external_cluster
-else
-  "$HERE/build.sh" cluster
 fi
-"$HERE/build.sh" etcd-3.6 helm grpcurl s3
 
-step "Build Druid"
-cargo build --workspace --bins
-"$HERE/programs.sh" druidctl
-
-step "Start the cluster, and bring the images there"
-"$HERE/up.sh" 3
-"$HERE/images.sh" druid etcd:3.6
+# Side by side, the compiler uses the time in which the other waits for downloads and daemons.
+step "Build Druid, and meanwhile get the tools and start the cluster"
+start_cluster &
+cargo build --workspace --bins || { wait && false; }
+wait $!
 
 step "Install Druid with its helm chart"
+"$HERE/programs.sh" druidctl
+"$HERE/images.sh" druid
 e2e/install.sh
 
 step "Start an S3 server for backups"
@@ -84,7 +86,7 @@ spec:
       provider: S3
       container: backups
       prefix: $name/$(date +%s)
-      endpointOverride: $endpoint
+      endpointOverride: "$endpoint"
       secretRef: {name: $name-backup}
     fullSnapshotSchedule: "0 */24 * * *"
     deltaSnapshotPeriod: 5s

@@ -1,7 +1,8 @@
 #!/bin/bash
-# Start and stop object stores for backups, on this machine.
+# Start and stop object stores for backups, and registries for images, on this machine.
 #
-#   stores.sh up s3|other-s3|seaweedfs|gcs|azurite...      stores.sh down [NAME...]    default: all of them
+#   stores.sh up s3|other-s3|seaweedfs|gcs|azurite|registry|other-registry...
+#   stores.sh down [NAME...]    default: all of them
 #
 # A store listens where the pods of the dev cluster reach it, else on loopback. What to know of it is in
 # $STATE/stores/NAME, one value per file: endpoint, bucket, and in secret/ the keys of a backup secret:
@@ -18,8 +19,8 @@ random() { openssl rand -hex "$1"; }
 listen_ip() {
   if [[ ${DRUID_STORE_IP:-} ]]; then
     echo "$DRUID_STORE_IP"
-  elif [[ $(ip -o -4 addr show dev druid0 2>/dev/null || true) == *" $HOST_IP/"* ]]; then
-    echo $HOST_IP
+  elif [[ $(ip -o addr show dev druid0 2>/dev/null || true) == *" $HOST_IP/"* ]]; then
+    echo "$HOST_IP"
   else
     echo 127.0.0.1
   fi
@@ -28,7 +29,7 @@ listen_ip() {
 # prepare NAME PORT PATH: the store's files; one that listens elsewhere is stopped. Sets dir, ip, port, endpoint.
 prepare() {
   dir=$STATE/stores/$1 ip=$(listen_ip) port=$2
-  endpoint=http://$ip:$port$3
+  endpoint=${SCHEME:-http}://$(in_url "$ip"):$port$3
   (umask 077 && mkdir -p "$dir"/{data,secret})
   [[ $(cat "$dir/endpoint" 2>/dev/null) == "$endpoint" ]] || stop "store-$1"
   echo "$endpoint" >"$dir/endpoint"
@@ -52,7 +53,7 @@ up_s3() { # up_s3 [NAME PORT]
   secret s3ForcePathStyle true
   echo locked >"$dir/locked-bucket"
   AWS_ACCESS_KEY_ID=$(cat "$dir/secret/accessKeyID") AWS_SECRET_ACCESS_KEY=$(cat "$dir/secret/secretAccessKey") \
-    start "store-$S3_STORE" "$BIN/s3" -dir "$dir/data" -listen "$ip:$port"
+    start "store-$S3_STORE" "$BIN/s3" -dir "$dir/data" -listen "$(in_url "$ip"):$port"
   retry 60 curl -sf "$endpoint/healthz"
   retry 60 s3_bucket backups
   retry 60 s3_bucket locked -H 'x-amz-bucket-object-lock-enabled: true'
@@ -86,7 +87,7 @@ up_gcs() {
     '{type: "service_account", project_id: "druid-dev", private_key_id: $id, private_key: $key,
       client_email: "backup@druid-dev.iam.gserviceaccount.com", client_id: "1",
       auth_uri: "https://accounts.google.com/o/oauth2/auth", token_uri: "https://oauth2.googleapis.com/token"}')"
-  start store-gcs "$BIN/gcs" -scheme http -host "$ip" -port "$port" -public-host "$ip" \
+  start store-gcs "$BIN/gcs" -scheme http -host "$(in_url "$ip")" -port "$port" -public-host "$(in_url "$ip")" \
     -backend filesystem -filesystem-root "$dir/data" -log-level warn
   retry 60 curl -sf "$endpoint/_internal/healthcheck"
   curl -sf "$endpoint/storage/v1/b/backups" >/dev/null || curl -sSf "$endpoint/storage/v1/b?project=druid-dev" \
@@ -117,6 +118,33 @@ up_azurite() {
   retry 120 azure_container backups
 }
 
+# --- registries -------------------------------------------------------------------
+# A registry wants a password, which secret/.dockerconfigjson has. Its certificate is of the dev cluster's CA.
+up_registry() { # up_registry [NAME PORT]
+  local name=${1:-registry} host password
+  [[ -f $STATE/pki/registry.crt ]] || die "a registry needs the dev cluster's CA: run up.sh first"
+  [[ $(listen_ip) != *:* ]] || die "the name of an image can't have an address of IPv6: start the cluster with IPv4 first"
+  "$HERE/build.sh" registry
+  SCHEME=https prepare "$name" "${2:-5000}" ""
+  host=${endpoint#https://}
+  [[ -f $dir/password ]] || (umask 077 && random 16 >"$dir/password")
+  password=$(<"$dir/password")
+  secret .dockerconfigjson "{\"auths\": {\"$host\": {\"auth\": \"$(printf "druid:%s" "$password" | base64 -w0)\"}}}"
+  # The registry takes only bcrypt, which openssl lacks.
+  PASSWORD=$password SALT=$(random 11) perl -e 'print "druid:", crypt($ENV{PASSWORD}, "\$2y\$05\$$ENV{SALT}"), "\n"' >"$dir/htpasswd"
+  cat >"$dir/config.yaml" <<YAML
+version: 0.1
+log: {level: warn}
+storage: {filesystem: {rootdirectory: "$dir/data"}}
+auth: {htpasswd: {realm: $name, path: "$dir/htpasswd"}}
+http: {addr: "$host", tls: {certificate: "$STATE/pki/registry.crt", key: "$STATE/pki/registry.key"}}
+YAML
+  start "store-$name" "$BIN/docker-registry" serve "$dir/config.yaml"
+  retry 60 curl -s --cacert "$STATE/pki/ca.crt" "$endpoint/v2/"
+}
+
+up_other-registry() { DRUID_STORE_IP=127.0.0.1 up_registry other-registry 5001; } # one that no pod reaches
+
 down() { # down NAME: with all that it holds
   stop "store-$1"
   rm -rf "$STATE/stores/$1"
@@ -127,11 +155,11 @@ case $action in
   down)
     [[ -f $STATE/.druid-dev ]] || exit 0
     claim_state
-    (($#)) || set -- s3 other-s3 seaweedfs gcs azurite ;;
+    (($#)) || set -- s3 other-s3 seaweedfs gcs azurite registry other-registry ;;
   *) die "usage: stores.sh up|down NAME..." ;;
 esac
 for store; do
-  [[ $store =~ ^(s3|other-s3|seaweedfs|gcs|azurite)$ ]] || die "no such store: $store"
+  [[ $store =~ ^(s3|other-s3|seaweedfs|gcs|azurite|registry|other-registry)$ ]] || die "no such store: $store"
   case $action in
     up) "up_$store" && say "$store: $(cat "$STATE/stores/$store/endpoint")" ;;
     down) down "$store" ;;

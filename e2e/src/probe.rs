@@ -152,11 +152,24 @@ impl WriteProbe {
     }
 }
 
-/// The address of the client Service.
+/// The address of the client Service, as the host of a URL.
 pub async fn client_address(ns: &TestNamespace, etcd: &str) -> anyhow::Result<String> {
     let service = ns.api::<Service>().get(&format!("{etcd}-client")).await?;
     let address = service.spec.and_then(|spec| spec.cluster_ip);
-    address.context("no address")
+    address.as_deref().map(url_host).context("no address")
+}
+
+/// The address of a pod that has one, as the host of a URL.
+pub fn pod_address(pod: &Pod) -> Option<String> {
+    pod.status.as_ref()?.pod_ip.as_deref().map(url_host)
+}
+
+fn url_host(address: &str) -> String {
+    if address.contains(':') {
+        format!("[{address}]")
+    } else {
+        address.to_owned()
+    }
 }
 
 struct Writer<F> {
@@ -289,7 +302,7 @@ async fn is_down(ns: Option<&TestNamespace>, member: &Member) -> bool {
         let Ok(pod) = ns.api::<Pod>().get_opt(member.name()).await else {
             return false;
         };
-        let Some(ip) = pod.and_then(|pod| pod.status?.pod_ip) else {
+        let Some(ip) = pod.as_ref().and_then(pod_address) else {
             return true;
         };
         format!("{ip}:2379")

@@ -102,11 +102,7 @@ pub async fn start(etcd: &MovingEtcd, version: &str) -> Result<JoinSet<()>> {
 }
 
 async fn renew(etcd: &MovingEtcd, config: &Config, pod: &Pod) -> Result<()> {
-    let address = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.pod_ip.as_ref())
-        .context("no address")?;
+    let address = crate::probe::pod_address(pod).context("no address")?;
     let url = format!("{}://{address}:2379", etcd.scheme());
     let status = connect(&[url], etcd.tls.clone()).await?.status().await?;
     let header = status.header().context("a header")?;

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use anyhow::bail;
 use api::{labels, v1alpha1::Etcd};
-use e2e::{TestNamespace, probe::client_address};
+use e2e::{
+    TestNamespace,
+    probe::{client_address, pod_address},
+};
 use futures::{StreamExt as _, future::join_all};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
@@ -50,7 +53,7 @@ pub(crate) async fn compare_status(
 
 async fn sample(ns: &TestNamespace, etcd: Etcd, history: &History) -> anyhow::Result<Sample> {
     let pods = ns.pods(ETCD).await?.into_iter();
-    let members = pods.map(|pod| serves(pod.status.and_then(|status| status.pod_ip)));
+    let members = pods.map(|pod| serves(pod_address(&pod)));
     let service = client_address(ns, ETCD).await.ok();
     let (is_served, members) = tokio::join!(serves(service), join_all(members));
     let status = etcd.status.unwrap_or_default();

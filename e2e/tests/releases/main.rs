@@ -59,7 +59,7 @@ async fn record_interface() -> Result<()> {
             .map(|file| file.display().to_string()),
     );
     execute(
-        tool("protox")?,
+        tool("protoc")?,
         &args.iter().map(String::as_str).collect::<Vec<_>>(),
     )
     .await?;
