@@ -40,6 +40,8 @@ pub enum Capability {
     ManageUsers,
     /// Writes keys from the backups into the running cluster.
     RestoreKeys,
+    /// Renews the Leases of the snapshots also while it reports in an EtcdMember.
+    RenewSnapshotLeases,
 }
 
 impl Capability {
@@ -55,6 +57,7 @@ impl Capability {
             Self::RecordForeignVoters,
             Self::ManageUsers,
             Self::RestoreKeys,
+            Self::RenewSnapshotLeases,
         ]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
@@ -77,6 +80,7 @@ impl Capability {
             Self::RecordForeignVoters => "RecordForeignVoters",
             Self::ManageUsers => "ManageUsers",
             Self::RestoreKeys => "RestoreKeys",
+            Self::RenewSnapshotLeases => "RenewSnapshotLeases",
         }
     }
 

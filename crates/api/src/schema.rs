@@ -155,6 +155,21 @@ pub(crate) fn object_name(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// References to the Secrets with which images are pulled.
+pub(crate) fn pull_secrets(generator: &mut SchemaGenerator) -> Schema {
+    let mut name = object_name(generator);
+    name.insert("minLength".to_owned(), json!(1));
+    name.insert(
+        "description".to_owned(),
+        json!("Name of a Secret in the same namespace."),
+    );
+    json_schema!({
+        "type": "array",
+        "maxItems": 16,
+        "items": {"type": "object", "required": ["name"], "properties": {"name": name}},
+    })
+}
+
 /// Hosts that a certificate is valid for.
 pub(crate) fn hosts(_: &mut SchemaGenerator) -> Schema {
     let label = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";

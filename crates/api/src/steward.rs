@@ -202,6 +202,9 @@ pub struct StewardConfig {
     /// Whether the members report in their Leases, and not in EtcdMembers: see [`crate::member_record`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_in_leases: bool,
+    /// Whether the backup owner renews the Leases of the snapshots. With `reports_in_leases` it does in any case.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub snapshot_leases: bool,
     /// Whether `/snapshot/full` is served without a client certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_snapshots: bool,

@@ -24,8 +24,8 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// The newer one of those that the members and the Leases of the snapshots report. Both do so only while the feature gate
-    /// `EtcdMember` is switched.
+    /// The newer one of those that the members and the Leases of the snapshots report. Both do so with the etcd-controller's
+    /// `snapshotLeases`, and while the feature gate `EtcdMember` is switched.
     pub fn newest(members: &[Arc<EtcdMember>], full: Option<&Lease>, delta: Option<&Lease>) -> Option<Self> {
         let reported = [Self::of_leases(full, delta), Self::of(members)];
         let reported = reported.into_iter().flatten();

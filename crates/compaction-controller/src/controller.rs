@@ -90,7 +90,7 @@ pub struct CompactionController {
     pub context: Context,
     pub config: Config,
     pub members: Cache<EtcdMember>,
-    /// Snapshot Leases only exist for members without EtcdMembers.
+    /// Without EtcdMembers, only the Leases of the snapshots tell the backlog.
     pub snapshot_leases: Cache<Lease>,
     pub jobs: Cache<Job>,
     pub runner: JobRunner,

@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod client_service;
 mod network_labels;
+mod pull_secrets;
 pub(crate) mod recovery;
 mod role;
 mod service_account;
@@ -25,6 +26,7 @@ use operator::{
 
 use self::service_account::apply_service_account;
 use crate::{
+    autoscaler::withdraw_permits,
     build::Objects,
     children::{
         Child, apply_child, apply_secret, existing_or_created, kind_and_name, mounts::refresh_mounts,
@@ -253,6 +255,9 @@ async fn remove_orphans(ctx: StepContext<'_>, etcd: &Etcd, objects: &Objects) ->
         delete_orphans(client, &ctx.caches.leases, etcd, &labels, &[]).await?;
     }
     let (budget, account) = (&objects.disruption_budget, &objects.service_account);
+    if budget.is_none() && ctx.caches.disruption_budget(etcd).is_some() {
+        withdraw_permits(client, etcd).await?;
+    }
     keep_only(ctx.operator, etcd, &ctx.caches.disruption_budgets, budget).await?;
     let services = [&objects.peer_service, &objects.client_service];
     keep_only(ctx.operator, etcd, &ctx.caches.services, services).await?;

@@ -42,7 +42,7 @@ pub struct Objects {
     pub disruption_budget: Option<PodDisruptionBudget>,
     /// The members' heartbeats, by ordinal.
     pub leases: Vec<Lease>,
-    /// The Leases in which stewards report the newest snapshots. Empty if they report in EtcdMembers.
+    /// The Leases in which stewards report the newest snapshots. Empty if the installation has none.
     pub snapshot_leases: Vec<Lease>,
     pub member_objects: MemberObjects,
     /// The EtcdMembers, by ordinal. Empty if the members report in their Leases.

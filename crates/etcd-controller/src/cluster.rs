@@ -339,6 +339,8 @@ pub struct StewardOptions {
     pub otlp_endpoint: Option<String>,
     /// Whether the stewards take full snapshots for callers without a certificate.
     pub anonymous_snapshots: bool,
+    /// Whether the stewards renew the Leases of the snapshots, wherever they report.
+    pub snapshot_leases: bool,
     pub authentication: Option<bool>,
     pub backup: BackupSpec,
     pub defragmentation_schedule: Option<CronSchedule>,
@@ -355,6 +357,8 @@ pub struct PodOptions {
     pub annotations: BTreeMap<String, String>,
     /// Annotations of the ServiceAccount.
     pub account_annotations: BTreeMap<String, String>,
+    /// The names in `spec.imagePullSecrets`. [`ValidatedCluster::images`] has them after those of the installation.
+    pub pull_secrets: Vec<String>,
     pub defaults: PodDefaults,
     pub scheduling: SchedulingConstraints,
     pub priority_class: Option<String>,

@@ -29,6 +29,9 @@ pub struct Config {
     pub start_empty_without_store: bool,
     /// Stewards take a full snapshot for anybody who reaches them, within a rate limit. Gardener calls without a certificate.
     pub anonymous_snapshots: bool,
+    /// Each Etcd with a store has etcd-druid's Leases `<etcd>-full-snap` and `<etcd>-delta-snap`. With the feature gate
+    /// `EtcdMember` off, it has them in any case.
+    pub snapshot_leases: bool,
     /// Removes the members that are taken out of `spec.etcd.bootstrapWithExistingCluster` from their cluster, as etcd-druid
     /// does. The annotation `druid.gardener.cloud/remove-old-members` of an Etcd wins over this.
     pub remove_old_members: bool,
@@ -49,6 +52,7 @@ impl Default for Config {
             remove_old_members: false,
             start_empty_without_store: false,
             anonymous_snapshots: false,
+            snapshot_leases: false,
             network_policy: None,
         }
     }
@@ -90,7 +94,7 @@ impl Default for Images {
     fn default() -> Self {
         Self {
             etcd: "registry.k8s.io/etcd:3.6.16-0".to_owned(),
-            steward: operator::pod::default_steward_image(),
+            steward: api::image::default_steward(),
             pull_secrets: Vec::new(),
         }
     }

@@ -17,6 +17,7 @@ use crate::{
         version::change_version,
     },
     apply::{self, Changes, addresses::pass_on_addresses, recovery::pass_on_recovery},
+    autoscaler::EvictionPermits,
     build::{build, network_policy::network_policy},
     certificates::Certificates,
     children::{
@@ -45,6 +46,7 @@ pub(crate) struct Executor {
     pub(crate) raft_snapshots: RaftSnapshotProgress,
     pub(crate) attempts: SnapshotAttempts,
     membership: MembershipChecks,
+    evictions: EvictionPermits,
 }
 
 /// What has come of a plan.
@@ -69,6 +71,7 @@ impl Executor {
             raft_snapshots: RaftSnapshotProgress::default(),
             attempts: SnapshotAttempts::default(),
             membership: MembershipChecks::default(),
+            evictions: EvictionPermits::default(),
         }
     }
 
@@ -79,6 +82,7 @@ impl Executor {
         self.raft_snapshots.forget(&uid);
         self.attempts.forget(&uid);
         self.membership.forget(&uid);
+        self.evictions.forget(&uid);
     }
 
     /// Fails only before the plan begins. Later errors are part of the result, which is reported.
@@ -96,6 +100,9 @@ impl Executor {
             pass_on_recovery(ctx, etcd).await?;
             Box::pin(pass_on_addresses(ctx, etcd)).await;
             regrant = Box::pin(grant_for_etcd(ctx, etcd)).await;
+        }
+        if seen.is_own {
+            Box::pin(self.evictions.give(ctx, etcd)).await;
         }
         let mut result = Box::pin(async {
             protect(ctx, seen, certificates).await?;

@@ -13,6 +13,7 @@ pub mod validate;
 
 mod actions;
 mod apply;
+mod autoscaler;
 mod backup_secrets;
 mod certificates;
 mod children;

@@ -67,6 +67,7 @@ async fn of_mandate<'a>(
     if let Some(image) = moving.as_ref().map(|_| of_move).or_else(|| held_image(ctx, etcd)) {
         image.clone_into(&mut cluster.images.etcd);
     }
+    let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
     if ctx.config.start_empty_without_store && matches!(etcd.spec.backup_store(), Ok(None)) {
         cluster
             .steward
@@ -74,8 +75,8 @@ async fn of_mandate<'a>(
             .start_empty_if_data_lost
             .get_or_insert(true);
     }
-    cluster.steward.anonymous_snapshots =
-        ctx.config.anonymous_snapshots && matches!(etcd.spec.backup_store(), Ok(Some(_)));
+    cluster.steward.anonymous_snapshots = ctx.config.anonymous_snapshots && has_store;
+    cluster.steward.snapshot_leases = ctx.config.snapshot_leases && has_store;
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match moving {

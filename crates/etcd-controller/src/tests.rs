@@ -2,6 +2,7 @@
 
 mod access;
 mod addresses;
+mod autoscaler;
 mod caches;
 mod certificates;
 mod clients;
@@ -18,6 +19,7 @@ mod mounts;
 mod platforms;
 mod policy;
 mod preflight;
+mod pull_secrets;
 mod release;
 mod replacement;
 mod restore_source;

@@ -73,7 +73,7 @@ fn complete(
         images: Images {
             etcd: etcd_image.to_owned(),
             steward: spec.steward_image().unwrap_or(&images.steward).to_owned(),
-            pull_secrets: images.pull_secrets.clone(),
+            pull_secrets: operator::pod::pull_secrets([&images.pull_secrets, &spec.image_pull_secrets]),
         },
         launcher_image: images.steward.clone(),
         ports: ports(etcd)?,
@@ -166,6 +166,7 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
     StewardOptions {
         otlp_endpoint: None,
         anonymous_snapshots: false,
+        snapshot_leases: false,
         authentication: config.authentication,
         backup,
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),
@@ -185,6 +186,11 @@ fn pod_options(etcd: &Etcd) -> PodOptions {
         labels,
         annotations: spec.annotations.clone(),
         account_annotations,
+        pull_secrets: spec
+            .image_pull_secrets
+            .iter()
+            .map(|secret| secret.name.clone())
+            .collect(),
         defaults: PodDefaults::default(),
         scheduling: spec.scheduling_constraints.clone().unwrap_or_default(),
         priority_class: spec.priority_class_name.clone().filter(|class| !class.is_empty()),

@@ -1,16 +1,12 @@
 //! What all pods that run the steward's image have in common. Pure.
 
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EnvVar, Pod, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext,
+    Capabilities, Container, EnvVar, LocalObjectReference, Pod, PodSecurityContext, PodSpec, SeccompProfile,
+    SecurityContext,
 };
 
 /// User and group of all containers, unless they run as root.
 pub const USER: i64 = 65532;
-
-/// The steward's image of this version.
-pub fn default_steward_image() -> String {
-    format!("druid/etcd-steward:{}", env!("CARGO_PKG_VERSION"))
-}
 
 /// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers, so this
 /// needs no right to read Nodes.
@@ -60,10 +56,8 @@ pub fn malloc_arena_env() -> EnvVar {
 
 /// A container of the restricted Pod Security Standard, unless it runs as root.
 pub fn restricted_container(name: &str, image: &str, as_root: bool) -> Container {
-    Container {
+    let mut container = Container {
         name: name.to_owned(),
-        image: Some(image.to_owned()),
-        image_pull_policy: Some("IfNotPresent".to_owned()),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),
             read_only_root_filesystem: Some(true),
@@ -76,7 +70,9 @@ pub fn restricted_container(name: &str, image: &str, as_root: bool) -> Container
             ..SecurityContext::default()
         }),
         ..Container::default()
-    }
+    };
+    api::image::set(&mut container, image);
+    container
 }
 
 /// All containers of a pod, with its init containers.
@@ -101,4 +97,17 @@ pub fn pod_security(as_root: bool) -> PodSecurityContext {
         }),
         ..PodSecurityContext::default()
     }
+}
+
+/// The pull secrets of all `lists` in their order, each once.
+pub fn pull_secrets<'a>(
+    lists: impl IntoIterator<Item = &'a Vec<LocalObjectReference>>,
+) -> Vec<LocalObjectReference> {
+    let mut all = Vec::new();
+    for secret in lists.into_iter().flatten() {
+        if !all.contains(secret) {
+            all.push(secret.clone());
+        }
+    }
+    all
 }

@@ -19,6 +19,10 @@ pub fn request_error(action: impl Into<String>) -> impl FnOnce(kube::Error) -> R
 }
 
 impl RequestError {
+    pub fn is_not_found(&self) -> bool {
+        matches!(&*self.source, kube::Error::Api(status) if status.is_not_found())
+    }
+
     /// Whether the API server or its admission has said no, and so would again.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(&*self.source, kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422))

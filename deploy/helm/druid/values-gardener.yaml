@@ -13,10 +13,6 @@ podLabels:
 # Gardener writes etcd-druid's CRDs back every hour.
 keepCRDs: true
 
-# Members report in Leases, and renew those of the snapshots, as under etcd-druid.
-featureGates:
-  EtcdMember: false
-
 protection:
   children: true
   secrets: true
@@ -31,6 +27,8 @@ controllers:
       maxConcurrentRollouts: 50
       # Gardener asks for snapshots without a client certificate.
       anonymousSnapshots: true
+      # The newest revisions in the store are in Leases, as under etcd-druid.
+      snapshotLeases: true
       # The etcd for a shoot's events has no backups, and nobody is there to consent to its empty start.
       startEmptyWithoutStore: true
       # A member that is taken out of bootstrapWithExistingCluster leaves the cluster, as under etcd-druid.

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use api::{
     crd::foreign::WITNESS,
     labels::CLASS,
-    v1alpha1::{Etcd, EtcdCopyBackupsTask},
+    v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember},
 };
 use e2e::{
     TestNamespace,
@@ -18,8 +18,12 @@ use e2e::{
     takeover::{MovingEtcd, stand_in},
     tls::value,
 };
+use etcd_storage::chain::SnapshotKind;
 use k8s_openapi::{
-    api::core::v1::{Pod, Secret},
+    api::{
+        coordination::v1::Lease,
+        core::v1::{Pod, Secret},
+    },
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{
@@ -80,6 +84,7 @@ async fn life(source: TestNamespace, target: TestNamespace, replicas: u32) -> Re
     reconcile(&etcd.ns, &json!({})).await?;
     call_snapshot(&etcd.ns).await?;
     writer.stop().await?;
+    check_reports(&etcd.ns).await?;
     ensure!(etcd.ns.pod_uids("t1").await? == pods, "pods were replaced");
 
     Box::pin(migrate(&etcd, target)).await?;
@@ -136,6 +141,31 @@ async fn wait(ns: &TestNamespace) -> Result<()> {
             && (etcd.spec.replicas == 0 || serves)
     };
     ns.wait_until("t1", "be reconciled", is_done).await.map(drop)
+}
+
+/// The members report in EtcdMembers, and renew the Leases as under etcd-druid.
+async fn check_reports(ns: &TestNamespace) -> Result<()> {
+    let has_reported = |member: &EtcdMember| member.status.iter().any(|status| status.cluster_id.is_some());
+    ns.wait_until("t1-0", "have a status", has_reported).await?;
+    let member = ns.api::<Lease>().get("t1-0").await?;
+    let holder = json!(member.spec)["holderIdentity"].take();
+    ensure!(
+        holder
+            .as_str()
+            .is_some_and(|holder| holder.split(':').count() == 3),
+        "{holder}"
+    );
+    let snapshots = ns.list_store(Store::S3).await?.snapshots;
+    let newest = snapshots
+        .iter()
+        .filter(|snapshot| snapshot.name.kind == SnapshotKind::Full)
+        .map(|snapshot| snapshot.name.last_revision)
+        .max();
+    let revision = newest.context("a full snapshot")?.to_string();
+    let is_renewed = move |lease: &Lease| json!(lease.spec)["holderIdentity"] == revision;
+    ns.wait_until("t1-full-snap", "be renewed", is_renewed)
+        .await
+        .map(drop)
 }
 
 /// Writes a CRD of Etcds that lacks fields of Druid, as that of etcd-druid does, and waits until it has them again.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::{bail, ensure};
-use api::v1alpha1::{Etcd, EtcdMember};
+use api::{
+    labels::annotation,
+    v1alpha1::{Etcd, EtcdMember},
+};
 use e2e::{
     TestNamespace, WriteProbe,
     namespace::{WAIT_TIMEOUT, etcd, has, run},
@@ -14,6 +17,7 @@ use e2e::{
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaim, Pod},
+    policy::v1::PodDisruptionBudget,
 };
 use kube::ResourceExt;
 use serde_json::json;
@@ -147,4 +151,36 @@ async fn identity(ns: &TestNamespace, member: &str) -> anyhow::Result<[Option<St
         .get(&format!("t1-{member}"))
         .await?;
     Ok([record.status.and_then(|status| status.id), claim.uid()])
+}
+
+/// cluster-autoscaler itself doesn't run here. It needs this annotation, and then evicts as a drain does.
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn the_autoscaler_may_evict_one_of_several_members() -> anyhow::Result<()> {
+    run("autoscaler", |ns| async move {
+        let may_go = |pod: &Pod| {
+            pod.annotations()
+                .contains_key(annotation::SAFE_TO_EVICT_LOCAL_VOLUMES)
+        };
+        ns.start_etcd(&etcd("t1", 1, &json!({}))).await?;
+        let first = ns.api::<Pod>().get("t1-0").await?;
+        ensure!(!may_go(&first), "a single member may be evicted");
+
+        ns.apply::<Etcd>(&etcd("t1", 3, &json!({}))).await?;
+        for pod in ["t1-0", "t1-1", "t1-2"] {
+            ns.wait_until(pod, "be annotated", may_go).await?;
+        }
+        let evicted = ns.api::<Pod>().get("t1-2").await?.uid();
+        evict_when_allowed(&ns, "t1-2").await?;
+        ns.wait_until_replaced("t1-2", evicted).await?;
+        ns.wait_until("t1-2", "be annotated", may_go).await?;
+
+        ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
+        ns.wait_until_deleted::<PodDisruptionBudget>("t1").await?;
+        let last = ns.api::<Pod>().get("t1-0").await?;
+        ensure!(!may_go(&last), "the last member may be evicted");
+        ensure!(last.uid() == first.uid(), "the pod was replaced");
+        Ok(())
+    })
+    .await
 }

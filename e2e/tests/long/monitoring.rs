@@ -4,3 +4,4 @@ mod alerts;
 mod healthy;
 mod on_call;
 mod prometheus;
+mod starts;

@@ -110,7 +110,7 @@ fn volumes_reason(etcd: &Etcd) -> Option<&str> {
 }
 
 /// Exchanges the volumes of two members, as docs/usage/repairs.md describes it.
-async fn exchange_volumes(ns: &TestNamespace, one: &str, other: &str) -> anyhow::Result<()> {
+pub(crate) async fn exchange_volumes(ns: &TestNamespace, one: &str, other: &str) -> anyhow::Result<()> {
     let params = PatchParams::default();
     let suspended = |value: Value| {
         let annotations = json!({annotation::SUSPEND_SPEC_RECONCILE: value});

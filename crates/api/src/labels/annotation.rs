@@ -17,6 +17,9 @@ keys! {
     /// The selector, as JSON, that the Service had before `druidctl adopt` led it to an Etcd. Aborting the move puts it back.
     FORMER_SELECTOR = "druid.gardener.cloud/former-selector",
         on "another etcd's Service", by [Druidctl], for [Druidctl];
+    /// The StatefulSet for whose move `druidctl adopt` tries this Etcd, without members. The command deletes such an Etcd.
+    TRIAL_FOR = "druid.gardener.cloud/trial-for",
+        on "Etcd", by [Druidctl], for [Druidctl];
     /// Asks for one operation: `reconcile`, `rotate-ca` or `drop-old-ca`. It is removed after success.
     OPERATION = "druid.gardener.cloud/operation",
         on "Etcd, Secret `druid-ca`", by [User, Druidctl], for [EtcdController];
@@ -127,6 +130,10 @@ keys! {
     /// changes.
     ACCOUNT_HASH = "druid.gardener.cloud/service-account-hash",
         on "member's pod", by [EtcdController], for [Kubernetes];
+    /// The names from `spec.imagePullSecrets`. Pods are replaced when they change, and the ServiceAccount loses those that
+    /// the spec no longer has.
+    PULL_SECRETS = "druid.gardener.cloud/pull-secrets",
+        on "member's pod, ServiceAccount", by [EtcdController], for [EtcdController, Kubernetes];
     /// When the ConfigMap or one of Druid's Secrets last changed. Writing it makes the kubelet update the
     /// mounted files at once.
     MOUNTS_CHANGED_AT = "druid.gardener.cloud/mounts-changed-at",
@@ -178,3 +185,5 @@ pub const OPERATION_DROP_OLD_CA: &str = "drop-old-ca";
 
 /// On pods: keeps the cluster autoscaler from evicting them; never copied to compaction pods.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+/// On pods: the volumes on the node that don't keep the cluster autoscaler from evicting them.
+pub const SAFE_TO_EVICT_LOCAL_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";

@@ -121,7 +121,7 @@ pub struct EtcdCopyBackupsConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
     pub resources: Option<ResourceRequirements>,
-    /// Secrets with which the image is pulled, besides those that Druid was installed with.
+    /// Secrets with which the image is pulled, besides those that Druid was installed with, and those of the task's Etcd.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<LocalObjectReference>,

@@ -33,7 +33,7 @@ pub use config::{
 };
 pub use jobs::JobsSpec;
 use k8s_openapi::{
-    api::core::v1::{Affinity, Toleration, TopologySpreadConstraint, Volume},
+    api::core::v1::{Affinity, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
 };
 use kube::{CustomResource, KubeSchema};
@@ -56,7 +56,7 @@ pub use volumes::{VolumeClaimRetention, VolumeClaimRetentionPolicy};
 
 use crate::{
     open_enum::open_enum,
-    schema::{annotations, embedded, labels, object_name, quantity, volumes},
+    schema::{annotations, embedded, labels, object_name, pull_secrets, quantity, volumes},
     tolerant::null_as_default,
 };
 
@@ -232,6 +232,11 @@ pub struct EtcdSpec {
     /// The ServiceAccount of the members and of their Jobs. It has the name of the Etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<ServiceAccountConfig>,
+    /// Secrets with which the images of the members, their Jobs and druidctl's pods are pulled, besides those that Druid was
+    /// installed with. A change replaces the pods.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "pull_secrets")]
+    pub image_pull_secrets: Vec<LocalObjectReference>,
     /// Storage class of the volumes. Default: the cluster's. With another class, the members get new volumes one after the
     /// other, and the old claims are deleted. Removing the field leaves the volumes as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,11 +2,12 @@
 //! an owner nor Druid's labels, so nothing deletes it.
 
 use api::{conditions::policy_met, labels::annotation::PREPARED_ACCOUNT, v1alpha1::Etcd};
-use k8s_openapi::api::core::v1::{LocalObjectReference, ServiceAccount};
+use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::ResourceExt as _;
 use operator::{Context, account::is_prepared, apply::Change, policy::Profile};
 use serde_json::json;
 
+use super::pull_secrets::keep_those_of_others;
 use crate::{
     children::{apply_child, cached_child, kind_and_name, read},
     context::StepContext,
@@ -29,10 +30,10 @@ pub(super) async fn apply_service_account(
         }
         existing = read(ctx.operator, wanted).await?;
     }
-    let wanted = ServiceAccount {
-        image_pull_secrets: pull_secrets(existing.as_ref(), wanted),
-        ..wanted.clone()
-    };
+    let wanted = existing.as_ref().map_or_else(
+        || wanted.clone(),
+        |existing| keep_those_of_others(existing, wanted),
+    );
     match existing.filter(|existing| ownership(existing, &wanted).is_err()) {
         None => apply_child(ctx.operator, &ctx.caches.service_accounts, &wanted).await,
         Some(account) if is_prepared(&account, &ctx.operator.policy) => {
@@ -55,22 +56,6 @@ pub(super) async fn apply_service_account(
         }
         Some(account) => Err(ChildError::UnpreparedAccount(account.name_any())),
     }
-}
-
-/// The wanted pull secrets with those that others have added: their list can only be written as a whole.
-fn pull_secrets(
-    existing: Option<&ServiceAccount>,
-    wanted: &ServiceAccount,
-) -> Option<Vec<LocalObjectReference>> {
-    let mut all = existing
-        .and_then(|existing| existing.image_pull_secrets.clone())
-        .unwrap_or_default();
-    for secret in wanted.image_pull_secrets.as_ref()? {
-        if !all.contains(secret) {
-            all.push(secret.clone());
-        }
-    }
-    Some(all)
 }
 
 /// Gives a prepared account the pull secrets, and the annotations of the spec.

@@ -82,6 +82,8 @@ fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
         heartbeat: options.heartbeat,
         learner_timeout: None,
         reports_in_leases: layout.member_objects.are_leases(),
+        // Reports in Leases imply them, and the key would only restart the stewards.
+        snapshot_leases: options.snapshot_leases && !layout.member_objects.are_leases(),
         anonymous_snapshots: options.anonymous_snapshots,
         authentication: options.authentication,
     }

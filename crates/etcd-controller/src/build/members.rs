@@ -26,7 +26,7 @@ pub fn lease(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Lease
 pub fn snapshot_leases(cluster: &ValidatedCluster, layout: &Layout) -> Vec<Lease> {
     let store = cluster.steward.backup.store.as_ref();
     let has_store = store.is_some_and(|store| matches!(store.provider(), Ok(Some(_))));
-    if !has_store || !layout.member_objects.include_leases() {
+    if !has_store || !uses_snapshot_leases(cluster, layout) {
         return Vec::new();
     }
     let names = [
@@ -38,6 +38,11 @@ pub fn snapshot_leases(cluster: &ValidatedCluster, layout: &Layout) -> Vec<Lease
         spec: None,
     };
     names.map(lease).into()
+}
+
+/// Stewards that report in Leases also renew those of the snapshots.
+pub(super) fn uses_snapshot_leases(cluster: &ValidatedCluster, layout: &Layout) -> bool {
+    cluster.steward.snapshot_leases || layout.member_objects.include_leases()
 }
 
 /// The EtcdMember. Its steward writes the status.

@@ -27,6 +27,10 @@ use crate::{
     compat::etcd_tls_volume,
 };
 
+/// The volume with the launcher and the hosts file.
+pub(crate) const BIN_VOLUME: &str = "druid-bin";
+/// The volume with the steward's scratch space.
+pub(crate) const TEMP_VOLUME: &str = "druid-temp";
 const LAUNCHER: &str = "etcd-launcher";
 /// With one probe a second the launcher has a day to prepare the data directory: a restore must not be
 /// interrupted.
@@ -74,7 +78,7 @@ fn install_launcher(cluster: &ValidatedCluster) -> Container {
             path::BIN.to_owned(),
             format!("--hosts={}", path::HOSTS),
         ]),
-        volume_mounts: Some(vec![mount("druid-bin", path::BIN, false)]),
+        volume_mounts: Some(vec![mount(BIN_VOLUME, path::BIN, false)]),
         // A ResourceQuota requires them of every container. The pod doesn't need more: the steward starts afterwards.
         resources: Some(resources(cluster.pod.steward_resources.as_ref())),
         ..container(cluster, names::INSTALL_CONTAINER, &cluster.launcher_image)
@@ -90,7 +94,7 @@ fn steward(cluster: &ValidatedCluster) -> Container {
         mount("druid-client-tls", path::CLIENT_TLS, true),
         mount("druid-steward-tls", path::STEWARD_TLS, true),
         mount("druid-run", path::RUN, false),
-        mount("druid-temp", path::TEMP, false),
+        mount(TEMP_VOLUME, path::TEMP, false),
         mount("druid-api-token", API_TOKEN, true),
         hosts_mount(false),
     ];
@@ -162,7 +166,7 @@ fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
     let mounts = [
         data_mount(cluster),
         mount("druid-etcd-tls", path::ETCD_TLS, true),
-        mount("druid-bin", path::BIN, true),
+        mount(BIN_VOLUME, path::BIN, true),
         mount("druid-run", path::RUN, false),
         hosts_mount(true),
     ];
@@ -247,9 +251,9 @@ fn volumes(cluster: &ValidatedCluster) -> Vec<Volume> {
             names::steward_tls_secret(&cluster.name),
             None,
         ),
-        empty("druid-bin", None),
+        empty(BIN_VOLUME, None),
         empty("druid-run", Some("Memory")),
-        operator::scratch::volume("druid-temp", cluster.steward.backup.scratch_volume.as_ref()),
+        operator::scratch::volume(TEMP_VOLUME, cluster.steward.backup.scratch_volume.as_ref()),
         api_token(),
     ];
     volumes.extend(cluster.store.volumes.clone());
@@ -363,7 +367,7 @@ fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
 fn hosts_mount(read_only: bool) -> VolumeMount {
     VolumeMount {
         sub_path: Some("hosts".to_owned()),
-        ..mount("druid-bin", path::HOSTS, read_only)
+        ..mount(BIN_VOLUME, path::HOSTS, read_only)
     }
 }
 

@@ -1,20 +1,25 @@
 //! The ServiceAccount of the members' pods, and its rights.
 
-use api::{labels::component, names};
+use api::{
+    labels::{annotation, component},
+    names,
+};
 use k8s_openapi::api::{
     core::v1::ServiceAccount,
     rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject},
 };
 use kube::api::ObjectMeta;
 
-use super::meta;
+use super::{members::uses_snapshot_leases, meta};
 use crate::cluster::{Layout, ValidatedCluster};
 
 /// Identity of the members' pods. Only the steward's container mounts its token.
 pub fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
     let pull_secrets = &cluster.images.pull_secrets;
     let mut metadata = meta(cluster, component::SERVICE_ACCOUNT, names::service_account);
-    metadata.annotations = Some(cluster.pod.account_annotations.clone()).filter(|own| !own.is_empty());
+    let mut annotations = cluster.pod.account_annotations.clone();
+    annotations.extend(pull_secrets_annotation(cluster));
+    metadata.annotations = Some(annotations).filter(|own| !own.is_empty());
     ServiceAccount {
         metadata,
         automount_service_account_token: Some(false),
@@ -22,6 +27,12 @@ pub fn service_account(cluster: &ValidatedCluster) -> ServiceAccount {
         image_pull_secrets: (!pull_secrets.is_empty()).then(|| pull_secrets.clone()),
         ..ServiceAccount::default()
     }
+}
+
+/// Names the pull secrets of the spec, if it has any.
+pub(super) fn pull_secrets_annotation(cluster: &ValidatedCluster) -> Option<(String, String)> {
+    let names = &cluster.pod.pull_secrets;
+    (!names.is_empty()).then(|| (annotation::PULL_SECRETS.to_owned(), names.join(",")))
 }
 
 /// Lets a steward read the EtcdMembers of its own Etcd, write their status and Leases, remove the annotation
@@ -33,9 +44,11 @@ pub fn role(cluster: &ValidatedCluster, layout: &Layout) -> Role {
         .collect();
     let mut leases = members.clone();
     let mut lease_verbs = vec!["get", "patch"];
-    if layout.member_objects.include_leases() {
+    if uses_snapshot_leases(cluster, layout) {
         leases.push(names::full_snapshot_lease(&cluster.name));
         leases.push(names::delta_snapshot_lease(&cluster.name));
+    }
+    if layout.member_objects.include_leases() {
         lease_verbs.extend(["list", "watch"]);
     }
     let (druid, members) = ("druid.gardener.cloud", Some(&members[..]));

@@ -20,7 +20,7 @@ use kube::api::ObjectMeta;
 use operator::apply::hash;
 use serde_json::json;
 
-use super::{config::initial_cluster, meta, pod, pod_defaults};
+use super::{config::initial_cluster, meta, pod, pod_defaults, rbac::pull_secrets_annotation};
 use crate::cluster::{Layout, ValidatedCluster};
 
 /// The StatefulSet. Its pods start in parallel: the members of a new cluster need each other to become ready.
@@ -69,12 +69,14 @@ fn template(cluster: &ValidatedCluster, layout: &Layout, name: &str) -> PodTempl
     }
 }
 
-/// A pod gets its cloud identity when it is created, so the template changes with the ServiceAccount's annotations.
+/// A pod gets its cloud identity and its pull secrets from the ServiceAccount when it is created, so the template changes with
+/// them.
 fn pod_annotations(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
     let (mut annotations, of_account) = (cluster.pod.annotations.clone(), &cluster.pod.account_annotations);
     if !of_account.is_empty() {
         annotations.insert(annotation::ACCOUNT_HASH.to_owned(), hash(of_account));
     }
+    annotations.extend(pull_secrets_annotation(cluster));
     annotations
 }
 

@@ -102,6 +102,11 @@ impl Caches {
         child(&self.stateful_sets, etcd, names::stateful_set).filter(|set| is_controlled_by(set, etcd))
     }
 
+    pub(crate) fn disruption_budget(&self, etcd: &Etcd) -> Option<PodDisruptionBudget> {
+        child(&self.disruption_budgets, etcd, names::pod_disruption_budget)
+            .filter(|budget| is_controlled_by(budget, etcd))
+    }
+
     /// The configuration that was last applied for this Etcd.
     pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
         child(&self.config_maps, etcd, names::config_map).filter(|config| is_controlled_by(config, etcd))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::{
     Namespaced,
+    capability::Capability,
     conditions::member,
     labels::{self, component},
     member_record::{self, Record},
@@ -16,14 +17,15 @@ use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::{RequestError, reconcile::Guarded, request_error};
 
 use super::caches::Caches;
-use crate::{cluster::MemberObjects, requests::list};
+use crate::{cluster::MemberObjects, config::Config, requests::list};
 
 impl MemberObjects {
     /// Finds out where the members report. `gate` is the feature gate `EtcdMember`.
-    pub(crate) fn of(caches: &Caches, etcd: &Etcd, gate: bool) -> Self {
+    pub(crate) fn of(caches: &Caches, etcd: &Etcd, gate: bool, config: &Config) -> Self {
         let leases = caches.record_leases_of(etcd);
         let reporting: Vec<_> = leases.iter().filter(|lease| reports_in(lease)).collect();
-        if gate {
+        let must_stay = |lease: &&Arc<Guarded<Lease>>| renews_snapshot_leases_only_there(lease);
+        if gate && !(config.snapshot_leases && reporting.iter().any(must_stay)) {
             return if reporting.is_empty() {
                 Self::EtcdMembers
             } else {
@@ -44,6 +46,14 @@ impl MemberObjects {
 
 fn reports_in(lease: &Guarded<Lease>) -> bool {
     lease.0.as_ref().is_ok_and(member_record::has_status)
+}
+
+/// Whether the steward that reports in this Lease would stop renewing those of the snapshots if it reported in an EtcdMember,
+/// as stewards up to 0.3.0 do.
+fn renews_snapshot_leases_only_there(lease: &Guarded<Lease>) -> bool {
+    let record = member_record::choose(None::<Record>, lease.0.as_ref().ok());
+    let status = record.and_then(|record| record.0.ok()?.status);
+    status.is_some_and(|status| status.lacks(Capability::RenewSnapshotLeases))
 }
 
 /// What the members have recorded, as the API server has it now.

@@ -6,7 +6,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use api::{
     labels, names,
     v1alpha1::{
-        Condition, Etcd, EtcdMember, LastError, LastOperation, LastOperationState, LastOperationType,
+        Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
+        LastOperationType,
     },
 };
 use jiff::Timestamp;
@@ -167,7 +168,7 @@ pub(crate) fn status(
     let mut status = json!({
         "selector": labels::selector(&labels::of_member_pods(&etcd.name_any())),
         "etcd": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": names::stateful_set(&etcd.name_any())},
-        "memberRefs": members.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
+        "memberRefs": members.iter().map(|name| EtcdMemberRef::new(name)).collect::<Vec<_>>(),
         "lastOperation": last_operation(etcd, outcome, diagnosis),
         "lastErrors": errors,
         "conditions": Vec::from_iter(conditions),

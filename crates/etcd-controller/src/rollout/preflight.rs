@@ -58,8 +58,13 @@ pub(super) async fn check(
         return Ok(Verdict::Clear);
     };
     let sources = Sources::new(&etcd.spec.volumes, before, after);
+    // Only the annotation tells: a pod gets the pull secrets of its ServiceAccount when it is created.
+    let [pulled_with, pulls_with] =
+        [old, new].map(|pod| pod.annotations().get(labels::annotation::PULL_SECRETS));
+    let is_known_to_run =
+        demands(before) == demands(after) && pulled_with == pulls_with && sources.is_empty();
     // etcd-druid's images lack the commands, and its template has run before.
-    if (demands(before) == demands(after) && sources.is_empty()) || has_sidecar(after) {
+    if is_known_to_run || has_sidecar(after) {
         return Ok(Verdict::Clear);
     }
     let anywhere = sources.add_to(spec(&old.name_any(), after));
@@ -216,6 +221,7 @@ fn spec(old_name: &str, new: &PodSpec) -> PodSpec {
         vec![Container {
             name: install.name.clone(),
             image: install.image.clone(),
+            image_pull_policy: install.image_pull_policy.clone(),
             ..steward.clone()
         }]
     });

@@ -41,7 +41,9 @@ async fn deletion_keeps_other_fields_of_the_status() {
         assert!(!status[field].is_null(), "{field}");
         assert_eq!(status[field], before[field], "{field}");
     }
-    assert_eq!(status["memberRefs"], json!([{"name": "main-0"}]));
+    let member =
+        json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdMember", "name": "main-0"});
+    assert_eq!(status["memberRefs"], json!([member]));
     assert!(server.get::<StatefulSet>("main").is_none());
 }
 

@@ -1,16 +1,30 @@
 //! The feature gate `EtcdMember` is switched: where members report, and what they have recorded.
 
 use api::{
+    capability::Capability,
     member_record::{has_status, to_annotation},
     steward::StewardConfig,
     v1alpha1::EtcdMemberStatus,
 };
+use k8s_openapi::api::rbac::v1::Role;
 use operator::feature_gates::FeatureGates;
 
 use super::*;
 
 async fn reconcile_with_gate(server: &Arc<Server>, on: bool) {
-    let mut controller = controller(server, Config::default(), Arc::default()).await;
+    reconcile_with_gate_and(server, on, Config::default()).await;
+}
+
+async fn reconcile_with_snapshot_leases(server: &Arc<Server>, gate: bool) {
+    let config = Config {
+        snapshot_leases: true,
+        ..Config::default()
+    };
+    reconcile_with_gate_and(server, gate, config).await;
+}
+
+async fn reconcile_with_gate_and(server: &Arc<Server>, on: bool, config: Config) {
+    let mut controller = controller(server, config, Arc::default()).await;
     controller.context.feature_gates = FeatureGates { etcd_member: on };
     server.clear_requests();
     let etcd: Etcd = server.get("main").unwrap();
@@ -46,10 +60,13 @@ fn report(server: &Server, ordinal: u32, in_lease: bool) {
     server.put::<Lease>(lease);
 }
 
-fn stewards_report_in_leases(server: &Server) -> bool {
+fn steward_config(server: &Server) -> StewardConfig {
     let config: ConfigMap = server.get("main-config").unwrap();
-    let config: StewardConfig = serde_saphyr::from_str(&config.data.unwrap()["steward.yaml"]).unwrap();
-    config.reports_in_leases
+    serde_saphyr::from_str(&config.data.unwrap()["steward.yaml"]).unwrap()
+}
+
+fn stewards_report_in_leases(server: &Server) -> bool {
+    steward_config(server).reports_in_leases
 }
 
 fn etcd_members(server: &Server) -> usize {
@@ -145,4 +162,53 @@ async fn records_in_leases_are_deleted_with_the_etcd() {
     assert_eq!(finalizers(), 1, "the caches have to show the deletion first");
     reconcile_with_gate(&server, false).await;
     assert_eq!(finalizers(), 0);
+}
+
+#[tokio::test]
+async fn snapshot_leases_exist_beside_etcd_members() {
+    let server = new_cluster();
+    reconcile_with_gate(&server, true).await;
+    let pods = template(&server);
+    reconcile_with_snapshot_leases(&server, true).await;
+    let config = steward_config(&server);
+    assert!(config.snapshot_leases && !config.reports_in_leases && has_snapshot_leases(&server));
+    assert_eq!((etcd_members(&server), template(&server)), (3, pods));
+    let role = json!(server.get::<Role>(&api::names::role("main")));
+    let names = ["main-0", "main-1", "main-2", "main-full-snap", "main-delta-snap"];
+    assert_eq!(role["rules"][2]["resourceNames"], json!(names));
+    assert_eq!(role["rules"][2]["verbs"], json!(["get", "patch"]));
+
+    server.patch::<Etcd>(
+        "main",
+        &json!({"metadata": {"generation": 3}, "spec": {"backup": {"store": null}}}),
+    );
+    reconcile_with_snapshot_leases(&server, true).await;
+    assert!(!steward_config(&server).snapshot_leases && !has_snapshot_leases(&server));
+}
+
+/// As when a seed of Gardener gets the values of this release.
+#[tokio::test]
+async fn earlier_stewards_report_in_leases_to_go_on_renewing_those_of_the_snapshots() {
+    let server = new_cluster();
+    reconcile_with_gate(&server, false).await;
+    let report = |ordinal: u32, capabilities: &[String]| {
+        let status = json!({"clusterID": "c1", "capabilities": capabilities}).to_string();
+        let metadata = json!({"annotations": {annotation::MEMBER_STATUS: status}});
+        server.patch::<Lease>(&format!("main-{ordinal}"), &json!({"metadata": metadata}));
+    };
+    let mut earlier = Capability::reported();
+    earlier.retain(|name| name != Capability::RenewSnapshotLeases.name());
+    (0..3).for_each(|ordinal| report(ordinal, &earlier));
+    let before = steward_config(&server);
+
+    for replaced in 0..3 {
+        reconcile_with_snapshot_leases(&server, true).await;
+        assert_eq!(steward_config(&server), before, "the stewards would restart");
+        assert!(has_snapshot_leases(&server) && etcd_members(&server) == 0);
+        report(replaced, &Capability::reported());
+    }
+    reconcile_with_snapshot_leases(&server, true).await;
+    let config = steward_config(&server);
+    assert!(config.snapshot_leases && !config.reports_in_leases);
+    assert!(has_snapshot_leases(&server) && etcd_members(&server) == 3);
 }

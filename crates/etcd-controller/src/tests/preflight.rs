@@ -7,8 +7,8 @@ use super::{
     *,
 };
 
-/// An only member that has got another image and more processors, which its preflight pod can't pull.
-async fn blocked() -> Arc<Server> {
+/// An only member with an outdated pod, whose Etcd has got these fields of the spec.
+async fn edited(spec: &Value) -> Arc<Server> {
     let server = cluster([("old", true); 3]).await;
     for name in ["main-1", "main-2"] {
         server.remove::<Pod>(name);
@@ -22,8 +22,14 @@ async fn blocked() -> Arc<Server> {
     let template = server.get::<StatefulSet>("main").unwrap().spec.unwrap().template;
     server.patch::<Pod>("main-0", &json!({"spec": template.spec}));
     server.patch::<Pod>("main-0", &json!({"spec": {"nodeName": "a"}}));
-    let spec = json!({"replicas": 1, "etcd": {"image": "typo", "resources": {"requests": {"cpu": "1"}}}});
     server.patch::<Etcd>("main", &json!({"metadata": {"generation": 3}, "spec": spec}));
+    server
+}
+
+/// An only member that has got another image and more processors, which its preflight pod can't pull.
+async fn blocked() -> Arc<Server> {
+    let spec = json!({"replicas": 1, "etcd": {"image": "typo", "resources": {"requests": {"cpu": "1"}}}});
+    let server = edited(&spec).await;
     assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
     report(&server, &json!({"waiting": {"reason": "ErrImagePull"}}));
     assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
@@ -83,4 +89,12 @@ async fn another_node_needs_room_for_all_requests() {
         assert_eq!(spec["affinity"]["nodeAffinity"].is_object(), is_pinned);
         assert!(server.get::<Pod>("main-0").is_some());
     }
+}
+
+#[tokio::test]
+async fn other_pull_secrets_are_tried_first() {
+    let server = edited(&json!({"replicas": 1, "imagePullSecrets": [{"name": "team"}]})).await;
+    assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+    report(&server, &json!({"terminated": {"exitCode": 0}}));
+    assert_eq!(roll(&server, &Arc::default()).await, ["main-0"]);
 }

@@ -40,11 +40,12 @@ async fn a_cluster_without_a_place_reads_its_pods_only_if_one_is_broken() {
                 .limit
                 .start("other", "other", Cause::DruidUpdate, false)
         );
-        server.clear_requests();
-        controller
-            .reconcile(Arc::new(server.get("main").unwrap()))
-            .await
-            .unwrap();
+        // The first reconcile of a controller reads the pods for cluster-autoscaler.
+        for _ in 0..2 {
+            server.clear_requests();
+            let etcd = Arc::new(server.get("main").unwrap());
+            controller.reconcile(etcd).await.unwrap();
+        }
         assert_eq!(
             server
                 .requests()

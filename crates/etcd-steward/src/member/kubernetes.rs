@@ -1,5 +1,5 @@
-//! The member's objects in Kubernetes: its EtcdMember ([`report`]), its Lease ([`heartbeat`]) and its Events; with the
-//! feature gate `EtcdMember` off, also the Leases of the snapshots ([`snapshot_leases`]).
+//! The member's objects in Kubernetes: its EtcdMember ([`report`]), its Lease ([`heartbeat`]) and its Events; if the
+//! configuration asks for them, also the Leases of the snapshots ([`snapshot_leases`]).
 
 pub mod heartbeat;
 pub mod report;
@@ -57,6 +57,8 @@ pub struct Kubernetes {
     name: String,
     /// Whether this member reports in its Lease, and not in an EtcdMember.
     reports_in_lease: bool,
+    /// Whether the Leases of the snapshots exist.
+    has_snapshot_leases: bool,
     report_lock: Arc<Mutex<ReportState>>,
     /// The annotation of a recovery, as the watch of this member's object has seen it last.
     recovery: watch::Sender<RecoveryOrder>,
@@ -113,6 +115,7 @@ impl Kubernetes {
             member_names: Arc::new(cluster.members.iter().map(|member| member.name.clone()).collect()),
             name: member.to_owned(),
             reports_in_lease: steward.reports_in_leases,
+            has_snapshot_leases: steward.snapshot_leases || steward.reports_in_leases,
             report_lock: Arc::default(),
             recovery: watch::Sender::default(),
             addresses: watch::Sender::default(),
@@ -286,6 +289,7 @@ pub(super) mod testing {
             member_names: Arc::default(),
             name: "t1-0".to_owned(),
             reports_in_lease: false,
+            has_snapshot_leases: false,
             recovery: watch::Sender::default(),
             addresses: watch::Sender::default(),
             report_lock: Arc::default(),

@@ -19,6 +19,7 @@ use kube::{
 use operator::{
     children::create,
     job::{StewardJob, member_selectors, place_at_local_store},
+    pod::pull_secrets,
     reconcile::Guarded,
     request_error,
 };
@@ -57,7 +58,7 @@ impl Handler for EtcdCopyBackups {
         Ok(
             match self
                 .0
-                .run(task, self.job(task, config), activity, progress)
+                .run(task, self.job(context, config), activity, progress)
                 .await?
             {
                 ControlFlow::Break(running) => running,
@@ -85,10 +86,20 @@ impl Handler for EtcdCopyBackups {
 }
 
 impl EtcdCopyBackups {
-    async fn job(&self, task: &EtcdOpsTask, config: &EtcdCopyBackupsConfig) -> Result<StewardJob, TaskError> {
+    async fn job(
+        &self,
+        context: &TaskContext,
+        config: &EtcdCopyBackupsConfig,
+    ) -> Result<StewardJob, TaskError> {
+        let task = &context.task;
         let mut job = self.0.runner.for_copy(&task.namespace_any(), config).await?;
         job.pod.service_account_name = Some(self.service_account(task, config).await?);
-        job.pod.image_pull_secrets = Some([&self.0.pull_secrets[..], &config.image_pull_secrets].concat());
+        // A copy doesn't run as the account of its Etcd, from which other Jobs get these.
+        let of_etcd = context.etcd.as_ref().map(|etcd| &etcd.spec.image_pull_secrets);
+        let lists = [&self.0.pull_secrets, &config.image_pull_secrets]
+            .into_iter()
+            .chain(of_etcd);
+        job.pod.image_pull_secrets = Some(pull_secrets(lists));
         self.place(&mut job, task, config).await?;
         Ok(job)
     }

@@ -69,7 +69,7 @@ spec:
                       imagePullSecrets:
                         description: >-
                           Secrets with which the image is pulled, besides those that Druid was installed
-                          with.
+                          with, and those of the task's Etcd.
                         items:
                           description: >-
                             LocalObjectReference contains enough information to let you locate the

@@ -2196,6 +2196,25 @@ spec:
                 maxItems: 32
                 type: array
                 x-kubernetes-list-type: set
+              imagePullSecrets:
+                description: >-
+                  Secrets with which the images of the members, their Jobs and druidctl's pods
+                  are pulled, besides those that Druid was installed with. A change replaces the pods.
+                items:
+                  properties:
+                    name:
+                      description: Name of a Secret in the same namespace.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                      x-kubernetes-validations:
+                      - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
+                        rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
+                  required:
+                  - name
+                  type: object
+                maxItems: 16
+                type: array
               jobs:
                 description: The Jobs that compact and delete the backups.
                 properties:
@@ -4668,8 +4687,16 @@ spec:
               memberRefs:
                 description: The EtcdMember objects of this Etcd, in the same namespace.
                 items:
-                  description: An EtcdMember of this Etcd.
+                  description: An EtcdMember of this Etcd, with the fields of a `CrossVersionObjectReference`.
                   properties:
+                    apiVersion:
+                      description: Group and version of the EtcdMember. Releases up to 0.3.0 leave it out.
+                      maxLength: 253
+                      type: string
+                    kind:
+                      description: "`EtcdMember`. Releases up to 0.3.0 leave it out."
+                      maxLength: 63
+                      type: string
                     name:
                       description: Name of the EtcdMember.
                       maxLength: 253

@@ -690,3 +690,15 @@ cases:
   kind: Etcd
   with: {spec: {backup: {startEmptyIfDataLost: true, store: {provider: Local, prefix: a}, secondary: {store: {provider: Local, prefix: b}}}}}
   refused: may still have backups
+
+# --- Etcd: pull secrets and references to members ----------------------------------
+- {about: pull secrets, kind: Etcd, with: {spec: {imagePullSecrets: [{name: registry.example}, {name: team}]}}}
+- about: two pull secrets in one name
+  kind: Etcd
+  with: {spec: {imagePullSecrets: [{name: "a,b"}]}}
+  refused: must be the name of an object
+- {about: a pull secret without a name, kind: Etcd, with: {spec: {imagePullSecrets: [{}]}}, refused: Required value}
+- about: references to members as 0.3.0 has stored them, and as later releases do
+  kind: Etcd
+  status: {memberRefs: [{name: a-0}, {name: a-1, kind: EtcdMember, apiVersion: druid.gardener.cloud/v1alpha1}]}
+  then: {spec: {replicas: 5}}

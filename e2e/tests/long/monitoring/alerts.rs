@@ -28,9 +28,14 @@ use tokio::{
 use super::{on_call::OnCall, prometheus::Prometheus};
 use crate::druidctl::Druidctl;
 
-const ETCD: &str = r#"etcd="t1""#;
+pub(super) const ETCD: &str = r#"etcd="t1""#;
 
-async fn resolve(prometheus: &Prometheus, on_call: &OnCall, alert: &str, label: &str) -> Result<()> {
+pub(super) async fn resolve(
+    prometheus: &Prometheus,
+    on_call: &OnCall,
+    alert: &str,
+    label: &str,
+) -> Result<()> {
     prometheus.fires(alert, label).await?;
     on_call.follow(alert).await?;
     prometheus.clears(alert, label).await

@@ -12,7 +12,8 @@ use tokio::{process::Command, time::timeout};
 const PRELUDE: &str = r#"
 druidctl() {
   case "$3 $4" in
-    recover* | replace*) "$DRUIDCTL" "$@" --yes ;;
+    recover*) "$DRUIDCTL" "$@" <<<"$etcd" ;;
+    replace*) "$DRUIDCTL" "$@" --yes ;;
     status* | "backups verify") "$DRUIDCTL" "$@" || (($? == 1)) ;;
     *) "$DRUIDCTL" "$@" ;;
   esac

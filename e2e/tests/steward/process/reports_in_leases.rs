@@ -136,3 +136,20 @@ async fn the_gate_etcd_member_is_switched_while_clients_write() -> anyhow::Resul
     ensure!(processes == now, "an etcd was restarted");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_member_with_an_etcd_member_renews_the_snapshot_leases_on_request() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    api.create_lease(&names::full_snapshot_lease("t1"));
+    api.create_lease(&names::delta_snapshot_lease("t1"));
+    let mut rig = Rig::new(Setup {
+        size: 1,
+        steward: json!({"snapshotLeases": true}),
+        ..Setup::default()
+    })?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    wait_until_reported(&api, &rig, false).await?;
+    wait_until_renewed(&api, &rig, rig.put("/first/", 5).await?).await
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
+use kube::Resource as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +16,8 @@ use crate::{
     schema::embedded,
     tolerant::null_as_default,
     v1alpha1::{
-        BackupProof, BackupSecrets, Condition, LastError, LastOperation, MemberRole, NewestBackups,
-        condition::conditions,
+        BackupProof, BackupSecrets, Condition, EtcdMember, LastError, LastOperation, MemberRole,
+        NewestBackups, condition::conditions,
     },
 };
 
@@ -180,13 +181,31 @@ pub struct CrossVersionObjectReference {
     pub api_version: Option<String>,
 }
 
-/// An EtcdMember of this Etcd.
+/// An EtcdMember of this Etcd, with the fields of a `CrossVersionObjectReference`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMemberRef {
     /// Name of the EtcdMember.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
+    /// `EtcdMember`. Releases up to 0.3.0 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub kind: Option<String>,
+    /// Group and version of the EtcdMember. Releases up to 0.3.0 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub api_version: Option<String>,
+}
+
+impl EtcdMemberRef {
+    pub fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind: Some(EtcdMember::kind(&()).into_owned()),
+            api_version: Some(EtcdMember::api_version(&()).into_owned()),
+        }
+    }
 }
 
 /// A member, in short.

@@ -1,5 +1,5 @@
 //! The Leases of the snapshots, as etcd-backup-restore renews them: the holder is the last revision that is stored. They
-//! only exist with the feature gate `EtcdMember` off.
+//! only exist with the etcd-controller's `snapshotLeases`, or with the feature gate `EtcdMember` off.
 
 use std::{future::pending, time::Duration};
 
@@ -50,9 +50,9 @@ impl Stored {
 }
 
 impl Kubernetes {
-    /// Renews the Leases after each snapshot that this member has stored. With EtcdMembers, there is nothing to do.
+    /// Renews the Leases after each snapshot that this member has stored. Without them, there is nothing to do.
     pub async fn renew_snapshot_leases(&self, status: Status) {
-        if !self.reports_in_lease {
+        if !self.has_snapshot_leases {
             return pending().await;
         }
         let mut changes = status.subscribe();
