@@ -151,7 +151,8 @@ fn ports(etcd: &Etcd) -> Vec<PortRequirements> {
         CertificateRole::Server
     };
     let skips_names = wants_skip(etcd) && !is_skip_ignored(etcd);
-    let has_peers = peers.len() > 1 && !skips_names;
+    let joins = etcd.spec.etcd.bootstrap_with_existing_cluster.is_some();
+    let has_peers = (peers.len() > 1 || joins) && !skips_names;
     let ports = [
         (client_port, role, clients, false),
         (of_peer_port(etcd), CertificateRole::Peer, peers, has_peers),

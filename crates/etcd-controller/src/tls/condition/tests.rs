@@ -260,6 +260,14 @@ fn peers_need_names_that_lead_to_their_addresses() {
         etcd.spec.replicas = 1;
         let alone = assess(&etcd, &referenced, None).unwrap();
         assert_eq!(alone.reason, condition::VALID, "{names:?}");
+        let mut joining = etcd.clone();
+        let existing = json!({"members": [], "clientEndpoints": []});
+        joining.spec.etcd.bootstrap_with_existing_cluster = serde_json::from_value(existing).unwrap();
+        assert_eq!(
+            assess(&joining, &referenced, None).unwrap().reason,
+            expected,
+            "{names:?}"
+        );
         etcd.spec.replicas = 3;
     }
 }
