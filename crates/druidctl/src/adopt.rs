@@ -1,26 +1,29 @@
 //! `druidctl adopt`: moves the cluster of any StatefulSet to an Etcd, while it serves.
 //!
 //! Each round observes the [`Facts`], decides on one step, and takes it. Nothing else is remembered, so the command may end at
-//! any time, and be run again.
+//! any time, and be run again. Before the first step, a [`trial`] shows whether the Etcd would work.
 
+mod chart;
 mod clients;
 mod connection;
+mod credentials;
 mod decision;
 mod execute;
 mod facts;
+mod fields;
+mod file;
 mod manifest;
+mod notices;
 mod observe;
 mod obstacles;
 mod policies;
+mod settings;
 mod source;
 #[cfg(test)]
 mod tests;
+mod trial;
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,13 +32,14 @@ use tokio::time::{Instant, sleep};
 use self::{
     decision::Next,
     execute::Taken,
-    facts::{Facts, Wishes},
+    facts::{Facts, Setting, Wishes},
     observe::Observer,
     obstacles::Obstacle,
+    trial::Findings,
 };
 use crate::{
     cluster::Connection,
-    error::{Outcome, Result, io_error, refuse},
+    error::{Outcome, Result},
     output::{
         self, Format,
         page::{Page, Tone},
@@ -57,7 +61,7 @@ pub(crate) struct Args {
     /// An Etcd with the store, and whatever else you want. Its fields win over the matching ones.
     #[arg(short, long, value_name = "FILE")]
     filename: Option<PathBuf>,
-    /// Move the cluster to the Etcd, or go on with that. Without it, nothing is changed.
+    /// Move the cluster to the Etcd, or go on with that. Without it, the Etcd is only tried.
     #[arg(long = "move")]
     moves: bool,
     /// Give the cluster back to the old members that are left, and delete the Etcd.
@@ -69,6 +73,12 @@ pub(crate) struct Args {
     /// Go on if NetworkPolicies seem to be in the way.
     #[arg(long)]
     ignore_network_policies: bool,
+    /// Go on although the common names of clients' certificates begin to count as users.
+    #[arg(long)]
+    accept_common_names: bool,
+    /// Don't try the Etcd's Secrets, certificates, image, class and store first. A look then creates nothing.
+    #[arg(long)]
+    skip_trial: bool,
     /// Longest time for the command, like 1h. The move rests after it.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time_flags::duration)]
     timeout: Duration,
@@ -94,7 +104,9 @@ struct Report<'a> {
     /// The next step, or the result.
     message: Option<&'a str>,
     obstacles: &'a [Obstacle],
-    warnings: Vec<String>,
+    warnings: &'a [String],
+    /// What becomes of each setting of the old pods. Empty once the Etcd exists.
+    settings: &'a [Setting],
     etcd: &'a Value,
 }
 
@@ -108,21 +120,21 @@ enum State {
 }
 
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
-    let wishes = Wishes {
-        etcd: args
-            .filename
-            .as_deref()
-            .map_or_else(|| Ok(json!({})), read_etcd)?,
-        pod_names: args.pod_names,
-        ignores_policies: args.ignore_network_policies,
-    };
     let (scope, name) = connection.stateful_set(&args.set).await?;
+    let wishes = args.wishes(&scope.namespace)?;
     let mut observer = Observer::new(scope, name, wishes).await?;
     let mut facts = observer.observe().await?;
+    trial::clean_up(&observer.scope, &facts.source).await?;
     let mut next = args.decide(&facts, false);
+    let mut warnings = notices::all(&facts);
     if !args.abort {
-        for warning in obstacles::warnings(&facts) {
-            let warning = Tone::Plain.of(observer.scope.invocation.qualify(&warning));
+        let findings = Box::pin(args.check(&observer, &facts, &next)).await?;
+        warnings.extend(findings.warnings);
+        if !findings.obstacles.is_empty() {
+            next = Next::Blocked(findings.obstacles);
+        }
+        for warning in &warnings {
+            let warning = Tone::Plain.of(observer.scope.invocation.qualify(warning));
             Page::for_stderr()
                 .paragraph(&[Tone::Warning.of("! ")], &warning)
                 .note();
@@ -130,29 +142,54 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     }
     let acts = args.moves || args.abort;
     if acts && next.is_under_way() {
-        if args.moves && !facts.exists {
-            execute::apply_etcd(&observer.scope, &facts, true).await?;
-        }
         args.consent.confirm(&args.consequence(&facts))?;
         (facts, next) = args.drive(&mut observer).await?;
     }
-    args.show(&observer, &facts, &next)?;
+    args.show(&observer, &facts, &next, &warnings)?;
     Ok(Outcome::success_if(
         matches!(next, Next::Done(_)) || (!acts && next.is_under_way()),
     ))
 }
 
-fn read_etcd(path: &Path) -> Result<Value> {
-    let action = || format!("read {}", path.display());
-    let text = fs::read_to_string(path).map_err(io_error(action()))?;
-    let etcd: Value = serde_saphyr::from_str(&text).map_err(io_error(action()))?;
-    if !etcd["spec"].is_object() || etcd.get("kind").is_some_and(|kind| kind != "Etcd") {
-        return refuse(format!("{}: expected an Etcd, or at least its spec", action()));
-    }
-    Ok(etcd)
-}
-
 impl Args {
+    fn wishes(&self, namespace: &str) -> Result<Wishes> {
+        Ok(Wishes {
+            etcd: match &self.filename {
+                Some(path) => file::read(path, namespace)?,
+                None => json!({}),
+            },
+            pod_names: self.pod_names,
+            accepts_common_names: self.accept_common_names,
+            ignores_policies: self.ignore_network_policies,
+        })
+    }
+
+    /// Checks once what the facts don't tell: whether the file gives an Etcd that works, or else agrees with the one that exists.
+    async fn check(&self, observer: &Observer, facts: &Facts, next: &Next) -> Result<Findings> {
+        let mut findings = Findings::default();
+        if facts.exists {
+            match obstacles::of_file(facts) {
+                Some(obstacle) if self.moves && next.is_under_way() => findings.obstacles.push(obstacle),
+                Some(Obstacle { message, remedy, .. }) => {
+                    findings.warnings.push(format!("{message}. {remedy}"));
+                }
+                None => {}
+            }
+            return Ok(findings);
+        }
+        if let Err(error) = execute::apply_etcd(&observer.scope, facts, true).await {
+            // A misspelled field may be the cause of an obstacle. Other refusals would only repeat one in other words.
+            file::check_fields(&error.to_string())?;
+            if next.is_under_way() {
+                return Err(error);
+            }
+        }
+        if self.skip_trial || !next.is_under_way() {
+            return Ok(findings);
+        }
+        trial::run(observer, facts).await
+    }
+
     fn decide(&self, facts: &Facts, are_names_settled: bool) -> Next {
         if self.abort {
             decision::backward(facts, are_names_settled)
@@ -201,7 +238,7 @@ impl Args {
         }
     }
 
-    fn show(&self, observer: &Observer, facts: &Facts, next: &Next) -> Result<()> {
+    fn show(&self, observer: &Observer, facts: &Facts, next: &Next, warnings: &[String]) -> Result<()> {
         let (state, message, obstacles) = match next {
             Next::Blocked(obstacles) => (State::Blocked, None, obstacles.as_slice()),
             Next::Done(result) if self.abort => (State::Aborted, Some(result), &[][..]),
@@ -222,6 +259,9 @@ impl Args {
                 );
         }
         let summary = message.map(|message| match state {
+            State::Ready if self.skip_trial => {
+                "The Etcd wasn't tried. To move the cluster anyway, add --move.".to_owned()
+            }
             State::Ready => "Nothing is in the way. To move the cluster, add --move.".to_owned(),
             State::UnderWay => {
                 format!("The move rests. Go on with --move, or go back with --abort. Next: {message}")
@@ -236,7 +276,8 @@ impl Args {
                 state,
                 message: message.map(String::as_str),
                 obstacles,
-                warnings: obstacles::warnings(facts),
+                warnings,
+                settings: if facts.exists { &[] } else { &facts.settings },
                 etcd: &facts.manifest,
             })?)?;
         } else if !self.abort && (!self.moves || matches!(state, State::Moved)) {

@@ -237,7 +237,8 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
     result.unwrap_or_else(|_| refuse(format!("pod {name} doesn't run after {START_TIMEOUT:?}: {state}")))
 }
 
-fn obstacle(pod: &Pod) -> Option<String> {
+/// What keeps a pod from running, in the words of Kubernetes.
+pub(crate) fn obstacle(pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
     let of_container = containers(pod).find_map(|container| {
         let state = container.state.clone()?;

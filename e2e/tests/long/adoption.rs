@@ -260,3 +260,49 @@ async fn a_single_member_with_tls_moves_under_a_writer() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_look_finds_what_wouldnt_work_and_leaves_nothing() -> Result<()> {
+    run("adopt-trial", |ns| async move {
+        apply_old(&ns, |_| {}).await?;
+        let (file, backup) = (tempfile::NamedTempFile::new()?, ns.backup(Store::S3).await?);
+        let store = |fields: Value| json!({"backup": {"store": fields}});
+        let volume = json!({"name": "more", "configMap": {"name": "missing"}});
+        let mount = json!({"name": "more", "mountPath": "/mnt/more"});
+        for (change, code, reason) in [
+            (json!({}), 0, None),
+            (json!({"storageClas": "standard"}), 2, None),
+            (json!({"storageClass": "missing"}), 1, Some("StorageClass")),
+            (
+                store(json!({"secretRef": {"name": "missing"}})),
+                1,
+                Some("Refused"),
+            ),
+            (store(json!({"container": "missing"})), 1, Some("Store")),
+            (
+                json!({"volumes": [volume], "etcd": {"volumeMounts": [mount]}}),
+                1,
+                Some("Pod"),
+            ),
+        ] {
+            let mut etcd = json!({"metadata": {"name": "t1"}, "spec": {"backup": backup}});
+            json_patch::merge(&mut etcd["spec"], &change);
+            fs::write(file.path(), etcd.to_string())?;
+            let (exit, found) = report(&ns, &["-f", &file.path().to_string_lossy()]).await?;
+            let first = found["obstacles"][0]["reason"].as_str();
+            ensure!(
+                (exit, first) == (Some(code), reason),
+                "{change}: {exit:?}, {found}"
+            );
+            ensure!(
+                ns.api::<Etcd>().get_opt("t1").await?.is_none(),
+                "{change}: the Etcd is left"
+            );
+            let pods = ns.api::<Pod>().list(&ListParams::default()).await?;
+            ensure!(pods.items.len() == 3, "{change}: a pod is left");
+        }
+        Ok(())
+    })
+    .await
+}

@@ -1,10 +1,11 @@
 //! The names under which clients know the old members, and the changes that lead them to the new ones. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::{
     labels::{self, annotation::FORMER_SELECTOR},
     names,
+    port::ETCD_METRICS,
 };
 use k8s_openapi::{
     api::core::v1::{Pod, Service, ServicePort},
@@ -19,6 +20,7 @@ use rustls::{
 use serde_json::{Value, json};
 
 use super::{
+    chart,
     facts::Facts,
     source::{Source, host},
 };
@@ -30,15 +32,28 @@ type Labels = BTreeMap<String, String>;
 
 /// The Services that lead clients to the old members, or did before the move. The headless one is among them.
 pub(super) fn services<'a>(source: &'a Source, all: &'a [Service]) -> impl Iterator<Item = &'a Service> {
-    let old = source.pod_labels();
-    all.iter().filter(move |service| {
-        let selector = former_selector(service).unwrap_or_else(|| selector(service));
-        let selects_old =
-            !selector.is_empty() && selector.iter().all(|(key, value)| old.get(key) == Some(value));
-        selects_old
-            && (service.name_any() == source.service
-                || ports(service).any(|port| is_for_clients(source, port)))
+    selecting(source, all).filter(move |service| {
+        service.name_any() == source.service || ports(service).any(|port| is_for_clients(source, port))
     })
+}
+
+/// The Services that select all old pods, or did before the move.
+pub(super) fn selecting<'a>(
+    source: &Source,
+    all: &'a [Service],
+) -> impl Iterator<Item = &'a Service> + use<'a> {
+    let old = source.pod_labels();
+    all.iter().filter(move |service| selects(service, &old))
+}
+
+/// Whether a Service selected pods with these labels before the move.
+pub(super) fn selects(service: &Service, labels: &Labels) -> bool {
+    let selector = original_selector(service);
+    !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+}
+
+pub(super) fn original_selector(service: &Service) -> Labels {
+    former_selector(service).unwrap_or_else(|| selector(service))
 }
 
 fn selector(service: &Service) -> Labels {
@@ -64,6 +79,20 @@ fn is_for_clients(source: &Source, port: &ServicePort) -> bool {
     }
 }
 
+/// The ports of a moved Service at which the new members don't listen. Only old members have used the port for peers.
+pub(super) fn unserved_ports(facts: &Facts, service: &Service) -> Vec<String> {
+    let (source, peers) = (&facts.source, facts.old_peer_port());
+    let is_served = |port: &&ServicePort| {
+        is_for_clients(source, port)
+            || match port.target_port.as_ref().unwrap_or(&IntOrString::Int(port.port)) {
+                IntOrString::Int(number) => [peers, ETCD_METRICS].map(i32::from).contains(number),
+                IntOrString::String(name) => Some(name.as_str()) == source.port_name(peers),
+            }
+    };
+    let unserved = ports(service).filter(|port| !is_served(port));
+    unserved.map(|port| port.port.to_string()).collect()
+}
+
 /// An upgrade by Helm sets its own keys back and keeps all others, which would leave the Service without pods. So the selector
 /// has only keys of the `former` one, where that is enough to tell the new members from other pods.
 fn new_selector(facts: &Facts, former: &Labels) -> Labels {
@@ -85,7 +114,7 @@ pub(super) fn is_moved(facts: &Facts, service: &Service) -> bool {
 
 /// The patch that leads a Service to the new members. Its address stays.
 pub(super) fn move_patch(facts: &Facts, service: &Service) -> Value {
-    let former = former_selector(service).unwrap_or_else(|| selector(service));
+    let former = original_selector(service);
     // The number suits the pods of both sides, which may have different names for the port.
     let ports = ports(service).cloned().map(|mut port| {
         if is_for_clients(&facts.source, &port) {
@@ -121,44 +150,59 @@ fn selector_patch(service: &Service, wanted: Labels) -> BTreeMap<String, Option<
 pub(super) fn moves_pod_names(facts: &Facts) -> bool {
     facts.wishes.pod_names
         || facts.objects.slice.is_some()
-        || (facts.objects.may_write_slices && !facts.source.has_upgrade_hook())
+        || (facts.objects.may_write_slices && !chart::has_upgrade_hook(&facts.source))
 }
 
 pub(super) fn slice_name(source: &Source) -> String {
     format!("{}-adopted", source.service)
 }
 
-/// The EndpointSlice that keeps the names of old pods in DNS, if the existing one lacks any. A name must not lead to a new
-/// member while peers look for an old one under it.
-pub(super) fn missing_slice(facts: &Facts) -> Option<Value> {
+/// The EndpointSlice that keeps the names of old pods in DNS, with what it changes, if the existing one isn't right.
+///
+/// A name leads to the new members only once its own member is removed: etcd answers a message for another member as it answers
+/// a removed sender. Until then, the last pod's name has the pod's address, since the headless Service no longer selects it.
+pub(super) fn missing_slice(facts: &Facts) -> Option<(Value, String)> {
     let source = &facts.source;
     let headless =
         services(source, &facts.objects.services).find(|service| service.name_any() == source.service)?;
-    let is_free = |ordinal: &u32| {
-        is_moved(facts, headless)
-            || (!source.ordinals().contains(ordinal)
-                && facts.old_members().all(|(listed, _)| listed != *ordinal))
-    };
+    let address = stable_address(facts).filter(|_| moves_pod_names(facts))?;
     let endpoints = facts
         .objects
         .slice
         .iter()
         .flat_map(|slice| slice.endpoints.iter().flatten());
-    let present: BTreeSet<_> = endpoints
-        .filter_map(|endpoint| endpoint.hostname.clone())
+    let present: BTreeMap<_, _> = endpoints
+        .filter_map(|endpoint| Some((endpoint.hostname.clone()?, endpoint.addresses.first()?.as_str())))
         .collect();
     let mut wanted = present.clone();
-    wanted.extend(
-        facts
-            .joined_ordinals()
-            .filter(is_free)
-            .map(|ordinal| source.pod_name(ordinal)),
-    );
-    let address = stable_address(facts).filter(|_| moves_pod_names(facts) && wanted != present)?;
+    for ordinal in facts.joined_ordinals() {
+        let pod = source.pod_name(ordinal);
+        let is_member = facts.old_members().any(|(listed, _)| listed == ordinal);
+        let own = if is_member || source.ordinals().contains(&ordinal) {
+            pod_address(facts, &pod, address).filter(|_| source.ordinals().len() == 1)
+        } else {
+            Some(address)
+        };
+        wanted.remove(&pod);
+        wanted.extend(own.map(|own| (pod, own)));
+    }
+    if wanted == present {
+        return None;
+    }
+    let led: Vec<_> = wanted
+        .iter()
+        .filter(|(pod, own)| **own == address && present.get(*pod) != Some(*own))
+        .map(|(pod, _)| pod.as_str())
+        .collect();
+    let what = if led.is_empty() {
+        "keep the names of the old members at their pods".to_owned()
+    } else {
+        format!("lead the names of {} to the new members", led.join(", "))
+    };
     let endpoints = wanted
         .iter()
-        .map(|pod| json!({"hostname": pod, "addresses": [address]}));
-    Some(json!({
+        .map(|(pod, address)| json!({"hostname": pod, "addresses": [address]}));
+    let slice = json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {
             "name": slice_name(source),
@@ -168,7 +212,17 @@ pub(super) fn missing_slice(facts: &Facts) -> Option<Value> {
         "addressType": if address.contains(':') { "IPv6" } else { "IPv4" },
         "ports": [{"name": "client", "port": source.client_port()}],
         "endpoints": endpoints.collect::<Vec<_>>(),
-    }))
+    });
+    Some((slice, what))
+}
+
+/// The pod's address of the same IP family as `other`. An EndpointSlice has only one family.
+fn pod_address<'a>(facts: &'a Facts, name: &str, other: &str) -> Option<&'a str> {
+    let pod = facts.objects.pods.iter().find(|pod| pod.name_any() == name)?;
+    let addresses = pod.status.as_ref()?.pod_ips.as_ref()?.iter();
+    addresses
+        .map(|address| address.ip.as_str())
+        .find(|address| address.contains(':') == other.contains(':'))
 }
 
 /// The address of a Service that leads to the new members at the pods' port. An old one outlasts the Etcd, if that is created again.

@@ -13,16 +13,24 @@ use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
 use kube::client::UpgradeConnectionError::ProtocolSwitch;
 use rustls::pki_types::ServerName;
-use tokio::{io::DuplexStream, time::timeout};
-use tokio_rustls::TlsConnector;
+use tokio::{
+    io::{AsyncReadExt as _, DuplexStream},
+    time::timeout,
+};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use tower::{BoxError, service_fn};
 
-use super::facts::{Cluster, Member, Serving, Token};
+use super::{
+    credentials::Token,
+    facts::{Cluster, Member, Serving},
+};
 use crate::scope::Scope;
 
 /// Longer than etcd waits for a quorum, so that its own error is shown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server gets to refuse a certificate. With TLS 1.3, it does that after the client has ended its handshake.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How to get in at any member.
 pub(super) struct Access {
@@ -57,6 +65,7 @@ struct Session {
 struct Answer {
     status: StatusResponse,
     members: Vec<etcd_client::Member>,
+    users: Vec<String>,
 }
 
 impl Sessions {
@@ -154,7 +163,9 @@ fn describe(
         }
     });
     Ok(Cluster {
+        id: cluster(newest).unwrap_or_default(),
         members: members.collect(),
+        users: newest.users.clone(),
         leader: newest.status.leader(),
         faults,
         alarms: newest.status.errors().to_vec(),
@@ -165,34 +176,15 @@ fn describe(
 impl Session {
     /// Connects, and asks for the first time.
     async fn open(scope: &Scope, access: &Access, endpoint: &Endpoint) -> Result<(Self, Answer), BoxError> {
-        let forwarder = scope
-            .api::<Pod>()
-            .portforward(&endpoint.pod, &[access.port])
-            .await;
-        let mut forwarder = forwarder.map_err(|error| match error {
-            kube::Error::UpgradeConnection(ProtocolSwitch(code)) if code == 403 => {
-                "you need the rights `get` and `create` on `pods/portforward`".into()
-            }
-            error => BoxError::from(error),
-        })?;
-        let forwarded = forwarder
-            .take_stream(access.port)
-            .zip(forwarder.take_error(access.port));
-        let (stream, fault) = forwarded.ok_or("the port isn't forwarded")?;
-        let answered = async { Self::sign_in(stream, access, endpoint).await?.ask().await }.await;
-        // The stream only ends if the port is closed. The kubelet says why.
-        answered.map_err(|error| fault.now_or_never().flatten().map_or(error, BoxError::from))
+        let ask = async |stream| Self::sign_in(stream, access, endpoint).await?.ask().await;
+        forward(scope, &endpoint.pod, access.port, ask).await
     }
 
     async fn sign_in(stream: DuplexStream, access: &Access, endpoint: &Endpoint) -> Result<Self, BoxError> {
         let mut stream = Some(TokioIo::new(match &access.certificates {
             None => Either::Left(stream),
-            Some(Certificates { ca, certificate, key }) => {
-                let identity = Identity::new(tls::Certificates::from_pem(certificate)?, key)?;
-                let mut config = tls::client_config(tls::Certificates::from_pem(ca)?, Some(identity))?;
-                config.alpn_protocols = vec![b"h2".to_vec()];
-                let name = ServerName::try_from(endpoint.host.clone())?;
-                Either::Right(Box::pin(TlsConnector::from(Arc::new(config)).connect(name, stream)).await?)
+            Some(certificates) => {
+                Either::Right(Box::pin(certificates.connect(stream, endpoint, b"h2")).await?)
             }
         }));
         let connector = service_fn(move |_| {
@@ -237,8 +229,72 @@ impl Session {
         // The status comes first, so that the list is at least as new as its index.
         let status = self.client.status().await?;
         let members = self.client.member_list().await?.members().to_vec();
-        Ok((self, Answer { status, members }))
+        // Like a change of the members, this needs the role `root`.
+        let users = self.client.user_list().await?.users().to_vec();
+        Ok((
+            self,
+            Answer {
+                status,
+                members,
+                users,
+            },
+        ))
     }
+}
+
+impl Certificates {
+    async fn connect(
+        &self,
+        stream: DuplexStream,
+        endpoint: &Endpoint,
+        protocol: &[u8],
+    ) -> Result<TlsStream<DuplexStream>, BoxError> {
+        let identity = Identity::new(tls::Certificates::from_pem(&self.certificate)?, &self.key)?;
+        let mut config = tls::client_config(tls::Certificates::from_pem(&self.ca)?, Some(identity))?;
+        config.alpn_protocols = vec![protocol.to_vec()];
+        let name = ServerName::try_from(endpoint.host.clone())?;
+        Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)
+    }
+
+    /// Fails unless the port for peers and the owner of these certificates accept each other. No message is sent.
+    ///
+    /// etcd then closes the connection without an alert, because the certificate doesn't name the address that it comes from.
+    pub(super) async fn greet_peer(
+        &self,
+        scope: &Scope,
+        endpoint: &Endpoint,
+        port: u16,
+    ) -> Result<(), String> {
+        let greet = async |stream| {
+            let mut stream = Box::pin(self.connect(stream, endpoint, b"http/1.1")).await?;
+            match timeout(REFUSAL_TIMEOUT, stream.read_u8()).await {
+                Ok(Err(alert)) if alert.kind() == io::ErrorKind::InvalidData => Err(alert.into()),
+                _ => Ok(()),
+            }
+        };
+        call(forward(scope, &endpoint.pod, port, greet)).await
+    }
+}
+
+/// Does some `work` on a connection to a port of a pod.
+async fn forward<T>(
+    scope: &Scope,
+    pod: &str,
+    port: u16,
+    work: impl AsyncFnOnce(DuplexStream) -> Result<T, BoxError>,
+) -> Result<T, BoxError> {
+    let forwarder = scope.api::<Pod>().portforward(pod, &[port]).await;
+    let mut forwarder = forwarder.map_err(|error| match error {
+        kube::Error::UpgradeConnection(ProtocolSwitch(code)) if code == 403 => {
+            "you need the rights `get` and `create` on `pods/portforward`".into()
+        }
+        error => BoxError::from(error),
+    })?;
+    let forwarded = forwarder.take_stream(port).zip(forwarder.take_error(port));
+    let (stream, fault) = forwarded.ok_or("the port isn't forwarded")?;
+    // The stream only ends if the port is closed. The kubelet says why.
+    let result = work(stream).await;
+    result.map_err(|error| fault.now_or_never().flatten().map_or(error, BoxError::from))
 }
 
 /// Adds a deadline, and reduces an error to its cause.

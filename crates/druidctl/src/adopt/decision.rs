@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use super::{
     clients::{self, HELM_POLICY},
-    facts::{Cluster, Facts, Member, Side},
-    manifest,
+    credentials,
+    facts::{Cluster, Facts, MIN_REPLICAS, Member, Side},
     obstacles::{self, Obstacle, Reason},
 };
 use crate::change::{activity, is_settled, spec_patch};
@@ -122,10 +122,10 @@ fn prepare(facts: &Facts) -> Option<Next> {
     let copy = facts.objects.credentials.as_ref();
     let (copied, wanted) = (
         json!(copy.and_then(|secret| secret.data.as_ref())),
-        manifest::credentials(source),
+        credentials::secret(source),
     );
     // Once the Etcd has the copy, that is where its password is changed.
-    let is_due = manifest::needs_credentials(source, &facts.etcd) && (copy.is_none() || !facts.exists);
+    let is_due = credentials::are_needed(source, &facts.etcd) && (copy.is_none() || !facts.exists);
     if is_due
         && wanted["data"]
             .as_object()?
@@ -134,7 +134,7 @@ fn prepare(facts: &Facts) -> Option<Next> {
     {
         let what = format!(
             "copy the password and keys to Secret {}",
-            manifest::credentials_name(source)
+            credentials::secret_name(source)
         );
         return Some(Next::Take(Step::CopyCredentials, what));
     }
@@ -195,8 +195,7 @@ fn await_members(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     // Without either, the Etcd may have a cluster of its own.
     let has_joined = facts.old_members().next().is_some()
         || status.is_some_and(|status| status.bootstrap_with_existing_cluster.is_some());
-    let are_all =
-        serving == new.len() && i32::try_from(serving) == Ok(wanted) && serving >= manifest::MIN_REPLICAS;
+    let are_all = serving == new.len() && i32::try_from(serving) == Ok(wanted) && serving >= MIN_REPLICAS;
     if !has_joined
         || !are_all
         || !facts
@@ -255,34 +254,30 @@ fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     (!is_stored).then(|| Next::Wait(format!("Etcd {} takes a backup: {cause}", facts.name())))
 }
 
+/// The last pod's name is in the EndpointSlice before the headless Service stops publishing it.
 fn move_clients(facts: &Facts) -> Option<Next> {
-    let is_due = |service: &&Service| {
-        !clients::is_moved(facts, service)
-            && (service.name_any() != facts.source.service || facts.source.ordinals().len() <= 1)
-    };
-    if let Some(service) = services(facts).find(is_due) {
+    let is_headless = |service: &&Service| service.name_any() == facts.source.service;
+    let unmoved = || services(facts).filter(|service| !clients::is_moved(facts, service));
+    let lead = |service: &Service| {
         let found = obstacles::of_clients(facts);
-        return Some(if found.is_empty() {
-            patch_service(
-                service,
-                clients::move_patch(facts, service),
-                "lead Service",
-                " to the new members",
-            )
-        } else {
-            Next::Blocked(found)
-        });
-    }
-    let slice = clients::missing_slice(facts)?;
-    let pods = slice["endpoints"]
-        .as_array()?
-        .iter()
-        .filter_map(|endpoint| endpoint["hostname"].as_str());
-    let what = format!(
-        "lead the names of {} to the new members",
-        pods.collect::<Vec<_>>().join(", ")
-    );
-    Some(Next::Take(Step::ApplySlice(slice), what))
+        if !found.is_empty() {
+            return Next::Blocked(found);
+        }
+        let patch = clients::move_patch(facts, service);
+        patch_service(service, patch, "lead Service", " to the new members")
+    };
+    let names =
+        || clients::missing_slice(facts).map(|(slice, what)| Next::Take(Step::ApplySlice(slice), what));
+    let headless = || {
+        unmoved()
+            .find(is_headless)
+            .filter(|_| facts.source.ordinals().len() <= 1)
+    };
+    unmoved()
+        .find(|service| !is_headless(service))
+        .map(lead)
+        .or_else(names)
+        .or_else(|| headless().map(lead))
 }
 
 fn stop_next(facts: &Facts, are_names_settled: bool) -> Option<Next> {

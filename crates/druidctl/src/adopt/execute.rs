@@ -12,7 +12,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 
-use super::{clients, decision::Step, facts::Facts, manifest, observe::Observer};
+use super::{clients, credentials, decision::Step, facts::Facts, observe::Observer};
 use crate::{
     error::{Result, request_error},
     scope::{Kind, Scope},
@@ -40,8 +40,8 @@ pub(super) async fn take(observer: &mut Observer, facts: &Facts, step: &Step) ->
             patch::<Service>(scope, service, fields).await
         }
         Step::CopyCredentials => {
-            let name = manifest::credentials_name(source);
-            apply::<Secret>(scope, &name, &manifest::credentials(source), false).await
+            let name = credentials::secret_name(source);
+            apply::<Secret>(scope, &name, &credentials::secret(source), false).await
         }
         Step::CreateEtcd => apply_etcd(scope, facts, false).await,
         Step::PatchEtcd(fields) => patch(scope, Some(&facts.etcd), fields).await,
@@ -63,7 +63,7 @@ pub(super) async fn apply_etcd(scope: &Scope, facts: &Facts, dry_run: bool) -> R
 async fn apply<K: Kind>(scope: &Scope, name: &str, object: &Value, dry_run: bool) -> Result<Taken> {
     let params = PatchParams {
         dry_run,
-        ..PatchParams::apply(FIELD_MANAGER)
+        ..PatchParams::apply(FIELD_MANAGER).validation_strict()
     };
     let applied = scope.api::<K>().patch(name, &params, &Patch::Apply(object)).await;
     applied.map_err(request_error(format!("write {} {name}", K::kind(&()))))?;

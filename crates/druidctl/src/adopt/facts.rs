@@ -1,6 +1,6 @@
 //! All that the decisions of a move depend on. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
     labels::{self, annotation::ADOPTED_BY, component},
@@ -13,10 +13,17 @@ use k8s_openapi::api::{
     networking::v1::NetworkPolicy,
 };
 use kube::ResourceExt as _;
+use serde::Serialize;
 use serde_json::Value;
 
-use super::source::{Source, host};
+use super::{
+    credentials::Token,
+    source::{Source, host, port},
+};
 use crate::target;
+
+/// An old member stops before it is removed, which takes a quorum without it.
+pub(super) const MIN_REPLICAS: usize = 3;
 
 /// What the command line asks for.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +31,7 @@ pub(super) struct Wishes {
     /// The part of the Etcd that the user has written.
     pub(super) etcd: Value,
     pub(super) pod_names: bool,
+    pub(super) accepts_common_names: bool,
     pub(super) ignores_policies: bool,
 }
 
@@ -56,11 +64,34 @@ pub(super) struct Facts {
     pub(super) exists: bool,
     /// The same as a manifest, with any fields that this druidctl doesn't know.
     pub(super) manifest: Value,
+    /// The manifest that the file and the old pods give, even if the Etcd exists.
+    pub(super) matching: Value,
+    pub(super) settings: Vec<Setting>,
+}
+
+/// A setting of the old pods, and what becomes of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Setting {
+    pub(super) name: String,
+    pub(super) fate: Fate,
+    /// The field of the Etcd if there is one, or else a sentence without its full stop.
+    pub(super) detail: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum Fate {
+    Carried,
+    /// The user's file has another value for its field.
+    Replaced,
+    /// It has no meaning under Druid, or Druid does the same.
+    Needless,
+    Dropped,
 }
 
 /// The cluster as a member with a quorum describes it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cluster {
+    pub(super) id: u64,
     pub(super) members: Vec<Member>,
     pub(super) leader: u64,
     /// Why a pod hasn't answered, by its name.
@@ -69,12 +100,7 @@ pub(super) struct Cluster {
     pub(super) alarms: Vec<String>,
     /// What etcd gives out for a password. `None` if authentication is off, or needs no password.
     pub(super) token: Option<Token>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Token {
-    Simple,
-    Jwt,
+    pub(super) users: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -104,6 +130,24 @@ pub(super) enum Side {
     Unknown,
 }
 
+impl Wishes {
+    pub(super) fn has_file(&self) -> bool {
+        self.etcd["spec"].is_object()
+    }
+}
+
+impl Cluster {
+    /// The minor versions of etcd 3 that the old members run.
+    pub(super) fn minor_versions(&self, source: &Source) -> BTreeSet<u32> {
+        let old = self
+            .members
+            .iter()
+            .filter(|member| member.ordinal_in(source).is_some());
+        old.filter_map(|member| member.serving.as_ref()?.version.split('.').nth(1)?.parse().ok())
+            .collect()
+    }
+}
+
 impl Member {
     /// For messages.
     pub(super) fn label(&self) -> String {
@@ -126,6 +170,25 @@ impl Facts {
 
     pub(super) fn has_begun(&self) -> bool {
         self.source.set.annotations().contains_key(ADOPTED_BY)
+    }
+
+    /// Without a password, druidctl may have got in as the user in its certificate. Authentication needs the user `root`.
+    pub(super) fn has_authentication(&self) -> bool {
+        self.cluster.as_ref().is_ok_and(|cluster| {
+            let has_password =
+                self.etcd.spec.etcd.auth_secret_ref.is_some() || self.source.root_password().is_some();
+            let is_by_certificate = !has_password
+                && self.source.is_on("client-cert-auth")
+                && cluster.users.iter().any(|user| user == "root");
+            cluster.token.is_some() || is_by_certificate
+        })
+    }
+
+    pub(super) fn old_peer_port(&self) -> u16 {
+        let mut members = self.old_members();
+        members
+            .find_map(|(_, member)| port(member.peer_urls.first()?))
+            .unwrap_or(2380)
     }
 
     /// By URLs where possible: a member has no name before it starts.

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use api::{
-    labels::{self, annotation::ADOPTED_BY},
+    labels::{
+        self,
+        annotation::{ADOPTED_BY, TRIAL_FOR},
+    },
     names,
     v1alpha1::Etcd,
 };
@@ -11,18 +14,21 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod, Secret},
 };
-use kube::ResourceExt as _;
-use serde_json::Value;
+use kube::{ResourceExt as _, api::ApiResource};
+use serde_json::{Value, json};
 
 use super::{
     clients,
     connection::{Access, Certificates, Endpoint, Sessions},
-    facts::{Facts, Objects, Wishes},
+    credentials,
+    facts::{Cluster, Facts, Objects, Wishes},
+    file::is_object_name,
     manifest,
+    settings::Old,
     source::{Contents, Holder, Source},
 };
 use crate::{
-    error::{Result, io_error, refuse},
+    error::{Result, io_error, refuse, request_error},
     scope::Scope,
 };
 
@@ -49,37 +55,25 @@ impl Observer {
         let source = Box::pin(self.source()).await?;
         let name = self.etcd_name(&source)?;
         let existing: Option<Box<Etcd>> = self.scope.get(&name).await?.map(Box::new);
-        let shown = existing.as_deref().map(manifest::of_existing);
-        let config = shown.as_ref().unwrap_or(&self.wishes.etcd)["spec"]["etcd"].clone();
+        let existing = existing.filter(|etcd| !is_trial(etcd, &source));
+        let config = match &existing {
+            Some(etcd) => json!(etcd.spec.etcd),
+            None => self.wishes.etcd["spec"]["etcd"].clone(),
+        };
         let objects = Box::pin(self.objects(&source, &config)).await?;
         let access = Box::pin(self.access(&source, &config)).await?;
         let endpoints = endpoints(&source, &name, &objects.pods);
         let cluster = Box::pin(self.sessions.survey(&self.scope, &access, &endpoints)).await;
-        let manifest = shown.unwrap_or_else(|| {
-            let hosts = clients::certified_hosts(&source, &objects.services);
-            manifest::matching(&source, cluster.as_ref().ok(), &name, &self.wishes.etcd, &hosts)
-        });
-        let exists = existing.is_some();
-        let etcd = match existing {
-            Some(etcd) => *etcd,
-            None => serde_json::from_value(manifest.clone()).map_err(io_error("read the Etcd of -f"))?,
-        };
-        let wishes = self.wishes.clone();
-        Ok(Box::new(Facts {
-            wishes,
-            source: *source,
-            objects,
-            cluster,
-            etcd,
-            exists,
-            manifest,
-        }))
+        assemble(self.wishes.clone(), *source, objects, cluster, &name, existing)
     }
 
     async fn source(&self) -> Result<Box<Source>> {
-        let set: Option<StatefulSet> = self.scope.get(&self.set).await?;
-        let Some(source) = Source::new(set.ok_or_else(|| self.scope.not_found("StatefulSet", &self.set))?)
-        else {
+        let sets = self.scope.dynamic_api(&ApiResource::erase::<StatefulSet>(&()));
+        let set = sets.get_opt(&self.set).await;
+        let set = set.map_err(request_error(format!("read StatefulSet {}", self.set)))?;
+        let Some(source) = Source::new(json!(
+            set.ok_or_else(|| self.scope.not_found("StatefulSet", &self.set))?
+        )) else {
             return refuse(format!(
                 "no container of StatefulSet {} has etcd as its name, or in its image",
                 self.set
@@ -99,6 +93,8 @@ impl Observer {
             contents.insert(holder, content);
         }
         source.resolve(contents);
+        let account = source.pod.service_account_name.as_deref().unwrap_or("default");
+        source.service_account = self.scope.get(account).await?;
         Ok(source)
     }
 
@@ -126,14 +122,14 @@ impl Observer {
             claims: scope.list("").await?,
             policies: scope.list("").await?,
             slice: scope.get(&clients::slice_name(source)).await?,
-            credentials: scope.get(&manifest::credentials_name(source)).await?,
+            credentials: scope.get(&credentials::secret_name(source)).await?,
             server_certificate: server.remove("tls.crt"),
             may_write_slices: self.may_write_slices,
         })
     }
 
     /// What the Etcd names wins over what the old members have. New members are checked against the old CA, as clients will do.
-    async fn access(&self, source: &Source, config: &Value) -> Result<Access> {
+    pub(super) async fn access(&self, source: &Source, config: &Value) -> Result<Access> {
         let pair = |mut secret: BTreeMap<String, String>, [one, other]: [&str; 2]| {
             secret.remove(one).zip(secret.remove(other))
         };
@@ -160,14 +156,14 @@ impl Observer {
     }
 
     async fn named_secret(&self, reference: &Value) -> Result<BTreeMap<String, String>> {
-        match reference["name"].as_str() {
+        match reference["name"].as_str().filter(|name| is_object_name(name)) {
             Some(name) => self.secret(name).await,
             None => Ok(BTreeMap::new()),
         }
     }
 
     /// The entries that are text. There are none if the Secret is missing.
-    async fn secret(&self, name: &str) -> Result<BTreeMap<String, String>> {
+    pub(super) async fn secret(&self, name: &str) -> Result<BTreeMap<String, String>> {
         let data = self
             .scope
             .get::<Secret>(name)
@@ -180,8 +176,53 @@ impl Observer {
     }
 }
 
+/// Whether the Etcd is no more than what a trial for this StatefulSet has left.
+pub(super) fn is_trial(etcd: &Etcd, source: &Source) -> bool {
+    let has_cluster = etcd
+        .status
+        .as_ref()
+        .is_some_and(|status| status.cluster_id.is_some());
+    etcd.annotations().get(TRIAL_FOR) == Some(&source.name) && etcd.spec.replicas == 0 && !has_cluster
+}
+
+/// Adds the Etcd to what was observed. Pure.
+pub(super) fn assemble(
+    wishes: Wishes,
+    source: Source,
+    objects: Objects,
+    cluster: Result<Cluster, String>,
+    name: &str,
+    existing: Option<Box<Etcd>>,
+) -> Result<Box<Facts>> {
+    let old = Old {
+        source: &source,
+        cluster: cluster.as_ref().ok(),
+        services: &objects.services,
+    };
+    let (matching, settings) = manifest::matching(old, name, &wishes.etcd);
+    let exists = existing.is_some();
+    let manifest = existing
+        .as_deref()
+        .map_or_else(|| matching.clone(), manifest::of_existing);
+    let etcd = match existing {
+        Some(etcd) => *etcd,
+        None => serde_path_to_error::deserialize(&matching).map_err(io_error("read the Etcd of -f"))?,
+    };
+    Ok(Box::new(Facts {
+        wishes,
+        source,
+        objects,
+        cluster,
+        etcd,
+        exists,
+        manifest,
+        matching,
+        settings,
+    }))
+}
+
 /// The pods of the members on both sides.
-fn endpoints(source: &Source, etcd: &str, pods: &[Pod]) -> Vec<Endpoint> {
+pub(super) fn endpoints(source: &Source, etcd: &str, pods: &[Pod]) -> Vec<Endpoint> {
     let is_new = |pod: &Pod| {
         labels::of_member_pods(etcd)
             .iter()

@@ -1,18 +1,17 @@
 //! What is in the way of a move, each with its remedy. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod network;
+mod tls;
 
-use api::{labels, names};
+use api::names;
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    clients,
-    facts::{Cluster, Facts, Member, Side, Token},
-    manifest::{self, MIN_REPLICAS},
-    policies::{Destination, blocking},
-    source::port,
+    credentials::{self, TOKEN_VOLUME, Token},
+    facts::{Cluster, Facts, MIN_REPLICAS, Member, Side},
+    file, manifest,
 };
 
 const BY_SNAPSHOT: &str = "move by a snapshot file: see docs/usage/adoption.md#move-by-a-snapshot-file";
@@ -31,15 +30,21 @@ pub(super) struct Obstacle {
 pub(super) enum Reason {
     Alarm,
     AutoTls,
+    CommonNames,
     Controlled,
     DisasterRecovery,
+    FileDiffers,
     MemberAddress,
     NameTaken,
     NetworkPolicy,
     NoQuorum,
     NoRight,
     NoStore,
+    Pod,
+    Refused,
     Setting,
+    StorageClass,
+    Store,
     Tls,
     TooLate,
     UnhealthyMember,
@@ -61,12 +66,14 @@ impl Reason {
 pub(super) fn of_start(facts: &Facts) -> Vec<Obstacle> {
     let mut found = of_objects(facts);
     found.extend(of_settings(facts));
-    found.extend(of_tls(facts));
+    found.extend(of_authentication(facts));
+    found.extend(tls::of_ports(facts));
+    found.extend(tls::common_names(facts).filter(|_| !facts.wishes.accepts_common_names));
     match &facts.cluster {
         Ok(cluster) => {
             found.extend(of_cluster(facts, cluster, None));
-            found.extend(of_version(facts));
-            found.extend(between_members(facts));
+            found.extend(of_version(facts, cluster));
+            found.extend(network::between_members(facts));
         }
         Err(cause) => found.push(Reason::NoQuorum.because(
             format!("no member answers with a quorum: {cause}"),
@@ -162,14 +169,31 @@ fn of_settings(facts: &Facts) -> Vec<Obstacle> {
             format!("Set it in spec.{field} in the file of -f."),
         );
     }
-    let wanted = manifest::token_of(spec.etcd.extra_options.get("auth-token").map(String::as_str));
+    found
+}
+
+fn of_authentication(facts: &Facts) -> Vec<Obstacle> {
+    let (source, spec, mut found) = (&facts.source, &facts.etcd.spec, Vec::new());
+    let mut wrong = |message: String, remedy: String| found.push(Reason::Setting.because(message, remedy));
+    if let Some(is_wanted) = spec.etcd.authentication
+        && facts.cluster.is_ok()
+        && is_wanted != facts.has_authentication()
+    {
+        let effect = if is_wanted {
+            "on, and lock the clients out"
+        } else {
+            "off, and let everybody in"
+        };
+        wrong(
+            format!("the Etcd would switch authentication {effect}"),
+            "Remove spec.etcd.authentication, and set it after the move.".to_owned(),
+        );
+    }
+    let wanted = Token::of_option(spec.etcd.extra_options.get("auth-token").map(String::as_str));
     let running = facts.cluster.as_ref().ok().and_then(|cluster| cluster.token);
-    let lacks_key = manifest::needs_credentials(source, &facts.etcd)
-        && spec
-            .volumes
-            .iter()
-            .any(|volume| volume.name == manifest::TOKEN_VOLUME)
-        && manifest::token_keys(source).any(|(_, path)| source.file(path).is_none());
+    let lacks_key = credentials::are_needed(source, &facts.etcd)
+        && spec.volumes.iter().any(|volume| volume.name == TOKEN_VOLUME)
+        && credentials::token_keys(source).any(|(_, path)| source.file(path).is_none());
     if lacks_key || running.is_some_and(|running| running != wanted) {
         let kind = if lacks_key || running == Some(Token::Jwt) {
             "JWTs, with their keys"
@@ -180,58 +204,6 @@ fn of_settings(facts: &Facts) -> Vec<Obstacle> {
             format!("the new members must give out the same tokens as the old ones: {kind}"),
             "Set auth-token in spec.etcd.extraOptions, and add its keys with spec.volumes: see docs/usage/pods.md.".to_owned(),
         );
-    }
-    found
-}
-
-fn of_tls(facts: &Facts) -> Vec<Obstacle> {
-    let (source, config) = (&facts.source, &facts.etcd.spec.etcd);
-    let mut peer_urls = facts.old_members().flat_map(|(_, member)| &member.peer_urls);
-    let has_peer_tls = peer_urls.any(|url| url.starts_with("https:")) || source.is_on("peer-auto-tls");
-    let ports = [
-        (
-            "peers",
-            "peer-auto-tls",
-            "peerUrlTls",
-            has_peer_tls,
-            config.peer_url_tls.is_some(),
-        ),
-        (
-            "clients",
-            "auto-tls",
-            "clientUrlTls",
-            source.has_client_tls(),
-            config.client_url_tls.is_some(),
-        ),
-    ];
-    let mut found = Vec::new();
-    for (users, automatic, field, old, new) in ports {
-        if old && source.is_on(automatic) {
-            found.push(Reason::AutoTls.because(
-                format!(
-                    "with {automatic}, the certificates for {users} have no CA that new members could trust"
-                ),
-                format!("Give the old members certificates of a CA, or {BY_SNAPSHOT}."),
-            ));
-        } else if old && !new {
-            found.push(Reason::Tls.because(
-                format!("the old members serve {users} with TLS"),
-                format!("Set spec.etcd.{field} to Secrets or an issuer of the same CA: see docs/usage/adoption.md#tls."),
-            ));
-        } else if new && !old && facts.cluster.is_ok() {
-            found.push(Reason::Tls.because(
-                format!("the old members serve {users} without TLS"),
-                format!("Remove spec.etcd.{field}, and switch TLS on after the move."),
-            ));
-        }
-    }
-    if source.has_client_tls() && !source.is_on("auto-tls") && source.option("trusted-ca-file").is_none() {
-        found.push(Reason::Tls.because(
-            "the old members ask clients for no certificate, and the new ones would",
-            format!(
-                "Give the clients certificates, and the old members a trusted-ca-file, or {BY_SNAPSHOT}."
-            ),
-        ));
     }
     found
 }
@@ -282,7 +254,7 @@ fn of_member(facts: &Facts, cluster: &Cluster, member: &Member) -> Option<Obstac
     }
 }
 
-fn of_version(facts: &Facts) -> Option<Obstacle> {
+fn of_version(facts: &Facts, cluster: &Cluster) -> Option<Obstacle> {
     let numbers = |text: &str| -> Vec<u32> {
         let text = text
             .trim_start_matches('v')
@@ -291,12 +263,7 @@ fn of_version(facts: &Facts) -> Option<Obstacle> {
             .unwrap_or_default();
         text.split('.').map_while(|number| number.parse().ok()).collect()
     };
-    let running = facts
-        .old_members()
-        .filter_map(|(_, member)| member.serving.as_ref());
-    let minors: BTreeSet<_> = running
-        .filter_map(|serving| numbers(&serving.version).get(1).copied())
-        .collect();
+    let minors = cluster.minor_versions(&facts.source);
     let (minor, image) = (*minors.first()?, facts.etcd.spec.etcd_image().unwrap_or_default());
     let tag = numbers(image.split('@').next()?.rsplit(':').next()?);
     if minors.len() > 1 || minor < 5 {
@@ -314,138 +281,35 @@ fn of_version(facts: &Facts) -> Option<Obstacle> {
     })
 }
 
-/// The ports of the two sides.
-struct Ports<'a> {
-    old_client: Destination<'a>,
-    old_peer: Destination<'a>,
-    new_client: Destination<'a>,
-    new_peer: Destination<'a>,
-}
-
-impl<'a> Ports<'a> {
-    fn new(facts: &'a Facts, old: &'a BTreeMap<String, String>, new: &'a BTreeMap<String, String>) -> Self {
-        let of_old = |port: u16| Destination {
-            labels: old,
-            port: port.into(),
-            port_name: facts.source.port_name(port),
-        };
-        let of_new = |port, name| Destination {
-            labels: new,
-            port,
-            port_name: Some(name),
-        };
-        let peer_port = facts
-            .old_members()
-            .find_map(|(_, member)| port(member.peer_urls.first()?));
-        Self {
-            old_client: of_old(facts.source.client_port()),
-            old_peer: of_old(peer_port.unwrap_or(2380)),
-            new_client: of_new(facts.etcd.spec.etcd.client_port(), "client"),
-            new_peer: of_new(facts.etcd.spec.etcd.server_port(), "peer"),
-        }
-    }
-}
-
-fn policy_obstacle(policies: &str, cut: &str) -> Obstacle {
-    Reason::NetworkPolicy.because(
-        format!("NetworkPolicy {policies} keeps {cut}"),
-        "Add a policy that allows it, or give the new pods a label in spec.labels that one admits. If the connection isn't \
-         needed, pass --ignore-network-policies.",
-    )
-}
-
-fn between_members(facts: &Facts) -> Vec<Obstacle> {
-    let (old, new) = (facts.source.pod_labels(), facts.new_labels());
-    let ports = Ports::new(facts, &old, &new);
-    let paths = [
-        (&new, ports.old_client, "the new members from the old ones"),
-        (&new, ports.old_peer, "the new members from the old ones"),
-        (&old, ports.new_peer, "the old members from the new ones"),
-        (&new, ports.new_peer, "the new members from each other"),
-        (&new, ports.new_client, "the new members from each other"),
-    ];
-    let paths = paths.into_iter().filter(|_| !facts.wishes.ignores_policies);
-    paths
-        .filter_map(|(from, to, cut)| {
-            let policies = blocking(&facts.objects.policies, from, to)?;
-            Some(policy_obstacle(&policies, &format!("{cut}, at port {}", to.port)))
-        })
-        .collect()
-}
-
 /// What would cut clients off when their Services lead to the new members.
 pub(super) fn of_clients(facts: &Facts) -> Vec<Obstacle> {
-    let (old, new, policies) = (
-        facts.source.pod_labels(),
-        facts.new_labels(),
-        &facts.objects.policies,
-    );
-    let ports = Ports::new(facts, &old, &new);
-    let mut cut_off = BTreeMap::<_, Vec<_>>::new();
-    for pod in facts
-        .objects
-        .pods
-        .iter()
-        .filter(|_| !facts.wishes.ignores_policies)
-    {
-        let is_of_etcd = names::ordinal(&facts.source.name, None, &pod.name_any()).is_some()
-            || pod.labels().get(labels::PART_OF) == Some(&facts.name());
-        if !is_of_etcd
-            && blocking(policies, pod.labels(), ports.old_client).is_none()
-            && let Some(names) = blocking(policies, pod.labels(), ports.new_client)
-        {
-            cut_off.entry(names).or_default().push(pod.name_any());
-        }
-    }
-    let by_policy = cut_off.iter().map(|(policies, pods)| {
-        policy_obstacle(
-            policies,
-            &format!(
-                "pods from the new members that reach the old ones: {:.200}",
-                pods.join(", ")
-            ),
-        )
-    });
-    by_policy.chain(of_certificate(facts)).collect()
-}
-
-fn of_certificate(facts: &Facts) -> Option<Obstacle> {
-    let tls = facts.etcd.spec.etcd.client_url_tls.as_ref()?;
-    let certificate = facts.objects.server_certificate.as_deref().unwrap_or_default();
-    let mut missing = clients::certified_hosts(&facts.source, &facts.objects.services);
-    missing.retain(|host| !tls.additional_names.contains(host) && !clients::is_valid_for(certificate, host));
-    (!missing.is_empty()).then(|| {
-        Reason::Tls.because(
-            format!(
-                "the new members' certificate lacks names that clients may expect: {}",
-                missing.join(", ")
-            ),
-            "Add them to the certificate of serverTLSSecretRef, or with an issuer to additionalNames.",
-        )
-    })
-}
-
-/// What users have to know before a move, and what doesn't keep it from working.
-pub(super) fn warnings(facts: &Facts) -> Vec<String> {
-    let (source, mut found) = (&facts.source, Vec::new());
-    if !clients::moves_pod_names(facts) {
-        let why = if facts.objects.may_write_slices {
-            "or pass --pod-names. The chart's upgrade hook would then remove the new members at a later `helm upgrade`"
-        } else {
-            "or get the right to write EndpointSlices"
-        };
-        let example = format!("{}.{}", source.pod_name(source.ordinals().start), source.service);
-        found.push(format!("The names of the pods, like {example}, end with them. Have their clients use a Service first, {why}."));
-    }
-    if source.option("advertise-client-urls").is_none() && !facts.exists {
-        found.push("The options of the old members weren't found in the StatefulSet. Compare them with the Etcd yourself.".to_owned());
-    }
-    let (old, new, stranger) = (source.pod_labels(), facts.new_labels(), BTreeMap::new());
-    let ports = Ports::new(facts, &old, &new);
-    if let Some(policies) = blocking(&facts.objects.policies, &stranger, ports.old_client)
-        && blocking(&facts.objects.policies, &stranger, ports.new_client).is_none()
-    {
-        found.push(format!("NetworkPolicy {policies} protects the old members, and none the new ones: see docs/usage/network.md."));
-    }
+    let mut found = network::of_clients(facts);
+    found.extend(tls::of_certificate(facts));
     found
+}
+
+/// A file changes no Etcd that exists: the user may have edited that since, and its members depend on it.
+pub(super) fn of_file(facts: &Facts) -> Option<Obstacle> {
+    let ((fields, patch), name) = (file::differences(facts), facts.name());
+    if fields.is_empty() || !facts.has_begun() {
+        return None;
+    }
+    let patch = patch.to_string().replace('\'', "\\u0027");
+    Some(Reason::FileDiffers.because(
+        format!("Etcd {name} exists, and has other values than the file in {}", fields.join(", ")),
+        format!(
+            "Give it those of the file with `kubectl -n {} patch etcd {name} --type merge -p '{patch}'`, or leave out -f.",
+            facts.source.namespace
+        ),
+    ))
+}
+
+/// The changes for clients that a flag has accepted, or that need none.
+pub(super) fn accepted(facts: &Facts) -> Vec<String> {
+    let common_names = tls::common_names(facts).filter(|_| facts.wishes.accepts_common_names);
+    let common_names = common_names.map(|obstacle| format!("After the move, {}.", obstacle.message));
+    common_names
+        .into_iter()
+        .chain(network::lost_protection(facts))
+        .collect()
 }

@@ -92,7 +92,8 @@ fn allows((peers, ports): Rule<'_>, other: &Labels, to: Destination<'_>) -> bool
         && (ports.is_empty() || ports.iter().any(has_port))
 }
 
-fn selects(selector: Option<&LabelSelector>, labels: &Labels) -> bool {
+/// No selector selects all pods, as in a policy.
+pub(super) fn selects(selector: Option<&LabelSelector>, labels: &Labels) -> bool {
     selector.is_none_or(|selector| {
         Selector::try_from(selector.clone()).is_ok_and(|selector| selector.matches(labels))
     })

@@ -1,15 +1,19 @@
 //! The StatefulSet that runs the old members, and the options that it gives to etcd. Pure.
 
+mod options;
+
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
 use api::{Namespaced as _, names};
 use k8s_openapi::api::{
     apps::v1::{StatefulSet, StatefulSetSpec},
-    core::v1::{Container, KeyToPath, PodSpec, Volume},
+    core::v1::{Container, KeyToPath, PodSpec, ServiceAccount, Volume},
 };
 use kube::ResourceExt as _;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+/// etcd's own default. Druid's is larger, and the members of a cluster must agree.
+const DEFAULT_QUOTA: u64 = 2 << 30;
 /// Bitnami's image starts etcd with one of these files, if it exists.
 const BITNAMI_CONFIG_FILES: [&str; 2] = [
     "/opt/bitnami/etcd/conf/etcd.yaml",
@@ -29,13 +33,18 @@ pub(super) type Contents = BTreeMap<Holder, BTreeMap<String, String>>;
 #[derive(Debug, Clone)]
 pub(super) struct Source {
     pub(super) set: StatefulSet,
+    /// The same as the API server has it, with any fields that this druidctl doesn't know.
+    pub(super) manifest: Value,
     pub(super) spec: StatefulSetSpec,
     pub(super) name: String,
     pub(super) namespace: String,
     /// The headless Service that gives the pods their names.
     pub(super) service: String,
     pub(super) container: Container,
-    pod: PodSpec,
+    pub(super) pod: PodSpec,
+    pub(super) service_account: Option<ServiceAccount>,
+    /// The options in variables and flags that a configuration file makes etcd ignore.
+    pub(super) overridden: Vec<String>,
     contents: Contents,
     /// By the names of etcd's flags. The variables of Bitnami's scripts are among them, like `root-password`.
     options: BTreeMap<String, String>,
@@ -43,7 +52,8 @@ pub(super) struct Source {
 
 impl Source {
     /// `None` if no container looks like etcd. The options are incomplete until [`Self::resolve`].
-    pub(super) fn new(set: StatefulSet) -> Option<Self> {
+    pub(super) fn new(manifest: Value) -> Option<Self> {
+        let set: StatefulSet = serde_json::from_value(manifest.clone()).ok()?;
         let spec = set.spec.clone()?;
         let pod = spec.template.spec.clone()?;
         let named = pod.containers.iter().find(|container| container.name == "etcd");
@@ -60,7 +70,10 @@ impl Source {
             container: named.or_else(|| pod.containers.iter().find(has_image))?.clone(),
             contents: Contents::new(),
             options: BTreeMap::new(),
+            service_account: None,
+            overridden: Vec::new(),
             set,
+            manifest,
             spec,
             pod,
         })
@@ -90,20 +103,20 @@ impl Source {
             })
         };
         let of_variables = |prefix| {
-            environment.iter().filter_map(move |(name, value)| {
-                Some((
-                    name.strip_prefix::<&str>(prefix)?
-                        .to_lowercase()
-                        .replace('_', "-"),
-                    value.clone(),
-                ))
-            })
+            let variables = environment.iter();
+            variables
+                .filter_map(move |(name, value)| Some((options::of_variable(name, prefix)?, value.clone())))
         };
-        let mut options: BTreeMap<_, _> = of_variables("ETCD_").chain(self.flags()).collect();
+        let plain = of_variables("ETCD_").filter(|(name, _)| !name.starts_with("cfg-"));
+        let mut options: BTreeMap<_, _> = self.downward_options().chain(plain).chain(self.flags()).collect();
         let named = options.get("config-file").cloned();
         let mut files = named.as_deref().into_iter().chain(BITNAMI_CONFIG_FILES);
-        if let Some(file) = files.find_map(|path| options_in(self.file(path)?)) {
-            options.retain(|name, _| name.starts_with("root-password") || name == "disaster-recovery");
+        if let Some(file) = files.find_map(|path| options::in_file(self.file(path)?)) {
+            let is_read = |name: &str| {
+                name.starts_with("root-password") || ["config-file", "disaster-recovery"].contains(&name)
+            };
+            self.overridden = options.keys().filter(|name| !is_read(name)).cloned().collect();
+            options.retain(|name, _| is_read(name));
             options.extend(file);
         }
         options.extend(of_variables("ETCD_CFG_"));
@@ -120,8 +133,58 @@ impl Source {
             .filter(|value| !value.is_empty())
     }
 
+    /// All options that have a value.
+    pub(super) fn options(&self) -> impl Iterator<Item = (&str, &str)> {
+        let names = self.options.keys();
+        names.filter_map(|name| Some((name.as_str(), self.option(name)?)))
+    }
+
     pub(super) fn is_on(&self, name: &str) -> bool {
-        matches!(self.option(name), Some("true" | "yes" | "1"))
+        self.option(name).is_some_and(is_true)
+    }
+
+    /// In bytes. `None` if a script computes it.
+    pub(super) fn quota(&self) -> Option<u64> {
+        let quota = self.option("quota-backend-bytes").filter(|quota| *quota != "0");
+        quota.map_or(Some(DEFAULT_QUOTA), |quota| quota.parse().ok())
+    }
+
+    /// The command with the mounted scripts that it names. `None` if the container starts etcd, or its image does.
+    pub(super) fn script(&self) -> Option<String> {
+        let command = self.command();
+        let first = command.first()?;
+        if first.starts_with('-') || first.rsplit('/').next() == Some("etcd") {
+            return None;
+        }
+        let mounted = |path: &str| self.file(path).filter(|text| text.starts_with("#!"));
+        let parts = command.iter().map(|text| mounted(text).unwrap_or(text));
+        Some(parts.collect::<Vec<_>>().join("\n"))
+    }
+
+    /// Whether the command or another variable has the value of this one.
+    pub(super) fn refers_to(&self, variable: &str) -> bool {
+        let values = self
+            .variables()
+            .filter_map(|(_, value)| value.ok().map(str::to_owned));
+        let texts: Vec<_> = values.chain(self.command()).chain(self.script()).collect();
+        let forms = [
+            format!("$({variable})"),
+            format!("${{{variable}"),
+            format!("${variable}"),
+        ];
+        texts
+            .iter()
+            .any(|text| forms.iter().any(|form| text.contains(form)))
+    }
+
+    /// Whether the command, or an option, names a file in this folder, or Bitnami's image finds its configuration there.
+    pub(super) fn reads_from(&self, folder: &str) -> bool {
+        let folder = folder.trim_end_matches('/');
+        let mut implicit = BITNAMI_CONFIG_FILES.into_iter();
+        let command = self.command();
+        let mut texts = self.options.values().chain(&command);
+        texts.any(|text| text.contains(folder))
+            || implicit.any(|path| path.starts_with(folder) && self.file(path).is_some())
     }
 
     /// The content of the file that an option names.
@@ -155,8 +218,7 @@ impl Source {
     /// The URL at which other pods reach the client port.
     fn client_url(&self) -> &str {
         let mut urls = self.option("listen-client-urls").unwrap_or_default().split(',');
-        urls.find(|url| !["localhost", "127.0.0.1"].contains(&host(url)))
-            .unwrap_or_default()
+        urls.find(|url| !is_loopback(url)).unwrap_or_default()
     }
 
     pub(super) fn client_port(&self) -> u16 {
@@ -204,20 +266,6 @@ impl Source {
         let ordinal = names::ordinal(&self.name, None, parts.next()?)?;
         (parts.next()? == self.service && parts.next().is_none_or(|part| part == self.namespace))
             .then_some(ordinal)
-    }
-
-    /// From version 11 on, each upgrade of Bitnami's chart calls the pods by name, and removes all other members.
-    pub(super) fn has_upgrade_hook(&self) -> bool {
-        let chart = self.set.labels().get("helm.sh/chart");
-        let major = chart.and_then(|chart| {
-            chart
-                .strip_prefix("etcd-")?
-                .split('.')
-                .next()?
-                .parse::<u32>()
-                .ok()
-        });
-        major >= Some(11)
     }
 
     fn value(&self, holder: &Holder, key: &str) -> Option<&str> {
@@ -294,7 +342,8 @@ impl Source {
         })
     }
 
-    fn environment(&self) -> BTreeMap<String, String> {
+    /// The variables whose values are the same in all pods.
+    pub(super) fn environment(&self) -> BTreeMap<String, String> {
         let whole = self.env_from().flat_map(|(prefix, holder)| {
             let entries = self.contents.get(&holder).into_iter().flatten();
             entries.map(move |(key, value)| (format!("{prefix}{key}"), value.clone()))
@@ -306,62 +355,36 @@ impl Source {
         whole.chain(single).collect()
     }
 
-    /// The flags in the command, also within a script for a shell, and in a mounted script that it names. Comments don't count.
-    fn flags(&self) -> Vec<(String, String)> {
-        let arguments = self
-            .container
-            .command
-            .iter()
-            .chain(&self.container.args)
-            .flatten();
-        let script = |path: &str| self.file(path).filter(|text| text.starts_with("#!"));
-        let lines = arguments.flat_map(|text| script(text).unwrap_or(text).lines());
-        let words = lines.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
-        let mut words = words
-            .map(|word| word.replace(['"', '\'', '\\', ';'], ""))
-            .filter(|word| !word.is_empty())
-            .peekable();
-        let mut flags = Vec::new();
-        while let Some(word) = words.next() {
-            let Some(flag) = word.strip_prefix("--") else {
-                continue;
-            };
-            flags.push(if let Some((name, value)) = flag.split_once('=') {
-                (name.to_owned(), value.to_owned())
-            } else {
-                let value = words.next_if(|next| !next.starts_with("--"));
-                (flag.to_owned(), value.unwrap_or_else(|| "true".to_owned()))
-            });
+    /// The options in variables that Kubernetes fills for each pod. A reference to the variable stands for the value.
+    fn downward_options(&self) -> impl Iterator<Item = (String, String)> {
+        self.container.env.iter().flatten().filter_map(|variable| {
+            let from = variable.value_from.as_ref()?;
+            let option = options::of_variable(&variable.name, "ETCD_")?;
+            (from.secret_key_ref.is_none() && from.config_map_key_ref.is_none())
+                .then(|| (option, format!("$({})", variable.name)))
+        })
+    }
+
+    fn command(&self) -> Vec<String> {
+        let parts = self.container.command.iter().chain(&self.container.args);
+        parts.flatten().cloned().collect()
+    }
+
+    fn flags(&self) -> options::Found {
+        match self.script() {
+            Some(script) => options::in_script(&script),
+            None => options::in_arguments(&self.command()),
         }
-        flags
     }
 }
 
-/// The options in a configuration file of etcd, by the names of their flags.
-fn options_in(file: &str) -> Option<Vec<(String, String)>> {
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        Value::Array(all) => all.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
-        other => other.to_string(),
-    };
-    let mut options = Vec::new();
-    for (name, value) in serde_saphyr::from_str::<Map<String, Value>>(file).ok()? {
-        let prefix = if name == "peer-transport-security" {
-            "peer-"
-        } else {
-            ""
-        };
-        match &value {
-            Value::Object(section) => options.extend(
-                section
-                    .iter()
-                    .map(|(name, value)| (format!("{prefix}{name}"), text(value))),
-            ),
-            _ => options.push((name, text(&value))),
-        }
-    }
-    Some(options)
+/// As Go's flags and Bitnami's scripts read a switch.
+pub(super) fn is_true(value: &str) -> bool {
+    ["1", "t", "true", "yes"].contains(&value.to_lowercase().as_str())
+}
+
+pub(super) fn is_loopback(url: &str) -> bool {
+    ["localhost", "127.0.0.1", "[::1]"].contains(&host(url)) || url.starts_with("unix")
 }
 
 pub(super) fn host(url: &str) -> &str {

@@ -1,17 +1,21 @@
 //! A cluster as JSON, on which steps have the effects that Kubernetes, Druid and etcd would give them.
 
+mod files;
 mod looks;
 mod moves;
+mod notices;
+mod settings;
+mod trials;
 
 use api::{labels, names, v1alpha1::Etcd};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 
 use super::{
-    clients,
+    credentials::{self, Token},
     decision::Step,
-    facts::{Cluster, Facts, Member, Objects, Serving, Token, Wishes},
-    manifest,
+    facts::{Cluster, Facts, Member, Objects, Serving, Wishes},
+    observe::assemble,
     source::{Contents, Holder, Source},
 };
 
@@ -35,6 +39,15 @@ struct World {
 
 fn typed<T: DeserializeOwned>(value: &Value) -> T {
     from_value(value.clone()).unwrap()
+}
+
+fn push(list: &mut Value, item: Value) {
+    list.as_array_mut().unwrap().push(item);
+}
+
+fn certificate(names: &[&str]) -> String {
+    let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+    rcgen::generate_simple_self_signed(names).unwrap().cert.pem()
 }
 
 fn member(id: u64, name: &str, host: &str) -> Member {
@@ -96,10 +109,10 @@ impl World {
 
     /// Later variables win.
     fn set_variable(&mut self, name: &str, value: &str) {
-        self.container()["env"]
-            .as_array_mut()
-            .unwrap()
-            .push(json!({"name": name, "value": value}));
+        push(
+            &mut self.container()["env"],
+            json!({"name": name, "value": value}),
+        );
     }
 
     fn write(&mut self, spec: &Value) {
@@ -107,7 +120,7 @@ impl World {
     }
 
     fn facts(&self) -> Facts {
-        let mut source = Source::new(typed(&self.set)).unwrap();
+        let mut source = Source::new(self.set.clone()).unwrap();
         let mut contents = self.contents.clone();
         contents.retain(|holder, _| source.holders().contains(holder));
         source.resolve(contents);
@@ -117,23 +130,48 @@ impl World {
             credentials: self.credentials.as_ref().map(typed),
             ..self.others.clone()
         };
-        objects.pods.extend(
-            self.pods
-                .iter()
-                .map(|name| typed(&json!({"metadata": {"name": name}}))),
+        objects
+            .pods
+            .extend(self.pods.iter().zip(0..).map(|(name, ordinal)| {
+            let mut labels = source.pod_labels();
+            labels.insert("statefulset.kubernetes.io/pod-name".to_owned(), name.clone());
+            let status =
+                json!({"podIPs": [{"ip": format!("fd00::{ordinal}")}, {"ip": format!("10.1.0.{ordinal}")}]});
+            typed(&json!({"metadata": {"name": name, "labels": labels}, "status": status}))
+        }));
+        let (cluster, existing) = (Ok(self.cluster.clone()), self.etcd.as_ref().map(typed));
+        *assemble(self.wishes.clone(), source, objects, cluster, NEW, existing).unwrap()
+    }
+
+    fn pod(&mut self) -> &mut Value {
+        &mut self.set["spec"]["template"]["spec"]
+    }
+
+    /// The notices that have this text.
+    fn notices(&self, text: &str) -> Vec<String> {
+        let mut all = super::notices::all(&self.facts());
+        all.retain(|notice| notice.contains(text));
+        all
+    }
+
+    /// Gives the old members TLS for clients, with this certificate and these CAs.
+    fn secure(&mut self, certificate: &str, cas: &str) {
+        let entries = [("tls.crt", certificate), ("ca.crt", cas)];
+        let entries = entries.map(|(key, pem)| (key.to_owned(), pem.to_owned()));
+        self.contents
+            .insert(Holder::Secret("tls".to_owned()), entries.into());
+        push(
+            &mut self.pod()["volumes"],
+            json!({"name": "tls", "secret": {"secretName": "tls"}}),
         );
-        let hosts = clients::certified_hosts(&source, &objects.services);
-        let matching = manifest::matching(&source, Some(&self.cluster), NEW, &self.wishes.etcd, &hosts);
-        let manifest = self.etcd.clone().unwrap_or(matching);
-        Facts {
-            wishes: self.wishes.clone(),
-            cluster: Ok(self.cluster.clone()),
-            etcd: typed(&manifest),
-            exists: self.etcd.is_some(),
-            source,
-            objects,
-            manifest,
-        }
+        push(
+            &mut self.container()["volumeMounts"],
+            json!({"name": "tls", "mountPath": "/tls"}),
+        );
+        self.set_variable("ETCD_LISTEN_CLIENT_URLS", "https://0.0.0.0:2379");
+        self.set_variable("ETCD_CERT_FILE", "/tls/tls.crt");
+        self.set_variable("ETCD_TRUSTED_CA_FILE", "/tls/ca.crt");
+        self.write(&json!({"etcd": {"clientUrlTls": {"issuerRef": {"name": "ca"}}}}));
     }
 
     fn take(&mut self, step: &Step) {
@@ -147,7 +185,7 @@ impl World {
                     .find(|service| service["metadata"]["name"] == *name);
                 json_patch::merge(service.unwrap(), patch);
             }
-            Step::CopyCredentials => self.credentials = Some(manifest::credentials(&facts.source)),
+            Step::CopyCredentials => self.credentials = Some(credentials::secret(&facts.source)),
             Step::CreateEtcd => self.etcd = Some(facts.manifest),
             Step::PatchEtcd(patch) => json_patch::merge(self.etcd.as_mut().unwrap(), patch),
             Step::DeleteEtcd => {

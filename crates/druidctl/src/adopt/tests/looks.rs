@@ -2,11 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{World, member, typed};
+use super::{World, certificate, member, typed};
 use crate::adopt::{
-    facts::Token,
-    manifest,
-    obstacles::{Reason, of_start, warnings},
+    credentials::{self, Token},
+    obstacles::{Reason, of_start},
     source::Holder,
 };
 
@@ -40,11 +39,11 @@ fn the_etcd_matches_the_variables_of_a_chart() {
         },
     });
     assert_eq!(facts.manifest["spec"], expected);
-    let secret: k8s_openapi::api::core::v1::Secret = typed(&manifest::credentials(&facts.source));
+    let secret: k8s_openapi::api::core::v1::Secret = typed(&credentials::secret(&facts.source));
     let data = secret.data.unwrap();
     assert_eq!(data["password"].0, b"pass word");
     assert_eq!(data["priv-key"].0, b"the-key-that-signs-the-tokens");
-    assert_eq!((of_start(&facts), warnings(&facts)), (Vec::new(), Vec::new()));
+    assert_eq!(of_start(&facts), []);
 }
 
 #[test]
@@ -91,7 +90,11 @@ fn flags_win_over_variables_and_a_file_over_both() {
 #[test]
 fn each_obstacle_is_found_alone() {
     type Change = fn(&mut World);
-    let changes: [(Change, Reason); 14] = [
+    let changes: [(Change, Reason); 15] = [
+        (
+            |world| world.write(&json!({"etcd": {"authentication": false}})),
+            Reason::Setting,
+        ),
         (|world| world.write(&json!({"backup": null})), Reason::NoStore),
         (|world| world.write(&json!({"replicas": 1})), Reason::Setting),
         (|world| world.cluster.token = Some(Token::Simple), Reason::Setting),
@@ -169,7 +172,7 @@ fn network_policies_have_to_admit_members_and_clients() {
             .collect();
         let facts = world.facts();
         let messages: Vec<_> = of_start(&facts).into_iter().map(|found| found.message).collect();
-        (messages.join("\n"), warnings(&facts).len())
+        (messages.join("\n"), world.notices("NetworkPolicy").len())
     };
     let (old, client) = (
         json!({"matchLabels": {"app.kubernetes.io/instance": "old"}}),
@@ -200,10 +203,6 @@ fn network_policies_have_to_admit_members_and_clients() {
 
 #[test]
 fn the_new_certificate_needs_the_names_of_the_old_one() {
-    let certificate = |names: &[&str]| {
-        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-        rcgen::generate_simple_self_signed(names).unwrap().cert.pem()
-    };
     let mut world = World::new(1);
     let secret = Holder::Secret("old".to_owned());
     world.contents.get_mut(&secret).unwrap().insert(
@@ -212,6 +211,7 @@ fn the_new_certificate_needs_the_names_of_the_old_one() {
     );
     world.set_variable("ETCD_LISTEN_CLIENT_URLS", "https://0.0.0.0:2379");
     world.set_variable("ETCD_CERT_FILE", "/secrets/password");
+    world.set_variable("ETCD_CLIENT_CERT_AUTH", "true");
     world.write(&json!({"etcd": {"clientUrlTls": {"issuerRef": {"name": "ca"}}}}));
     assert!(
         of_start(&world.facts())[0]
@@ -232,4 +232,36 @@ fn the_new_certificate_needs_the_names_of_the_old_one() {
         found[0].message.ends_with("may expect: old-0.old-pods.shop.svc"),
         "{found:?}"
     );
+}
+
+#[test]
+fn common_names_begin_to_count_only_with_consent() {
+    let mut world = World::new(1);
+    world.secure(&certificate(&["old"]), "");
+    world.cluster.users = vec!["root".to_owned(), "shop".to_owned()];
+    let found = of_start(&world.facts());
+    assert_eq!(reasons(&world), [Reason::CommonNames]);
+    for text in [
+        "(root, shop) logs in as that user without the password",
+        "gateway refuses",
+    ] {
+        assert!(found[0].message.contains(text), "{found:?}");
+    }
+
+    let mut accepted = world.clone();
+    accepted.wishes.accepts_common_names = true;
+    assert_eq!(
+        (reasons(&accepted), accepted.notices("common name").len()),
+        (Vec::new(), 1)
+    );
+
+    let mut without_users = world.clone();
+    without_users.cluster.token = None;
+    world.set_variable("ETCD_CLIENT_CERT_AUTH", "true");
+    for unchanged in [world, without_users] {
+        assert_eq!(
+            (reasons(&unchanged), unchanged.notices("common name").len()),
+            (Vec::new(), 0)
+        );
+    }
 }

@@ -60,9 +60,10 @@ fn a_move_takes_its_steps_in_order() {
         copy the password and keys to Secret old-adopted; create Etcd old-main; make old-main-0 the leader; \
         lead Service old to the new members; \
         stop pod old-2; remove member old-2; lead the names of old-2 to the new members; \
-        stop pod old-1; remove member old-1; lead Service old-pods to the new members; \
-        lead the names of old-0, old-1, old-2 to the new members; \
-        stop pod old-0; remove member old-0; end the join, which replaces the new pods";
+        stop pod old-1; remove member old-1; lead the names of old-1 to the new members; \
+        lead Service old-pods to the new members; \
+        stop pod old-0; remove member old-0; lead the names of old-0 to the new members; \
+        end the join, which replaces the new pods";
     assert_eq!(steps.join("; "), expected);
     assert!(matches!(end, Next::Done(_)), "{end:?}");
     let last = states.last().unwrap();
@@ -110,7 +111,7 @@ fn a_move_is_aborted_anywhere_while_an_old_member_is_left() {
 #[test]
 fn an_abort_gives_the_last_old_member_its_name_back_before_it_waits_for_it() {
     let (states, ..) = run(World::new(1), forward);
-    let mut world = states.into_iter().find(|world| world.slice.is_some()).unwrap();
+    let mut world = states.into_iter().find(|world| world.leads_to_new(1)).unwrap();
     world.cluster.members[0].serving = None;
     while let Next::Take(step, _) = backward(&world.facts(), true) {
         world.take(&step);
@@ -245,21 +246,58 @@ fn no_pod_stops_while_anything_is_in_doubt() {
     }
 }
 
+/// A new member would answer a message for the old one with 403, on which etcd means to stop the sender as removed.
+#[test]
+fn the_name_of_a_member_leads_only_to_its_own_pod() {
+    for replicas in [1, 3] {
+        for world in run(World::new(replicas), forward).0 {
+            let facts = world.facts();
+            let endpoints = facts
+                .objects
+                .slice
+                .iter()
+                .flat_map(|slice| slice.endpoints.iter().flatten());
+            for (ordinal, member) in facts.old_members() {
+                let own = endpoints
+                    .clone()
+                    .find(|one| one.hostname.as_ref() == Some(&member.name));
+                let expected = [format!("10.1.0.{ordinal}")];
+                assert!(own.is_none_or(|own| own.addresses == expected), "{own:?}");
+                assert!(
+                    own.is_some() || !world.leads_to_new(1),
+                    "{} has no name",
+                    member.name
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn the_names_of_pods_stay_away_from_an_upgrade_hook() {
-    for (chart, may_write, is_asked, expected) in [
-        ("etcd-8.12.0", true, false, true),
-        ("etcd-8.12.0", false, false, false),
-        ("etcd-12.0.20", true, false, false),
-        ("etcd-12.0.20", true, true, true),
+    const BITNAMI: &[&str] = &["ETCD_ON_K8S"];
+    const EARLIER: &[&str] = &["ETCD_ON_K8S", "ETCD_INITIAL_CLUSTER_STATE"];
+    for (chart, variables, may_write, is_asked, expected) in [
+        ("etcd-8.12.0", EARLIER, true, false, true),
+        ("dcs-10.7.3", EARLIER, true, false, true),
+        ("etcd-8.12.0", EARLIER, false, false, false),
+        ("etcd-12.0.20", BITNAMI, true, false, false),
+        ("etcd-12.0.20", BITNAMI, true, true, true),
+        ("dcs-12.0.20", BITNAMI, true, false, false),
+        ("my-dcs-12.0.20-rc.1", EARLIER, true, false, false),
+        ("shop-1.2.3", BITNAMI, true, false, false),
+        ("", BITNAMI, true, false, false),
+        ("shop-14.0.0", &[], true, false, true),
     ] {
         let mut world = World::new(3);
         world.set["metadata"]["labels"] = json!({"helm.sh/chart": chart});
+        for variable in variables {
+            world.set_variable(variable, "yes");
+        }
         (world.others.may_write_slices, world.wishes.pod_names) = (may_write, is_asked);
-        let warnings = crate::adopt::obstacles::warnings(&world.facts());
         assert_eq!(
-            warnings.iter().any(|text| text.contains("old-0.old-pods")),
-            !expected,
+            world.notices("old-0.old-pods, end with them").is_empty(),
+            expected,
             "{chart}"
         );
         let last = run(world, forward).0.pop().unwrap();

@@ -1,0 +1,191 @@
+//! What users have to know before a move, and what doesn't keep it from working. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::names;
+use kube::ResourceExt as _;
+
+use super::{
+    clients,
+    credentials::Token,
+    facts::{Facts, Fate},
+    file, obstacles,
+    source::{host, is_loopback},
+};
+
+/// Each notice is a few sentences.
+pub(super) fn all(facts: &Facts) -> Vec<String> {
+    let mut found = Vec::from_iter(pod_names(facts));
+    if !facts.source.ordinals().is_empty() {
+        found.extend(services(facts));
+        found.extend(advertised_urls(facts));
+        found.extend(tokens(facts));
+        found.extend(obstacles::accepted(facts));
+    }
+    if facts.exists {
+        found.extend(surplus(facts));
+    } else {
+        found.extend(settings(facts));
+        found.extend(nodes(facts));
+    }
+    found
+}
+
+fn pod_names(facts: &Facts) -> Option<String> {
+    let source = &facts.source;
+    let example = format!("{}.{}", source.pod_name(source.ordinals().start), source.service);
+    if !clients::moves_pod_names(facts) {
+        let why = if facts.objects.may_write_slices {
+            "or pass --pod-names. The chart's upgrade hook would then remove the new members at a later `helm upgrade`"
+        } else {
+            "or get the right to write EndpointSlices"
+        };
+        return Some(format!(
+            "The names of the pods, like {example}, end with them. Have their clients use a Service first, {why}."
+        ));
+    }
+    (!source.ordinals().is_empty()).then(|| {
+        format!(
+            "Clients of a pod's name, like {example}, may wait 40 seconds when that pod stops. An EndpointSlice then keeps \
+             the name. If your cluster's DNS reads only Endpoints, as kube-dns may, the name ends instead."
+        )
+    })
+}
+
+/// The Services and ports that lead to the old pods, and won't lead to the new ones.
+fn services(facts: &Facts) -> Vec<String> {
+    let (source, all) = (&facts.source, &facts.objects.services);
+    let moved: Vec<_> = clients::services(source, all).collect();
+    let old_pods: Vec<_> = facts
+        .objects
+        .pods
+        .iter()
+        .filter(|pod| names::ordinal(&source.name, None, &pod.name_any()).is_some())
+        .collect();
+    let mut found = Vec::new();
+    for service in all {
+        let name = service.name_any();
+        if moved.contains(&service) {
+            let ports = clients::unserved_ports(facts, service).join(", ");
+            found.extend((!ports.is_empty()).then(|| {
+                format!(
+                    "Port {ports} of Service {name} will lead nowhere: the new members don't listen there."
+                )
+            }));
+        } else if old_pods.iter().any(|pod| clients::selects(service, pod.labels())) {
+            found.push(format!(
+                "Service {name} isn't moved, and will lose the old pods: it selects only some, or has no port for clients. \
+                 Change its clients first."
+            ));
+        }
+    }
+    found
+}
+
+/// Clients that ask etcd for its members go on to the URLs that they get.
+fn advertised_urls(facts: &Facts) -> Option<String> {
+    let source = &facts.source;
+    let services: Vec<_> = clients::services(source, &facts.objects.services)
+        .map(kube::ResourceExt::name_any)
+        .collect();
+    let is_inside = |url: &str| {
+        let mut labels = host(url).split('.');
+        let is_service = labels
+            .next()
+            .is_some_and(|name| services.iter().any(|one| one == name));
+        source.ordinal_at(url).is_some()
+            || (is_service && labels.next().is_none_or(|next| next == source.namespace))
+    };
+    let urls = facts.old_members().flat_map(|(_, member)| &member.client_urls);
+    let lost: BTreeSet<_> = urls
+        .map(String::as_str)
+        .filter(|url| !is_inside(url) && !is_loopback(url))
+        .collect();
+    let has_own = facts.etcd.spec.etcd.additional_advertised_urls.is_some();
+    (!lost.is_empty() && !has_own).then(|| {
+        format!(
+            "The new members don't advertise {}. If clients ask etcd for its members, set spec.etcd.additionalAdvertisedURLs.",
+            Vec::from_iter(lost).join(", ")
+        )
+    })
+}
+
+fn tokens(facts: &Facts) -> Option<String> {
+    let cause = match Token::of_option(facts.source.option("auth-token")) {
+        _ if !facts.has_authentication() => return None,
+        Token::Simple => "etcd keeps simple tokens only in a member's memory",
+        Token::Jwt if facts.etcd.spec.etcd.authentication == Some(true) => {
+            "Druid adds a user of its own, which voids all JWTs"
+        }
+        Token::Jwt => return None,
+    };
+    Some(format!(
+        "The tokens of clients will become invalid: {cause}. Clients get \"invalid auth token\", and have to log in again. \
+         etcd's Go client does that by itself."
+    ))
+}
+
+/// One notice for all the settings whose loss has the same effect.
+fn settings(facts: &Facts) -> Vec<String> {
+    let (mut dropped, mut replaced) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for setting in &facts.settings {
+        match setting.fate {
+            Fate::Dropped => dropped
+                .entry(&setting.detail)
+                .or_default()
+                .push(setting.name.as_str()),
+            Fate::Replaced => replaced.push(setting.name.as_str()),
+            Fate::Carried | Fate::Needless => {}
+        }
+    }
+    let mut found: Vec<_> = dropped
+        .iter()
+        .map(|(effect, names)| format!("Dropped: {}. {effect}.", names.join(", ")))
+        .collect();
+    if !replaced.is_empty() {
+        found.push(format!(
+            "Your file replaces what the old pods have: {}.",
+            replaced.join(", ")
+        ));
+    }
+    let blanks = file::blanks(facts).join(", ");
+    if !blanks.is_empty() {
+        found.push(format!(
+            "Your file has no value for {blanks}. Check the indentation of the next line."
+        ));
+    }
+    if facts.source.option("advertise-client-urls").is_none() {
+        found.push(
+            "The options of the old members weren't found in the StatefulSet. Compare them with the Etcd yourself."
+                .to_owned(),
+        );
+    }
+    found
+}
+
+/// The trial runs one pod, so it doesn't show whether more members than before find nodes of their own.
+fn nodes(facts: &Facts) -> Option<String> {
+    let (spec, old) = (&facts.etcd.spec, facts.source.ordinals().len());
+    let affinity = spec.scheduling_constraints.as_ref()?.affinity.as_ref()?;
+    let apart = affinity.pod_anti_affinity.as_ref()?;
+    let term = apart
+        .required_during_scheduling_ignored_during_execution
+        .as_ref()?
+        .first()?;
+    (usize::try_from(spec.replicas).ok()? > old).then(|| {
+        format!(
+            "The podAntiAffinity needs nodes with {} values of {}, and the old pods needed {old}. With fewer, the move waits.",
+            spec.replicas, term.topology_key
+        )
+    })
+}
+
+fn surplus(facts: &Facts) -> Option<String> {
+    let fields = file::surplus(facts).join(", ");
+    (!fields.is_empty() && facts.has_begun() && !facts.source.ordinals().is_empty()).then(|| {
+        format!(
+            "Etcd {} keeps {fields}, which the file doesn't have. To remove a field, edit the Etcd with kubectl.",
+            facts.name()
+        )
+    })
+}

@@ -1,0 +1,95 @@
+//! What the settings of TLS put in the way. The trial tries the certificates themselves.
+
+use super::{BY_SNAPSHOT, Obstacle, Reason};
+use crate::adopt::{clients, facts::Facts};
+
+pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
+    let (source, config) = (&facts.source, &facts.etcd.spec.etcd);
+    let mut peer_urls = facts.old_members().flat_map(|(_, member)| &member.peer_urls);
+    let has_peer_tls = peer_urls.any(|url| url.starts_with("https:")) || source.is_on("peer-auto-tls");
+    let ports = [
+        (
+            "peers",
+            "peer-auto-tls",
+            "peerUrlTls",
+            has_peer_tls,
+            config.peer_url_tls.is_some(),
+        ),
+        (
+            "clients",
+            "auto-tls",
+            "clientUrlTls",
+            source.has_client_tls(),
+            config.client_url_tls.is_some(),
+        ),
+    ];
+    let mut found = Vec::new();
+    for (users, automatic, field, old, new) in ports {
+        if old && source.is_on(automatic) {
+            found.push(Reason::AutoTls.because(
+                format!(
+                    "with {automatic}, the certificates for {users} have no CA that new members could trust"
+                ),
+                format!("Give the old members certificates of a CA, or {BY_SNAPSHOT}."),
+            ));
+        } else if old && !new {
+            found.push(Reason::Tls.because(
+                format!("the old members serve {users} with TLS"),
+                format!("Set spec.etcd.{field} to Secrets or an issuer of the same CA: see docs/usage/adoption.md#tls."),
+            ));
+        } else if new && !old && facts.cluster.is_ok() {
+            found.push(Reason::Tls.because(
+                format!("the old members serve {users} without TLS"),
+                format!("Remove spec.etcd.{field}, and switch TLS on after the move."),
+            ));
+        }
+    }
+    if source.has_client_tls() && !source.is_on("auto-tls") && source.option("trusted-ca-file").is_none() {
+        found.push(Reason::Tls.because(
+            "the old members ask clients for no certificate, and the new ones would",
+            format!(
+                "Give the clients certificates, and the old members a trusted-ca-file, or {BY_SNAPSHOT}."
+            ),
+        ));
+    }
+    found
+}
+
+pub(super) fn of_certificate(facts: &Facts) -> Option<Obstacle> {
+    let tls = facts.etcd.spec.etcd.client_url_tls.as_ref()?;
+    let certificate = facts.objects.server_certificate.as_deref().unwrap_or_default();
+    let mut missing = clients::certified_hosts(&facts.source, &facts.objects.services);
+    missing.retain(|host| !tls.additional_names.contains(host) && !clients::is_valid_for(certificate, host));
+    (!missing.is_empty()).then(|| {
+        Reason::Tls.because(
+            format!(
+                "the new members' certificate lacks names that clients may expect: {}",
+                missing.join(", ")
+            ),
+            "Add them to the certificate of serverTLSSecretRef, or with an issuer to additionalNames.",
+        )
+    })
+}
+
+/// Druid always sets `client-cert-auth`. With a `trusted-ca-file`, etcd asks for certificates either way, but only with that
+/// option does it look at their common names.
+pub(super) fn common_names(facts: &Facts) -> Option<Obstacle> {
+    let (source, cluster) = (&facts.source, facts.cluster.as_ref().ok()?);
+    if !source.has_client_tls() || source.is_on("client-cert-auth") || !facts.has_authentication() {
+        return None;
+    }
+    let gateway = if facts.etcd.spec.etcd.enable_grpc_gateway() {
+        ", and the JSON gateway refuses each certificate that has a common name"
+    } else {
+        ""
+    };
+    Some(Reason::CommonNames.because(
+        format!(
+            "the new members have client-cert-auth, which the old ones lack: a certificate whose common name is a user \
+             ({:.200}) logs in as that user without the password{gateway}",
+            cluster.users.join(", ")
+        ),
+        "Check that the CA has signed no such name for others, and give clients of the gateway certificates without a common \
+         name. Then pass --accept-common-names.",
+    ))
+}

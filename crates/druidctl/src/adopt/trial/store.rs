@@ -1,0 +1,113 @@
+//! Tries the Etcd's stores with the steward's program, in the trial's pod.
+
+use api::v1alpha1::StoreSpec;
+use serde::Deserialize;
+
+use super::Findings;
+use crate::{
+    adopt::{facts::Facts, obstacles::Reason},
+    backups::store_flags,
+    error::Result,
+    exec::Program,
+    progress::Progress,
+    scope::Scope,
+    toolbox::CONTAINER,
+};
+
+/// What `etcd-steward probe` prints.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Answer {
+    store: String,
+    snapshots: usize,
+    #[serde(rename = "clusterID")]
+    cluster_id: Option<String>,
+    not_deleted: Option<String>,
+    error: Option<Failure>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Failure {
+    message: String,
+}
+
+pub(super) async fn check(scope: &Scope, pod: &str, facts: &Facts, findings: &mut Findings) -> Result<()> {
+    let backup = &facts.etcd.spec.backup;
+    let progress = Progress::start();
+    progress.show_on_terminal("trying the store");
+    if let Some(store) = &backup.store {
+        let output = probe(scope, pod, store, None).await?;
+        judge("spec.backup.store", &output, facts, findings);
+    }
+    if let Some(secondary) = &backup.secondary {
+        let output = probe(scope, pod, &secondary.store, Some("--secondary")).await?;
+        judge("spec.backup.secondary.store", &output, facts, findings);
+    }
+    Ok(())
+}
+
+async fn probe(scope: &Scope, pod: &str, store: &StoreSpec, role: Option<&str>) -> Result<Vec<u8>> {
+    let mut command = ["/etcd-steward", "probe", "--output=json"]
+        .map(str::to_owned)
+        .to_vec();
+    let provider = store.provider().ok().flatten();
+    command.extend(
+        provider
+            .into_iter()
+            .flat_map(|provider| store_flags(provider, store)),
+    );
+    command.extend(role.map(str::to_owned));
+    let mut output = Vec::new();
+    let mut collect = |line: &[u8]| {
+        output.extend_from_slice(line);
+        Ok(())
+    };
+    let program = Program {
+        command,
+        input: None,
+        output: &mut collect,
+    };
+    program.run(scope, pod, CONTAINER).await?;
+    Ok(output)
+}
+
+/// Adds what the steward's `output` says about the store in this field. Pure.
+pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, findings: &mut Findings) {
+    let mut block =
+        |message: String, remedy: &str| findings.obstacles.push(Reason::Store.because(message, remedy));
+    let Ok(answer) = serde_json::from_slice::<Answer>(output) else {
+        return block(
+            format!("{field} couldn't be tried: the steward gave no answer"),
+            "A steward before 0.4.0 can't do that. Update Druid, or try the store yourself and pass --skip-trial.",
+        );
+    };
+    if let Some(error) = answer.error {
+        return block(
+            format!(
+                "{field} doesn't work from a pod like the members': {}",
+                error.message
+            ),
+            "Correct the store in the file of -f, its Secret, or its rights: see docs/usage/backups.md.",
+        );
+    }
+    let (store, own) = (
+        answer.store,
+        facts.cluster.as_ref().ok().map(|cluster| cluster.id),
+    );
+    match answer.cluster_id {
+        Some(id) if u64::from_str_radix(&id, 16).ok() != own => block(
+            format!("{store} has backups of another etcd cluster, {id}"),
+            &format!("Choose another {field}.prefix: two clusters must not share one."),
+        ),
+        None if answer.snapshots > 0 => findings.warnings.push(format!(
+            "{store} has {} snapshots that don't name their cluster. If they are another one's, choose another prefix.",
+            answer.snapshots
+        )),
+        _ => {}
+    }
+    if let Some(cause) = answer.not_deleted {
+        findings.warnings.push(format!(
+            "The small object with which {store} was tried stays there: {cause}. Unless the bucket locks objects, old backups stay too."
+        ));
+    }
+}
