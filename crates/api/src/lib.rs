@@ -13,6 +13,7 @@ pub mod defragmentation;
 pub mod duration;
 pub mod etcd_options;
 pub mod gardener;
+pub mod image;
 pub mod labels;
 pub mod member_record;
 pub mod names;

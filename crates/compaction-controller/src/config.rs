@@ -49,7 +49,7 @@ pub struct Images {
 impl Default for Images {
     fn default() -> Self {
         Self {
-            steward: operator::pod::default_steward_image(),
+            steward: api::image::default_steward(),
         }
     }
 }

@@ -88,10 +88,8 @@ pub(crate) async fn execute(
         .iter()
         .flat_map(|spec| &spec.containers)
         .find(|container| container.name == ETCD);
-    toolbox.use_image(
-        running.and_then(|container| container.image.clone()),
-        &[path::CLIENT_TLS],
-    );
+    let image = running.and_then(|container| container.image.as_deref());
+    toolbox.use_image(image.unwrap_or_default(), &[path::CLIENT_TLS]);
     toolbox.place_beside(Some(pod));
     if !args.iter().any(|arg| LONG_RUNNING.contains(&arg.as_str())) {
         toolbox.spec.host_aliases = Some(pods.iter().filter_map(host_alias).collect());

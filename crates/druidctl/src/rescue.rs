@@ -41,8 +41,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let mut toolbox = Toolbox::of(&target).await?;
     let pod = scope.get::<Pod>(&member.pod).await?.map(Box::new);
     toolbox.place_beside(pod.as_deref());
-    if args.image.is_some() {
-        toolbox.use_image(args.image.clone(), &[path::CONFIG, path::TEMP]);
+    if let Some(image) = &args.image {
+        toolbox.use_image(image, &[path::CONFIG, path::TEMP]);
     }
     toolbox.mount_data(&member.claim, args.write);
     if args.command.is_empty() {

@@ -136,8 +136,9 @@ impl Toolbox {
     }
 
     /// For images other than Druid's: drops the environment, and all mounts but the launcher and `kept`.
-    pub(crate) fn use_image(&mut self, image: Option<String>, kept: &[&str]) {
-        (self.container.image, self.container.env) = (image, None);
+    pub(crate) fn use_image(&mut self, image: &str, kept: &[&str]) {
+        api::image::set(&mut self.container, image);
+        self.container.env = None;
         let mounts = self.container.volume_mounts.get_or_insert_default();
         mounts.retain(|mount| mount.mount_path == path::BIN || kept.contains(&mount.mount_path.as_str()));
     }
@@ -316,7 +317,7 @@ mod tests {
     #[test]
     fn another_image_gets_no_credentials() {
         let mut toolbox = toolbox();
-        toolbox.use_image(Some("busybox".to_owned()), &[]);
+        toolbox.use_image("busybox", &[]);
         toolbox.mount_data("main-main-0", false);
         let spec = toolbox.pod().spec.unwrap();
         assert!(

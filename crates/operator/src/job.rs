@@ -162,7 +162,7 @@ impl StewardJob {
             ..self.pod
         };
         if let Some(image) = self.etcd_image {
-            image::move_to_image(&mut pod, image);
+            image::move_to_image(&mut pod, &image);
         }
         pod
     }

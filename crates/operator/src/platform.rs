@@ -145,7 +145,9 @@ impl Platform {
                 .await?;
             admission.adapt(pod);
             for container in containers_mut(pod) {
-                container.image = container.image.as_deref().map(|image| self.image(image));
+                if let Some(image) = container.image.take() {
+                    api::image::set(container, &self.image(&image));
+                }
                 add_default_env(container.env.get_or_insert_default(), self.proxy_env());
             }
         }

@@ -3,10 +3,11 @@
 
 # Images of the controllers: <registry>/<controller>:<tag>.
 image:
+  # Images named `druid/…` are never pulled: load them into the nodes. A published chart names its own registry here.
   registry: druid
   # Default: the appVersion of the chart.
   tag: ""
-  # Pins images by digest. A release has a values file with all of them. Example: {etcd-steward: "sha256:…"}
+  # Pins images by digest, which a published chart does for its own. Example: {etcd-steward: "sha256:…"}
   digests: {}
   pullPolicy: IfNotPresent
   # For all images, also those of the etcd clusters: each namespace with an Etcd needs these Secrets. Example:
@@ -100,7 +101,7 @@ monitoring:
     # The labels by which Grafana's sidecar finds the ConfigMap. Default: {grafana_dashboard: "1"}
     labels: {}
 
-# Update the CRDs with a Job if the cluster has other ones than this chart. Switch it off if you apply them yourself.
+# Apply the CRDs with a Job if the cluster lacks them, or has older ones. Switch it off if you apply them yourself.
 upgradeCRDs: true
 # Complete the CRDs whenever a tool puts etcd-druid's back, and refuse writes to Etcds and tasks until then.
 keepCRDs: false

@@ -51,7 +51,7 @@ impl<'a> StewardImage<'a> {
 }
 
 /// Gives the pod's container another image. An init container brings the program along, and the CAs that stores need.
-pub(super) fn move_to_image(pod: &mut PodSpec, image: String) {
+pub(super) fn move_to_image(pod: &mut PodSpec, image: &str) {
     let Some(main) = pod.containers.first_mut() else {
         return;
     };
@@ -72,7 +72,7 @@ pub(super) fn move_to_image(pod: &mut PodSpec, image: String) {
         volume_mounts: Some(vec![mount.clone()]),
         ..main.clone()
     });
-    main.image = Some(image);
+    api::image::set(main, image);
     main.command = Some(vec![format!("{BIN}/etcd-steward")]);
     add_default_env(
         main.env.get_or_insert_default(),
