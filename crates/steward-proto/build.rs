@@ -1,8 +1,6 @@
-//! Compiles `proto/steward/v1` without an external protoc, and keeps the descriptors for gRPC reflection.
+//! Compiles `proto/steward/v1`, and keeps the descriptors for gRPC reflection.
 
-use std::{env, error::Error, fs, path::PathBuf};
-
-use prost::Message as _;
+use std::{env, error::Error, path::PathBuf};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
@@ -19,13 +17,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     .map(|name| root.join(format!("steward/v1/{name}.proto")));
     println!("cargo::rerun-if-changed={}", root.display());
 
-    let descriptors = protox::compile(&files, [&root])?;
-    fs::write(
-        PathBuf::from(env::var("OUT_DIR")?).join("steward.bin"),
-        descriptors.encode_to_vec(),
-    )?;
     tonic_prost_build::configure()
+        .file_descriptor_set_path(PathBuf::from(env::var("OUT_DIR")?).join("steward.bin"))
         .boxed(".steward.v1.Operation.result.restore_keys")
-        .compile_fds(descriptors)?;
+        .compile_protos(&files, &[root])?;
     Ok(())
 }
