@@ -23,6 +23,12 @@ digest=sha256:$(printf '%064d' 0)
 objects=$(helm template druid "$chart" --kube-version 1.36 --set "image.tag=a,image.digests.custodian=$digest,image.digests.etcd-steward=$digest")
 [[ $objects == *"custodian:a@$digest"* && $objects == *"etcd-steward:a@$digest"* ]] || die "image.digests has no effect"
 
+policies() { helm template druid "$chart" --kube-version 1.36 "$@" | sed -n 's/ *imagePullPolicy: //p' | sort -u; }
+[[ $(policies --set image.pullPolicy=Always) == Never ]] || die "without a registry, the chart pulls from Docker Hub"
+for value in image.registry=example.org/druid platform.imageRegistry=mirror.example; do
+  [[ $(policies --set $value) == IfNotPresent ]] || die "with $value, the chart pulls nothing"
+done
+
 package=$(mktemp -d)
 trap 'rm -rf "$package"' EXIT
 helm package "$chart" --version 1.0.0+abc --app-version 1.0.0+abc --destination "$package" >/dev/null
@@ -33,6 +39,13 @@ objects=$(helm template druid "$package"/*.tgz --kube-version 1.36 --set image.r
 [[ $objects != *"kind: CustomResourceDefinition"* ]] || die "helm uninstall would delete a CRD, and all Etcds with it"
 [[ $objects == *"image: mirror.example/druid/custodian:1.0.0"* ]] || die "platform.imageRegistry has no effect"
 [[ $(grep -c 'cpu: 1500m' <<<"$objects") == 2 ]] || die "the default CPU limit is below the request"
+
+cp -r "$chart" "$package/published"
+echo "annotations: {druid.gardener.cloud/digest-custodian: '$digest'}" >>"$package/published/Chart.yaml"
+is_pinned() { [[ $(helm template druid "$package/published" --kube-version 1.36 "$@") == *"@$digest"* ]]; }
+is_pinned --set image.registry=mirror.example/druid || die "a published chart doesn't name its images by digest"
+! is_pinned --set image.registry=mirror.example/druid,image.tag=other || die "a published digest overrides image.tag"
+! is_pinned || die "a published digest is expected of an image that was loaded into the nodes"
 
 mkdir -p "$package/parent/charts" && cp -r "$chart" "$package/parent/charts"
 everything() { helm template platform "$@" --kube-version 1.36 | grep -v '^# Source' | sort; }
@@ -49,3 +62,7 @@ manifest=$(tar -xOf "$package/image.tar" ./index.json | blob '.manifests[0]')
 [[ $manifest == *tar+gzip* ]] || die "a release's layer isn't compressed, so a push may change the image's digest"
 unpacked=$(blob '.layers[0]' <<<"$manifest" | gzip -d | sha256sum)
 [[ $(blob .config <<<"$manifest") == *"${unpacked%% *}"* ]] || die "an image's diff_ids lack its unpacked layer"
+
+printf '\xcf\xfa\xed\xfe' >"$package/for-macos" && chmod +x "$package/for-macos"
+refusal=$(IMAGE_OUTPUT=$package/image.tar "$HERE/image.sh" lint:1 '[]' "$package/for-macos=/" 2>&1 || true)
+[[ $refusal == *"not a program for Linux"* ]] || die "a program for macOS gets into an image for Linux"

@@ -62,3 +62,43 @@ async fn the_objects_are_stored_as_the_chart_has_them() -> Result<()> {
     }
     Ok(())
 }
+
+/// Only a pod could run the hook: `e2e/helm.sh` does that, with Helm 3 and 4.
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn the_hook_applies_the_crds_unless_they_are_current_or_later() -> Result<()> {
+    let plane = ControlPlane::start().await?;
+    let has_hook = async || {
+        let install = ["install", "druid", CHART, "--dry-run=server", "--skip-crds"];
+        anyhow::Ok(
+            plane
+                .execute("helm", &install)
+                .await?
+                .contains("args: [apply-crds]"),
+        )
+    };
+    let crds = format!("-f {CHART}/crds");
+    ensure!(!has_hook().await?, "the CRDs are current");
+
+    plane.kubectl(&format!("delete {crds}")).await?;
+    ensure!(has_hook().await?, "there are no CRDs");
+
+    let apply_as = async |manager: &str| {
+        let apply = format!("apply --server-side --field-manager={manager} {crds}");
+        plane.kubectl(&apply).await
+    };
+    apply_as("helm").await?;
+    ensure!(
+        has_hook().await?,
+        "Helm 4 could overwrite the CRDs with older ones"
+    );
+    apply_as("druid").await?;
+    ensure!(!has_hook().await?, "the hook has run");
+
+    plane.kubectl("delete crd etcdusers.druid.gardener.cloud").await?;
+    ensure!(has_hook().await?, "one CRD is missing");
+    let later = "annotate --overwrite crd etcds.druid.gardener.cloud druid.gardener.cloud/version=99.0.0";
+    plane.kubectl(later).await?;
+    ensure!(!has_hook().await?, "a later release has written the CRDs");
+    Ok(())
+}

@@ -20,10 +20,25 @@ app.kubernetes.io/instance: {{ quote .root.Release.Name }}
 {{ .Values.image.tag | default (splitList "+" .Chart.AppVersion | first) }}
 {{- end }}
 
-{{/* The image of one of Druid's programs. */}}
+{{/*
+The image of one of Druid's programs. A published chart has the digests of its own version in annotations: as values they would
+outlive an upgrade with --reuse-values, and override another image.tag.
+*/}}
 {{- define "druid.reference" -}}
-{{ .root.Values.image.registry }}/{{ .name }}:{{ include "druid.tag" .root }}
-{{- with get (.root.Values.image.digests | default dict) .name }}@{{ . }}{{ end }}
+{{- $image := printf "%s/%s:%s" .root.Values.image.registry .name (include "druid.tag" .root) }}
+{{- $digest := get (.root.Values.image.digests | default dict) .name }}
+{{- if and (eq (include "druid.tag" .root) .root.Chart.AppVersion) (not (include "druid.isLoaded" $image)) }}
+{{- $digest = $digest | default (index .root.Chart.Annotations (print "druid.gardener.cloud/digest-" .name)) }}
+{{- end }}
+{{- $image }}{{ with $digest }}@{{ . }}{{ end }}
+{{- end }}
+
+{{/*
+Not empty for an image that has to be loaded into the nodes. A container runtime would pull it from Docker Hub, where the account
+`druid` belongs to somebody else. The controllers have the same rule for members and Jobs.
+*/}}
+{{- define "druid.isLoaded" -}}
+{{ if hasPrefix "druid/" . }}true{{ end }}
 {{- end }}
 
 {{- define "druid.steward" -}}
@@ -127,8 +142,9 @@ tolerations: {{- toYaml . | nindent 2 }}
 
 {{/* What all containers of one controller's image share. */}}
 {{- define "druid.container" -}}
-image: {{ include "druid.image" . }}
-imagePullPolicy: {{ .root.Values.image.pullPolicy }}
+{{- $image := include "druid.image" . -}}
+image: {{ $image }}
+imagePullPolicy: {{ empty (include "druid.isLoaded" $image) | ternary .root.Values.image.pullPolicy "Never" }}
 resources: {{- include "druid.resources" (.controller.resources | default dict) | nindent 2 }}
 terminationMessagePath: /dev/termination-log
 terminationMessagePolicy: File
@@ -153,9 +169,9 @@ securityContext:
 {{ toString . | replace "m" "e-3" }}
 {{- end }}
 
-{{/* Annotations of an object that exists only while the hook runs. The argument is its place in the order. */}}
+{{/* Annotations of an object that exists only while the hook runs. `weight` is its place in the order. */}}
 {{- define "druid.hook" -}}
-helm.sh/hook: pre-install,pre-upgrade
-helm.sh/hook-weight: {{ quote . }}
+helm.sh/hook: {{ .when }}
+helm.sh/hook-weight: {{ quote .weight }}
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}

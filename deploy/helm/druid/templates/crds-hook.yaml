@@ -1,6 +1,11 @@
 {{/*
-helm creates the CRDs in crds/, and never updates or deletes them. This hook updates them if the cluster has older ones. As
-templates, they couldn't replace CRDs that an earlier chart or kubectl has created. `helm template` sees no cluster, and
+Brings the CRDs of this version, unless the cluster has later ones. helm's own handling of crds/ isn't enough:
+
+- It only happens at an install, so a dependency that is added to a release gets no CRDs.
+- Helm 3 skips a CRD that exists, and Helm 4 fails on one that somebody else has written.
+- Helm 4 overwrites a CRD that only Helm 4 has written, also with an older one. Once this hook shares the fields, that is a conflict.
+
+As templates, the CRDs couldn't replace those that an earlier chart or kubectl has created. `helm template` sees no cluster, and
 renders no hook: tools that use it apply crds/ themselves.
 */}}
 {{- $program := "" }}
@@ -8,8 +13,9 @@ renders no hook: tools that use it apply crds/ themselves.
 {{- if $controller.enabled }}{{ $program = $name }}{{ end }}
 {{- end }}
 {{- $names := list }}
-{{- $installed := false }}
+{{- $seesCluster := false }}
 {{- $outdated := false }}
+{{- $unguarded := false }}
 {{- $newer := false }}
 {{- $versionKey := "druid.gardener.cloud/version" }}
 {{- if ne (toString .Values.upgradeCRDs) "false" }}
@@ -17,13 +23,23 @@ renders no hook: tools that use it apply crds/ themselves.
 {{- $crd := $.Files.Get $path | fromYaml }}
 {{- $live := lookup $crd.apiVersion $crd.kind "" $crd.metadata.name }}
 {{- $names = append $names $crd.metadata.name }}
-{{- $installed = or $installed (not (empty $live)) }}
+{{- $seesCluster = or $seesCluster (not (empty $live)) }}
 {{- $version := dig "metadata" "annotations" $versionKey "0.0.0" $crd | semver }}
 {{- $newer = or $newer (lt (dig "metadata" "annotations" $versionKey "0.0.0" $live | semver | $version.Compare) 0) }}
 {{- $outdated = or $outdated (ne (toJson $crd.spec.versions) (toJson (dig "spec" "versions" list $live))) }}
+{{- $appliers := list }}
+{{- range dig "metadata" "managedFields" list $live }}
+{{- if eq .operation "Apply" }}{{ $appliers = append $appliers .manager }}{{ end }}
+{{- end }}
+{{- $unguarded = or $unguarded (and (eq (len $appliers) 1) (hasPrefix "helm" (first $appliers))) }}
+{{- end }}
+{{- if not $seesCluster }}
+{{- $seesCluster = not (empty (lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "cluster-admin")) }}
 {{- end }}
 {{- end }}
-{{- if and $program $installed $outdated (not $newer) }}
+{{- if and $program $seesCluster (or $outdated $unguarded) (not $newer) }}
+{{- /* If it can wait, the Job runs last: a parent chart may bring the pull secret or the PriorityClass of its pod. */}}
+{{- $when := ternary "pre-install,pre-upgrade" "post-install,post-upgrade" $outdated }}
 {{- $ctx := dict "root" $ "name" "crds" }}
 {{- $name := include "druid.clusterRole" $ctx | trunc 63 | trimSuffix "-" }}
 ---
@@ -33,14 +49,14 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
-  annotations: {{- include "druid.hook" 0 | nindent 4 }}
+  annotations: {{- include "druid.hook" (dict "when" $when "weight" 0) | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $name }}
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
-  annotations: {{- include "druid.hook" 0 | nindent 4 }}
+  annotations: {{- include "druid.hook" (dict "when" $when "weight" 0) | nindent 4 }}
 rules:
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
@@ -52,7 +68,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
-  annotations: {{- include "druid.hook" 1 | nindent 4 }}
+  annotations: {{- include "druid.hook" (dict "when" $when "weight" 1) | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
 subjects:
 - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
@@ -63,7 +79,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "druid.labels" $ctx | nindent 4 }}
-  annotations: {{- include "druid.hook" 2 | nindent 4 }}
+  annotations: {{- include "druid.hook" (dict "when" $when "weight" 2) | nindent 4 }}
 spec:
   backoffLimit: 3
   template:
