@@ -660,8 +660,8 @@ sections:
     next: Check the ConfigMap `<etcd>-config`.
   - reasons: [VolumeUnwritable]
     with: "False"
-    meaning: The steward can't write to the volume.
-    next: Check whether the volume is full, and its `fsGroup`.
+    meaning: The steward can't write to the volume. As the reason of `Ready`, etcd exits because the volume is full.
+    next: If the volume is full, [enlarge it](../usage/members.md#enlarge-volumes), and the member starts again by itself. Otherwise, check its `fsGroup`.
   - reasons: [VolumeReadOnly]
     with: "False"
     meaning: The volume is mounted read-only. Linux does this after errors of the disk.

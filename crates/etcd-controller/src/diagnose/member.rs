@@ -58,7 +58,7 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
     let is_failing = cause.is_some_and(|cause| {
         matches!(
             cause.reason.as_str(),
-            reason::NOT_SERVING | reason::RESTORATION_FAILED
+            reason::NOT_SERVING | reason::VOLUME_UNWRITABLE | reason::RESTORATION_FAILED
         )
     });
     if !is_failing && report.is_some_and(is_restoring) {
@@ -100,6 +100,11 @@ fn of_condition(name: &str, condition: &Condition) -> Finding {
         reason::NOT_SERVING => Finding::Fault(fault(
             member_fault::ETCD_FAILING,
             "; check etcd's options, certificates and volume",
+        )),
+        // The data is intact, so this is no lost member, and nobody is advised to recover the cluster.
+        reason::VOLUME_UNWRITABLE => Finding::Fault(fault(
+            member_fault::ETCD_FAILING,
+            "; for a full volume, raise spec.storageCapacity",
         )),
         reason::NO_LEADER | reason::NO_QUORUM => Finding::NeedsOthers(fault(
             member_fault::MEMBER_NOT_SERVING,

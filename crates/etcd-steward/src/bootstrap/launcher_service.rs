@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
+use api::conditions::member as condition;
 use futures::Stream;
 use steward_proto::v1::{
     Endpoint, Exited, Hello, RunRequest, RunResponse, Start, Stop,
@@ -18,12 +19,18 @@ use tracing::{info, warn};
 use super::{Bootstrap, crash_backoff::CrashBackoff};
 use crate::{
     etcd_config::{ConfigHash, StartConfig, running::RunningConfig},
-    member::{drain::MIN_VOTERS, etcd_process::EtcdProcess},
+    member::{
+        drain::MIN_VOTERS,
+        etcd_process::{CrashLoop, EtcdProcess},
+    },
 };
 
 /// The exit code of a Go program that panics. etcd exits with 1 for errors such as an invalid option or a
 /// full disk.
 const PANIC_EXIT_CODE: i32 = 2;
+/// Go's texts for `ENOSPC` and `EDQUOT`. Only etcd's error tells that the volume is full: it may have failed to allocate a log
+/// file of 64 MB, which leaves room for whatever the steward writes.
+const OUT_OF_SPACE: [&str; 2] = ["no space left on device", "disk quota exceeded"];
 /// How much of etcd's last error is published.
 const MAX_ERROR_CHARS: usize = 400;
 
@@ -199,15 +206,20 @@ impl LauncherService {
 }
 
 /// `None` after a single crash.
-fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -> Option<String> {
+fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -> Option<CrashLoop> {
     let how = match last.signal {
         0 => format!("exit code {}", last.exit_code),
         signal => format!("signal {signal}"),
     };
-    let hint = if state.panics > 1 {
-        ". It panicked: its data and the others' may contradict each other, as after a volume was put back"
+    let (reason, hint) = if OUT_OF_SPACE.iter().any(|text| last.error.contains(text)) {
+        (condition::VOLUME_UNWRITABLE, ". Its volume is full")
+    } else if state.panics > 1 {
+        (
+            condition::NOT_SERVING,
+            ". It panicked: its data and the others' may contradict each other, as after a volume was put back",
+        )
     } else {
-        ""
+        (condition::NOT_SERVING, "")
     };
     let cause = match last.error.as_str() {
         "" => "see its log".to_owned(),
@@ -218,11 +230,12 @@ fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -
             .collect(),
     };
     let crashes = state.crashes;
-    (crashes > 1).then(|| {
-        format!(
+    (crashes > 1).then(|| CrashLoop {
+        reason,
+        message: format!(
             "etcd has ended soon after its start {crashes} times, the last time with {how}: {cause}; \
              started again after {backoff:?}{hint}"
-        )
+        ),
     })
 }
 
@@ -270,10 +283,7 @@ impl BootstrapService for LauncherService {
 mod tests {
     use std::path::Path;
 
-    use api::{
-        conditions::member as condition,
-        v1alpha1::{MemberState, find_condition},
-    };
+    use api::v1alpha1::{MemberState, find_condition};
     use tokio_util::sync::CancellationToken;
 
     use super::*;
@@ -309,6 +319,38 @@ mod tests {
             message.contains("4 times, the last time with signal 9"),
             "{message}"
         );
+    }
+
+    /// The errors are those of etcd 3.6 on XFS and on ext4.
+    #[test]
+    fn a_full_volume_is_told_from_other_crashes() {
+        let mut state = CrashBackoff::default();
+        (state.crashes, state.panics) = (2, 2);
+        for (error, reason) in [
+            (
+                "failed to read WAL, cannot be repaired: no space left on device",
+                condition::VOLUME_UNWRITABLE,
+            ),
+            (
+                "failed to commit tx: write /var/etcd/data/new.etcd/member/snap/db: no space left on device",
+                condition::VOLUME_UNWRITABLE,
+            ),
+            (
+                "failed to read WAL, cannot be repaired: unexpected EOF",
+                condition::NOT_SERVING,
+            ),
+        ] {
+            let exited = Exited {
+                error: error.to_owned(),
+                ..Exited::default()
+            };
+            let crash_loop = describe_crash_loop(&state, &exited, Duration::from_secs(1)).unwrap();
+            assert_eq!(crash_loop.reason, reason, "{error}");
+            assert_eq!(
+                crash_loop.message.contains("panicked"),
+                reason == condition::NOT_SERVING
+            );
+        }
     }
 
     #[test]

@@ -10,12 +10,19 @@ use tokio::{
 use super::drain::Drain;
 use crate::etcd_config::ConfigHash;
 
+/// Why etcd keeps ending soon after its start, as the member's condition `Ready` reports it.
+#[derive(Debug, Clone)]
+pub(crate) struct CrashLoop {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+}
+
 /// Shared by the session with the launcher and by all that follow the process. Clones are the same process.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdProcess {
     pub drain: Drain,
     running: watch::Sender<Option<ConfigHash>>,
-    crash_loop: watch::Sender<Option<String>>,
+    crash_loop: watch::Sender<Option<CrashLoop>>,
     version: watch::Sender<String>,
     restart_requests: watch::Sender<u64>,
     held_until: watch::Sender<Option<Instant>>,
@@ -34,11 +41,11 @@ impl EtcdProcess {
     }
 
     /// Describes the crashes, while etcd doesn't run because it keeps ending soon after its start.
-    pub(super) fn crash_loop(&self) -> Option<String> {
+    pub(super) fn crash_loop(&self) -> Option<CrashLoop> {
         self.crash_loop.borrow().clone()
     }
 
-    pub(crate) fn set_crashed(&self, crash_loop: Option<String>) {
+    pub(crate) fn set_crashed(&self, crash_loop: Option<CrashLoop>) {
         // First, since it is read when `running` changes.
         self.crash_loop.send_replace(crash_loop);
         self.running.send_replace(None);

@@ -263,8 +263,8 @@ impl Monitor {
     fn report_ended(&mut self) {
         match self.context.etcd.crash_loop() {
             Some(crashes) => {
-                self.clear_role(&crashes);
-                self.set_not_ready(condition::NOT_SERVING, &crashes);
+                self.clear_role(&crashes.message);
+                self.set_not_ready(crashes.reason, &crashes.message);
             }
             None => self.report_silent("etcd doesn't run"),
         }
