@@ -60,7 +60,7 @@ test: check build
     {{ scenarios }} --test cluster
     e2e/uninstall.sh
 
-# The shaker's first seeds, the long scenarios, and the basic ones on the oldest and newest Kubernetes. Replaces the dev cluster
+# The shaker's first seeds, the long scenarios, and the basic ones on IPv6 and other versions of Kubernetes. Replaces the dev cluster
 [group("tests")]
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
@@ -71,7 +71,16 @@ test-long: down
     {{ scenarios }} --test long --test disruptive
     e2e/releases/build.sh
     {{ scenarios }} --test upgrades
+    just down install
+    e2e/helm.sh
+    DRUID_IP_FAMILIES=IPv6 just down install one cluster
     DRUID_KUBERNETES=newest just down install one cluster
+    just down
+
+# Publish a release to a registry on loopback, verify and mirror it, and do the tutorial on it. Replaces the dev cluster
+[group("tests")]
+test-release profile="dev": down up
+    e2e/published.sh {{ profile }}
     just down
 
 # The tests of one program, or those with `filter` in their name. Those in the dev cluster need `install` first
@@ -163,11 +172,17 @@ build:
     {{ tools }} cargo-nextest etcd-3.5 etcd-3.5.16 etcd-3.6 etcd-3.7 linearizable clients
     cargo build --workspace --bins
 
-# The chart's package, the images and the command lines, with SBOMs and checksums, in target/dist. `release dev` doesn't optimize
+# The charts' packages, the images and the command lines, with SBOMs and checksums, in target/dist. `release dev` doesn't optimize
 [group("code")]
 release profile="":
     {{ tools }} helm cargo-sbom
     deploy/release.sh {{ profile }}
+
+# Build a release for amd64 and arm64, sign it, and push it to a registry, such as registry.example.com/druid
+[group("code")]
+publish registry profile="":
+    {{ tools }} helm cargo-sbom cosign oras
+    deploy/publish.sh {{ quote(registry) }} {{ profile }}
 
 # Format all code
 [group("code")]

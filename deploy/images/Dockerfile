@@ -1,33 +1,23 @@
-# Images of Druid's programs, with one target for each:
+# Images of Druid's programs, with one target for each. This is the way to build them on a system other than Linux:
 #
-#   docker buildx build --platform linux/amd64,linux/arm64 -f deploy/images/Dockerfile --target etcd-steward -t druid/etcd-steward:dev .
+#   docker build -f deploy/images/Dockerfile --target etcd-steward -t druid/etcd-steward:0.4.0 .
 #
-# Each image contains the static program and the certificates of public CAs, and sets a user. It has no shell.
+# `--platform linux/amd64,linux/arm64` builds both architectures, and `--build-arg PROFILE=dev` builds quickly, without optimizing.
+# Each image contains the static program, the certificates of public CAs and the licences, and sets a user. It has no shell.
 
 # The compiler runs on the builder's architecture: under emulation it would take hours.
-FROM --platform=$BUILDPLATFORM rust:1.95-bookworm AS rust-amd64
-ENV MACHINE=x86_64 CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=x86_64-linux-gnu-gcc
-
-FROM --platform=$BUILDPLATFORM rust:1.95-bookworm AS rust-arm64
-ENV MACHINE=aarch64 CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
-
-FROM rust-$TARGETARCH AS build
-ARG BUILDARCH TARGETARCH
-ENV CARGO_BUILD_TARGET=$MACHINE-unknown-linux-gnu TARGET_CC=$MACHINE-linux-gnu-gcc
+FROM --platform=$BUILDPLATFORM docker.io/library/rust:1.95-bookworm AS build
+ARG BUILDARCH
+ARG TARGETARCH
 RUN apt-get update \
- && apt-get install -y --no-install-recommends ca-certificates protobuf-compiler libprotobuf-dev \
-      $([ "$TARGETARCH" = "$BUILDARCH" ] || echo "crossbuild-essential-$TARGETARCH") \
- && rustup target add "$CARGO_BUILD_TARGET"
+ && apt-get install -y --no-install-recommends ca-certificates jq protobuf-compiler libprotobuf-dev \
+      $([ "$TARGETARCH" = "$BUILDARCH" ] || echo "crossbuild-essential-$TARGETARCH")
 WORKDIR /src
 COPY . .
-ARG CONTROLLERS="etcd-controller custodian compaction-controller opstask-controller"
-ARG PROGRAMS="etcd-steward etcd-launcher druidctl"
-RUN cargo build --profile controllers --locked $(printf -- '--bin %s ' $CONTROLLERS) \
- && cargo build --release --locked $(printf -- '--bin %s ' $PROGRAMS) \
- && mkdir -p /out \
- && for p in $CONTROLLERS; do "$MACHINE-linux-gnu-strip" -o "/out/$p" target/*/controllers/"$p"; done \
- && for p in $PROGRAMS; do "$MACHINE-linux-gnu-strip" -o "/out/$p" target/*/release/"$p"; done
-RUN mkdir -p /root-fs/etc/ssl/certs \
+ARG PROFILE
+RUN deploy/programs.sh "$TARGETARCH" /out "$PROFILE"
+RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/licenses \
+ && cp LICENSE /out/NOTICES.txt /root-fs/licenses/ \
  && cp /etc/ssl/certs/ca-certificates.crt /root-fs/etc/ssl/certs/ \
  && echo 'nonroot:x:65532:65532::/:/sbin/nologin' >/root-fs/etc/passwd \
  && echo 'nonroot:x:65532:' >/root-fs/etc/group
