@@ -118,6 +118,7 @@ other_architecture() { # its steward takes a backup and restores it, and an etcd
   steward=("qemu-$(rust_target $other | cut -d- -f1)-static" "./etcd-steward-$VERSION-linux-$other")
   chmod +x "${steward[1]}"
   local -x ETCDCTL_ENDPOINTS=http://127.0.0.1:22379
+  mkdir "$work/backups"
   start_etcd original
   for key in $(seq 50); do etcdctl put "/key-$key" "$(openssl rand -hex 20000)" >/dev/null; done
   etcdctl del /key-7 >/dev/null
