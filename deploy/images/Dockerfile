@@ -3,15 +3,15 @@
 #   docker build -f deploy/images/Dockerfile --target etcd-steward -t druid/etcd-steward:0.4.0 .
 #
 # `--platform linux/amd64,linux/arm64` builds both architectures, and `--build-arg PROFILE=dev` builds quickly, without optimizing.
+# For another architecture, buildah 1.28 needs its own as `--build-arg BUILDPLATFORM=linux/amd64`.
 # Each image contains the static program, the certificates of public CAs and the licences, and sets a user. It has no shell.
 
 # The compiler runs on the builder's architecture: under emulation it would take hours.
 FROM --platform=$BUILDPLATFORM docker.io/library/rust:1.95-bookworm AS build
-ARG BUILDARCH
 ARG TARGETARCH
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates jq protobuf-compiler libprotobuf-dev \
-      $([ "$TARGETARCH" = "$BUILDARCH" ] || echo "crossbuild-essential-$TARGETARCH")
+      $([ "$TARGETARCH" = "$(dpkg --print-architecture)" ] || echo "crossbuild-essential-$TARGETARCH")
 WORKDIR /src
 COPY . .
 ARG PROFILE
