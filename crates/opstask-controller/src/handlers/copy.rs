@@ -11,7 +11,7 @@ use api::{
     v1alpha1::{CopyBackupsResult, Etcd, EtcdCopyBackupsConfig, EtcdOpsTask, StoreSpec},
 };
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::core::v1::{LocalObjectReference, ServiceAccount};
 use kube::{
     Api, Resource as _, ResourceExt as _,
     api::{ListParams, ObjectMeta},
@@ -94,12 +94,8 @@ impl EtcdCopyBackups {
         let task = &context.task;
         let mut job = self.0.runner.for_copy(&task.namespace_any(), config).await?;
         job.pod.service_account_name = Some(self.service_account(task, config).await?);
-        // A copy doesn't run as the account of its Etcd, from which other Jobs get these.
         let of_etcd = context.etcd.as_ref().map(|etcd| &etcd.spec.image_pull_secrets);
-        let lists = [&self.0.pull_secrets, &config.image_pull_secrets]
-            .into_iter()
-            .chain(of_etcd);
-        job.pod.image_pull_secrets = Some(pull_secrets(lists));
+        job.pod.image_pull_secrets = Some(pull_secrets_of_copy(&self.0.pull_secrets, config, of_etcd));
         self.place(&mut job, task, config).await?;
         Ok(job)
     }
@@ -147,11 +143,7 @@ impl EtcdCopyBackups {
         task: &EtcdOpsTask,
         config: &EtcdCopyBackupsConfig,
     ) -> Result<String, TaskError> {
-        if let Some(name) = config
-            .service_account_name
-            .as_ref()
-            .filter(|name| !name.is_empty())
-        {
+        if let Some(name) = named_account(config) {
             return Ok(name.clone());
         }
         let account = ServiceAccount {
@@ -172,6 +164,28 @@ impl EtcdCopyBackups {
         create(&self.0.client, &account).await?;
         Ok(account.name_any())
     }
+}
+
+fn named_account(config: &EtcdCopyBackupsConfig) -> Option<&String> {
+    config
+        .service_account_name
+        .as_ref()
+        .filter(|name| !name.is_empty())
+}
+
+/// A copy doesn't run as the account of its Etcd, from which other Jobs get those `of_etcd`. They would hide the secrets of an
+/// account that the task names: Kubernetes adds none to a pod that has some.
+fn pull_secrets_of_copy(
+    of_installation: &Vec<LocalObjectReference>,
+    config: &EtcdCopyBackupsConfig,
+    of_etcd: Option<&Vec<LocalObjectReference>>,
+) -> Vec<LocalObjectReference> {
+    let of_etcd = of_etcd.filter(|_| named_account(config).is_none());
+    pull_secrets(
+        [of_installation, &config.image_pull_secrets]
+            .into_iter()
+            .chain(of_etcd),
+    )
 }
 
 fn backs_up_to(etcd: &Etcd, store: &StoreSpec) -> bool {
@@ -197,4 +211,26 @@ fn done(copied: Copied, progress: &mut TaskProgress) -> Execution {
         ),
         None => "nothing was copied: the source has no backups that the task selects".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_pull_secrets_of_the_etcd_dont_hide_those_of_a_named_account() {
+        let of_etcd: Vec<_> = from_value(json!([{"name": "registry"}])).unwrap();
+        let store = json!({"provider": "S3", "container": "backups", "prefix": "main"});
+        for (account, expected) in [
+            (None, &of_etcd[..]),
+            (Some(""), &of_etcd[..]),
+            (Some("copier"), &[]),
+        ] {
+            let config = json!({"sourceStore": store, "targetStore": store, "serviceAccountName": account});
+            let found = pull_secrets_of_copy(&Vec::new(), &from_value(config).unwrap(), Some(&of_etcd));
+            assert_eq!(found, expected, "{account:?}");
+        }
+    }
 }
