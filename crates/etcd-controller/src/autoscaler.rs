@@ -91,10 +91,14 @@ async fn annotate(client: &Client, pod: &Pod, volumes: Option<&str>) -> Result<(
 }
 
 /// The spec counts too: while a cluster goes to one member, the caches may still have the budget that was just deleted.
+/// And the budget knows only the Etcd's own pods, while the voters of a cluster that it joins count for the quorum as well.
 fn may_lose_a_pod(etcd: &Etcd, set: &StatefulSet, budget: &PodDisruptionBudget) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
     let needed = budget.spec.as_ref().and_then(|spec| spec.min_available.as_ref());
-    etcd.spec.replicas > 1 && matches!(needed, Some(IntOrString::Int(needed)) if ready > Some(*needed))
+    let joins = etcd.spec.etcd.bootstrap_with_existing_cluster.is_some();
+    etcd.spec.replicas > 1
+        && !joins
+        && matches!(needed, Some(IntOrString::Int(needed)) if ready > Some(*needed))
 }
 
 /// The value for a pod on which nobody has told the autoscaler anything yet.
@@ -119,4 +123,24 @@ fn disposable_volumes(pod: &Pod) -> Option<String> {
     let volumes = pod.spec.as_ref()?.volumes.iter().flatten().filter(is_disposable);
     let names: Vec<_> = volumes.map(|volume| volume.name.as_str()).collect();
     (!names.is_empty()).then(|| names.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value};
+
+    use super::*;
+
+    #[test]
+    fn no_pod_may_go_while_the_etcd_joins_another_cluster() {
+        let set = from_value(json!({"status": {"replicas": 3, "readyReplicas": 3}})).unwrap();
+        let budget = from_value(json!({"spec": {"minAvailable": 2}})).unwrap();
+        let may_lose = |config: Value| {
+            let etcd = json!({"metadata": {}, "spec": {"replicas": 3, "etcd": config}});
+            may_lose_a_pod(&from_value(etcd).unwrap(), &set, &budget)
+        };
+        let existing = json!({"members": [], "clientEndpoints": []});
+        assert!(may_lose(json!({})));
+        assert!(!may_lose(json!({"bootstrapWithExistingCluster": existing})));
+    }
 }
