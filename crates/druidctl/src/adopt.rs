@@ -17,6 +17,7 @@ mod notices;
 mod observe;
 mod obstacles;
 mod policies;
+mod rights;
 mod settings;
 mod source;
 #[cfg(test)]
@@ -39,7 +40,7 @@ use self::{
 };
 use crate::{
     cluster::Connection,
-    error::{Outcome, Result},
+    error::{Outcome, Result, unless_denied},
     output::{
         self, Format,
         page::{Page, Tone},
@@ -121,19 +122,22 @@ enum State {
 
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
     let (scope, name) = connection.stateful_set(&args.set).await?;
-    let wishes = args.wishes(&scope.namespace)?;
+    let wishes = args.wishes()?;
     let mut observer = Observer::new(scope, name, wishes).await?;
     let mut facts = observer.observe().await?;
-    trial::clean_up(&observer.scope, &facts.source).await?;
+    // Who may not delete what a trial has left starts none either, and hears of that then.
+    unless_denied(trial::clean_up(&observer.scope, &facts.source, |_| true).await)?;
     let mut next = args.decide(&facts, false);
-    let mut warnings = notices::all(&facts);
+    let mut findings = Findings {
+        warnings: notices::all(&facts),
+        ..Findings::default()
+    };
     if !args.abort {
-        let findings = Box::pin(args.check(&observer, &facts, &next)).await?;
-        warnings.extend(findings.warnings);
+        Box::pin(args.check(&observer, &facts, &next, &mut findings)).await?;
         if !findings.obstacles.is_empty() {
-            next = Next::Blocked(findings.obstacles);
+            next = Next::Blocked(findings.obstacles.clone());
         }
-        for warning in &warnings {
+        for warning in &findings.warnings {
             let warning = Tone::Plain.of(observer.scope.invocation.qualify(warning));
             Page::for_stderr()
                 .paragraph(&[Tone::Warning.of("! ")], &warning)
@@ -145,17 +149,18 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         args.consent.confirm(&args.consequence(&facts))?;
         (facts, next) = args.drive(&mut observer).await?;
     }
-    args.show(&observer, &facts, &next, &warnings)?;
+    args.show(&observer, &facts, &next, &findings)?;
     Ok(Outcome::success_if(
         matches!(next, Next::Done(_)) || (!acts && next.is_under_way()),
     ))
 }
 
 impl Args {
-    fn wishes(&self, namespace: &str) -> Result<Wishes> {
+    fn wishes(&self) -> Result<Wishes> {
         Ok(Wishes {
             etcd: match &self.filename {
-                Some(path) => file::read(path, namespace)?,
+                Some(path) if self.abort => file::read_unchecked(path)?,
+                Some(path) => file::read(path)?,
                 None => json!({}),
             },
             pod_names: self.pod_names,
@@ -165,8 +170,13 @@ impl Args {
     }
 
     /// Checks once what the facts don't tell: whether the file gives an Etcd that works, or else agrees with the one that exists.
-    async fn check(&self, observer: &Observer, facts: &Facts, next: &Next) -> Result<Findings> {
-        let mut findings = Findings::default();
+    async fn check(
+        &self,
+        observer: &Observer,
+        facts: &Facts,
+        next: &Next,
+        findings: &mut Findings,
+    ) -> Result<()> {
         if facts.exists {
             match obstacles::of_file(facts) {
                 Some(obstacle) if self.moves && next.is_under_way() => findings.obstacles.push(obstacle),
@@ -175,19 +185,31 @@ impl Args {
                 }
                 None => {}
             }
-            return Ok(findings);
+            return Ok(());
         }
-        if let Err(error) = execute::apply_etcd(&observer.scope, facts, true).await {
+        let scope = &observer.scope;
+        // A move without these rights has to fail before its first step, which the dry run sees to.
+        if !self.moves
+            && let Some(lack) = rights::lack(scope, rights::TO_APPLY).await?
+        {
+            findings.not_tried("The Etcd", &lack);
+            return Ok(());
+        }
+        if let Err(error) = execute::apply_etcd(scope, facts, true).await {
             // A misspelled field may be the cause of an obstacle. Other refusals would only repeat one in other words.
-            file::check_fields(&error.to_string())?;
+            file::check_fields(&error.to_string(), &facts.wishes.etcd)?;
             if next.is_under_way() {
                 return Err(error);
             }
         }
         if self.skip_trial || !next.is_under_way() {
-            return Ok(findings);
+            return Ok(());
         }
-        trial::run(observer, facts).await
+        if let Some(lack) = rights::lack(scope, rights::TO_TRY).await? {
+            findings.not_tried("The Etcd", &lack);
+            return Ok(());
+        }
+        trial::run(observer, facts, findings).await
     }
 
     fn decide(&self, facts: &Facts, are_names_settled: bool) -> Next {
@@ -238,7 +260,7 @@ impl Args {
         }
     }
 
-    fn show(&self, observer: &Observer, facts: &Facts, next: &Next, warnings: &[String]) -> Result<()> {
+    fn show(&self, observer: &Observer, facts: &Facts, next: &Next, findings: &Findings) -> Result<()> {
         let (state, message, obstacles) = match next {
             Next::Blocked(obstacles) => (State::Blocked, None, obstacles.as_slice()),
             Next::Done(result) if self.abort => (State::Aborted, Some(result), &[][..]),
@@ -262,7 +284,7 @@ impl Args {
             State::Ready if self.skip_trial => {
                 "The Etcd wasn't tried. To move the cluster anyway, add --move.".to_owned()
             }
-            State::Ready => "Nothing is in the way. To move the cluster, add --move.".to_owned(),
+            State::Ready => findings.summary().to_owned(),
             State::UnderWay => {
                 format!("The move rests. Go on with --move, or go back with --abort. Next: {message}")
             }
@@ -276,7 +298,7 @@ impl Args {
                 state,
                 message: message.map(String::as_str),
                 obstacles,
-                warnings,
+                warnings: &findings.warnings,
                 settings: if facts.exists { &[] } else { &facts.settings },
                 etcd: &facts.manifest,
             })?)?;

@@ -61,6 +61,14 @@ impl CtlError {
     }
 }
 
+/// `None` if the user may not make the request.
+pub(crate) fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_denial() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// For `map_err`: the error of a request that was sent to do `action`, as in "read Etcd main".
 pub(crate) fn request_error(action: impl Into<String>) -> impl FnOnce(kube::Error) -> CtlError {
     |source| CtlError::Request {
@@ -124,6 +132,16 @@ mod tests {
     use kube::core::Status;
 
     use super::*;
+
+    #[test]
+    fn a_denial_is_told_from_a_failure() {
+        let answer = |code| {
+            let status = Status::failure("no", "").with_code(code).boxed();
+            unless_denied::<()>(Err(request_error("list Etcds")(kube::Error::Api(status))))
+        };
+        assert!(matches!(answer(403), Ok(None)));
+        assert!(answer(500).is_err());
+    }
 
     #[test]
     fn only_a_missing_right_gets_advice_about_rights() {

@@ -99,14 +99,16 @@ impl Scope {
             .items)
     }
 
-    /// Whether the user has a right in this namespace.
+    /// Whether the user has a right in this namespace. `resource` may have a subresource, as in `pods/exec`.
     pub(crate) async fn may(&self, verb: &str, group: &str, resource: &str) -> Result<bool> {
+        let mut parts = resource.split('/').map(str::to_owned);
         let mut review = SelfSubjectAccessReview::default();
         review.spec.resource_attributes = Some(ResourceAttributes {
             namespace: Some(self.namespace.clone()),
             verb: Some(verb.to_owned()),
             group: Some(group.to_owned()),
-            resource: Some(resource.to_owned()),
+            resource: parts.next(),
+            subresource: parts.next(),
             ..ResourceAttributes::default()
         });
         let reviewed = Api::all(self.client.clone())

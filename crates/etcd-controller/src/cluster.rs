@@ -359,6 +359,8 @@ pub struct PodOptions {
     pub account_annotations: BTreeMap<String, String>,
     /// The names in `spec.imagePullSecrets`. [`ValidatedCluster::images`] has them after those of the installation.
     pub pull_secrets: Vec<String>,
+    /// The template names the pull secrets itself, because a trial doesn't add them to a prepared ServiceAccount.
+    pub names_pull_secrets: bool,
     pub defaults: PodDefaults,
     pub scheduling: SchedulingConstraints,
     pub priority_class: Option<String>,

@@ -8,7 +8,8 @@ use api::{
     v1alpha1::Etcd,
 };
 use k8s_openapi::api::{
-    core::v1::{PersistentVolumeClaim, Pod, Secret, Service},
+    apps::v1::StatefulSet,
+    core::v1::{PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount},
     discovery::v1::EndpointSlice,
     networking::v1::NetworkPolicy,
 };
@@ -42,6 +43,10 @@ pub(super) struct Objects {
     pub(super) services: Vec<Service>,
     pub(super) claims: Vec<PersistentVolumeClaim>,
     pub(super) policies: Vec<NetworkPolicy>,
+    /// The StatefulSet with the name that the Etcd's will have. Only read until the Etcd exists.
+    pub(super) namesake_set: Option<StatefulSet>,
+    /// The same for its ServiceAccount.
+    pub(super) namesake_account: Option<ServiceAccount>,
     /// What leads the names of the old pods to the Etcd.
     pub(super) slice: Option<EndpointSlice>,
     /// The copy of the old members' password and keys.

@@ -1,5 +1,7 @@
 //! The file of `-f`: reads it as people save it, and compares it with an Etcd that exists.
 
+mod characters;
+
 use std::path::Path;
 
 use api::{labels::annotation, v1alpha1::Etcd};
@@ -16,18 +18,41 @@ const TOP_LEVEL: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
 /// druidctl writes this field, and removes it at the end of the move.
 const JOIN: &str = "bootstrapWithExistingCluster";
 
-/// Reads the part of an Etcd that is meant for this namespace.
-pub(super) fn read(path: &Path, namespace: &str) -> Result<Value> {
-    let action = format!("read {}", path.display());
-    let text = saved_text::read(path).map_err(io_error(&action))?;
-    parse(&text, namespace).map_err(|cause| CtlError::Refused(format!("{action}: {cause}")))
+/// The fields that druidctl sets, whatever the file says.
+const OWN_FIELDS: [&[&str]; 3] = [&["apiVersion"], &["metadata", "name"], &["metadata", "namespace"]];
+
+/// Reads a part of an Etcd, and refuses slips.
+pub(super) fn read(path: &Path) -> Result<Value> {
+    read_with(path, parse)
 }
 
-pub(super) fn parse(text: &str, namespace: &str) -> Result<Value, String> {
-    for (line, number) in text.lines().zip(1..) {
-        check_characters(line).map_err(|cause| format!("line {number} {cause}"))?;
+/// For an abort, which takes only names and credentials from the file, and which no slip may hold up.
+pub(super) fn read_unchecked(path: &Path) -> Result<Value> {
+    read_with(path, |text| {
+        let mut all = documents(text)?.into_iter();
+        let etcd = all.find(|document| document["spec"].is_object() && has_kind(document));
+        Ok(etcd.unwrap_or_else(|| json!({})))
+    })
+}
+
+fn read_with(path: &Path, parse: fn(&str) -> Result<Value, String>) -> Result<Value> {
+    let action = format!("read {}", path.display());
+    let text = saved_text::read(path).map_err(io_error(&action))?;
+    parse(&text).map_err(|cause| CtlError::Refused(format!("{action}: {cause}")))
+}
+
+/// Leaves out the status, which a file has if kubectl has printed it.
+fn documents(text: &str) -> Result<Vec<Value>, String> {
+    let mut all: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|error| error.to_string())?;
+    for fields in all.iter_mut().filter_map(Value::as_object_mut) {
+        fields.remove("status");
     }
-    let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|error| error.to_string())?;
+    Ok(all)
+}
+
+fn parse(text: &str) -> Result<Value, String> {
+    characters::check(text)?;
+    let documents = documents(text)?;
     let [etcd] = <[Value; 1]>::try_from(documents).map_err(|documents| match documents.len() {
         0 => "the file is empty: expected an Etcd, or at least its spec".to_owned(),
         count => {
@@ -35,42 +60,18 @@ pub(super) fn parse(text: &str, namespace: &str) -> Result<Value, String> {
         }
     })?;
     check_type(&etcd)?;
-    check_metadata(&etcd["metadata"], namespace)?;
+    check_metadata(&etcd["metadata"])?;
     Ok(etcd)
 }
 
-/// YAML takes these characters for letters, so they would change a key or a value without an error.
-fn check_characters(line: &str) -> Result<(), String> {
-    let mut previous = ' ';
-    let mut begins_value = true;
-    for char in line.chars() {
-        let what = match char {
-            '#' if previous.is_ascii_whitespace() => break,
-            '\u{a0}' | '\u{202f}' => Some(("a no-break space", "type a plain space")),
-            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{ad}' | '\u{feff}' => {
-                Some(("an invisible character", "delete it"))
-            }
-            '‘' | '’' | '“' | '”' | '„' if begins_value => {
-                Some(("a typographic quote", "type a plain one"))
-            }
-            _ if char.is_whitespace() && !char.is_ascii() => Some(("an unusual space", "type a plain one")),
-            _ => None,
-        };
-        if let Some((what, remedy)) = what {
-            return Err(format!("has {what} (U+{:04X}): {remedy}", u32::from(char)));
-        }
-        begins_value = ":-,[{".contains(char) || (begins_value && char.is_whitespace());
-        previous = char;
-    }
-    Ok(())
+fn has_kind(etcd: &Value) -> bool {
+    etcd.get("kind").is_none_or(|kind| *kind == *Etcd::kind(&()))
 }
 
 fn check_type(etcd: &Value) -> Result<(), String> {
     let expected = "expected an Etcd, or at least its spec";
-    for (field, wanted) in [("kind", Etcd::kind(&())), ("apiVersion", Etcd::api_version(&()))] {
-        if let Some(found) = etcd.get(field).filter(|found| **found != *wanted) {
-            return Err(format!("{expected}, and {field} is {found}, not {wanted}"));
-        }
+    if !has_kind(etcd) {
+        return Err(format!("{expected}, and kind is {}", etcd["kind"]));
     }
     let mut keys = etcd.as_object().ok_or(expected)?.keys();
     if let Some(key) = keys.find(|key| !TOP_LEVEL.contains(&key.as_str())) {
@@ -85,33 +86,57 @@ fn check_type(etcd: &Value) -> Result<(), String> {
     Ok(())
 }
 
-fn check_metadata(metadata: &Value, namespace: &str) -> Result<(), String> {
+fn check_metadata(metadata: &Value) -> Result<(), String> {
     if !metadata.is_object() && !metadata.is_null() {
         return Err(format!(
             "metadata is {metadata}: write it like `metadata: {{name: main}}`"
         ));
     }
-    if let Some(name) = metadata.get("name")
+    if let Some(name) = metadata.get("name").filter(|name| !name.is_null())
         && !name.as_str().is_some_and(is_object_name)
     {
         return Err(format!(
             "metadata.name is {name}: use lower-case letters, digits and dashes, and begin with a letter"
         ));
     }
-    match metadata.get("namespace") {
-        Some(other) if other != namespace && !is_unset(other) => Err(format!(
-            "metadata.namespace is {other}, and the Etcd has to be beside the StatefulSet, in {namespace}: remove the field"
-        )),
-        _ => Ok(()),
-    }
+    Ok(())
+}
+
+/// Says where the Etcd doesn't get what the file has.
+pub(super) fn overridden(facts: &Facts) -> Vec<String> {
+    let notice = |path: &[&str]| {
+        let pointer = format!("/{}", path.join("/"));
+        let (written, own) = (
+            facts.wishes.etcd.pointer(&pointer)?,
+            facts.matching.pointer(&pointer)?,
+        );
+        (written != own).then(|| {
+            format!(
+                "Your file has {written} as {}, and the Etcd gets {own}.",
+                path.join(".")
+            )
+        })
+    };
+    OWN_FIELDS.into_iter().filter_map(notice).collect()
 }
 
 /// Fails if the API server's `refusal` of the Etcd is about a field that it doesn't know. Only the words tell that.
-pub(super) fn check_fields(refusal: &str) -> Result<()> {
+/// `written` is the file.
+pub(super) fn check_fields(refusal: &str, written: &Value) -> Result<()> {
     let Some((before, _)) = refusal.split_once(": field not declared in schema") else {
         return Ok(());
     };
     let field = before.rsplit_once(" .").map_or(before, |(_, field)| field);
+    // A list comes from the file as a whole, or not at all.
+    let outside_lists = field.split('[').next().unwrap_or(field);
+    let path: Vec<_> = outside_lists.split('.').map(str::to_owned).collect();
+    let is_in_list = (1..path.len()).any(|length| at(written, &path[..length]).is_array());
+    if at(written, &path).is_null() && !is_in_list {
+        return refuse(format!(
+            "the installed Druid has no field {field:?}, which takes a setting of the old pods: update Druid, or set \
+             `{outside_lists}: null` in the file of -f"
+        ));
+    }
     refuse(format!(
         "an Etcd has no field {field:?}: correct its spelling or its indentation in the file of -f. docs/reference/api.md has the fields"
     ))

@@ -22,6 +22,7 @@ pub(super) fn all(facts: &Facts) -> Vec<String> {
         found.extend(tokens(facts));
         found.extend(obstacles::accepted(facts));
     }
+    found.extend(file::overridden(facts));
     if facts.exists {
         found.extend(surplus(facts));
     } else {

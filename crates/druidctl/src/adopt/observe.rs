@@ -28,7 +28,7 @@ use super::{
     source::{Contents, Holder, Source},
 };
 use crate::{
-    error::{Result, io_error, refuse, request_error},
+    error::{Result, io_error, refuse, request_error, unless_denied},
     scope::Scope,
 };
 
@@ -60,7 +60,10 @@ impl Observer {
             Some(etcd) => json!(etcd.spec.etcd),
             None => self.wishes.etcd["spec"]["etcd"].clone(),
         };
-        let objects = Box::pin(self.objects(&source, &config)).await?;
+        let mut objects = Box::pin(self.objects(&source, &config)).await?;
+        if existing.is_none() {
+            Box::pin(self.add_namesakes(&name, &mut objects)).await?;
+        }
         let access = Box::pin(self.access(&source, &config)).await?;
         let endpoints = endpoints(&source, &name, &objects.pods);
         let cluster = Box::pin(self.sessions.survey(&self.scope, &access, &endpoints)).await;
@@ -94,7 +97,9 @@ impl Observer {
         }
         source.resolve(contents);
         let account = source.pod.service_account_name.as_deref().unwrap_or("default");
-        source.service_account = self.scope.get(account).await?;
+        let account = unless_denied(self.scope.get(account).await)?;
+        source.is_account_hidden = account.is_none();
+        source.service_account = account.flatten();
         Ok(source)
     }
 
@@ -125,7 +130,16 @@ impl Observer {
             credentials: scope.get(&credentials::secret_name(source)).await?,
             server_certificate: server.remove("tls.crt"),
             may_write_slices: self.may_write_slices,
+            ..Objects::default()
         })
+    }
+
+    /// Who may not read them starts no trial, which could change them.
+    async fn add_namesakes(&self, etcd: &str, objects: &mut Objects) -> Result<()> {
+        let (set, account) = (names::stateful_set(etcd), names::service_account(etcd));
+        objects.namesake_set = unless_denied(self.scope.get(&set).await)?.flatten();
+        objects.namesake_account = unless_denied(self.scope.get(&account).await)?.flatten();
+        Ok(())
     }
 
     /// What the Etcd names wins over what the old members have. New members are checked against the old CA, as clients will do.

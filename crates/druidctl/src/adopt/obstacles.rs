@@ -1,9 +1,9 @@
 //! What is in the way of a move, each with its remedy. Pure.
 
+pub(super) mod leftovers;
 mod network;
 mod tls;
 
-use api::names;
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::json;
@@ -96,25 +96,7 @@ fn of_objects(facts: &Facts) -> Vec<Obstacle> {
     if name == source.name || (facts.exists && facts.joined_ordinals().next().is_none()) {
         found.push(Reason::NameTaken.because(format!("another cluster is called {name}"), OTHER_NAME));
     }
-    let is_left =
-        |claim: &String| names::ordinal(&name, Some(facts.etcd.volume_claim_template()), claim).is_some();
-    let left: Vec<_> = facts
-        .objects
-        .claims
-        .iter()
-        .map(kube::ResourceExt::name_any)
-        .filter(is_left)
-        .collect();
-    if !facts.exists && !left.is_empty() {
-        found.push(Reason::NameTaken.because(
-            format!("an earlier Etcd {name} has left volumes"),
-            format!(
-                "{OTHER_NAME} If they are of an aborted move, run `kubectl -n {} delete pvc {}`.",
-                source.namespace,
-                left.join(" ")
-            ),
-        ));
-    }
+    found.extend(leftovers::of_earlier_etcd(facts));
     if let Some(owner) = source
         .set
         .owner_references()

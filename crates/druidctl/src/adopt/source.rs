@@ -43,6 +43,8 @@ pub(super) struct Source {
     pub(super) container: Container,
     pub(super) pod: PodSpec,
     pub(super) service_account: Option<ServiceAccount>,
+    /// The user may not read the ServiceAccount.
+    pub(super) is_account_hidden: bool,
     /// The options in variables and flags that a configuration file makes etcd ignore.
     pub(super) overridden: Vec<String>,
     contents: Contents,
@@ -71,6 +73,7 @@ impl Source {
             contents: Contents::new(),
             options: BTreeMap::new(),
             service_account: None,
+            is_account_hidden: false,
             overridden: Vec::new(),
             set,
             manifest,

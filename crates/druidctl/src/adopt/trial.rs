@@ -3,40 +3,41 @@
 //! Only the etcd-controller knows the installation's policy, its images and what it makes of a Secret, and only a pod with the
 //! members' identity and network can tell whether they will reach the store. So the Etcd has the name that the real one will have.
 
+pub(super) mod account;
 pub(super) mod certificates;
 pub(super) mod class;
 pub(super) mod pod;
+pub(super) mod removal;
 pub(super) mod store;
 
 use std::{process, thread, time::Duration};
 
 use api::{
     conditions::tls_ready,
-    labels::{self, annotation::TRIAL_FOR},
+    labels::annotation::TRIAL_FOR,
     v1alpha1::{Etcd, LastOperationState},
 };
-use futures::future::try_join_all;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::{
     ResourceExt as _,
-    api::{ApiResource, DeleteParams, PostParams, Preconditions},
+    api::{ApiResource, PostParams},
 };
 use serde_json::{Value, from_value, json};
 use tokio::{signal::ctrl_c, time::timeout};
 
+pub(super) use self::removal::clean_up;
 use super::{
     credentials,
     facts::Facts,
     fields::includes,
-    observe::{Observer, is_trial},
+    observe::Observer,
     obstacles::{Obstacle, Reason},
-    source::Source,
 };
 use crate::{
     change::activity,
     error::{Result, io_error, refuse, request_error},
     progress::{Progress, watch},
-    scope::{Kind, Scope},
+    scope::Scope,
     target::Target,
 };
 
@@ -53,17 +54,42 @@ const INTERRUPTED: i32 = 130;
 pub(super) struct Findings {
     pub(super) obstacles: Vec<Obstacle>,
     pub(super) warnings: Vec<String>,
+    /// Something wasn't tried, and a warning says what.
+    pub(super) is_partial: bool,
 }
 
-pub(super) async fn run(observer: &Observer, facts: &Facts) -> Result<Findings> {
-    let (scope, mut findings) = (&observer.scope, Findings::default());
+impl Findings {
+    pub(super) fn not_tried(&mut self, what: &str, cause: &str) {
+        self.warnings.push(format!("{what} wasn't tried: {cause}."));
+        self.is_partial = true;
+    }
+
+    /// The last line of a look that has found no obstacle.
+    pub(super) fn summary(&self) -> &'static str {
+        if self.is_partial {
+            "Not everything was tried: see the lines with `!`. To move the cluster anyway, add --move."
+        } else {
+            "Nothing is in the way. To move the cluster, add --move."
+        }
+    }
+}
+
+pub(super) async fn run(observer: &Observer, facts: &Facts, findings: &mut Findings) -> Result<()> {
+    let mut created = None;
     let result = tokio::select! {
-        result = Box::pin(try_all(observer, facts, &mut findings)) => result,
-        Ok(()) = ctrl_c() => refuse("interrupted, and nothing was moved"),
+        result = Box::pin(try_all(observer, facts, &mut created, findings)) => Some(result),
+        Ok(()) = ctrl_c() => None,
     };
     exit_at_interrupt();
-    clean_up(scope, &facts.source).await?;
-    result.map(|()| findings)
+    // The Etcd of this name may be another look's by now. After an interrupt, the answer with the UID may be missing.
+    let is_interrupted = result.is_none();
+    let is_own = |etcd: &Etcd| {
+        created
+            .as_deref()
+            .map_or(is_interrupted, |uid| has_uid(etcd, uid))
+    };
+    clean_up(&observer.scope, &facts.source, is_own).await?;
+    result.unwrap_or_else(|| refuse("interrupted, and nothing was moved"))
 }
 
 /// Once tokio has caught SIGINT, the signal no longer ends the process. A thread sees it even while a question blocks this one.
@@ -76,18 +102,23 @@ fn exit_at_interrupt() {
     });
 }
 
-async fn try_all(observer: &Observer, facts: &Facts, findings: &mut Findings) -> Result<()> {
+/// `created` gets the UID of the Etcd as soon as that exists.
+async fn try_all(
+    observer: &Observer,
+    facts: &Facts,
+    created: &mut Option<String>,
+    findings: &mut Findings,
+) -> Result<()> {
     let scope = &observer.scope;
     pull_secrets(scope, facts, findings).await?;
     let class = class::check(scope, facts).await?;
-    findings.obstacles.extend(class.obstacle());
-    let etcd = match Box::pin(create(scope, facts)).await? {
-        Ok(etcd) => etcd,
-        Err(obstacle) => {
-            findings.obstacles.push(obstacle);
-            return Ok(());
-        }
-    };
+    class.report(findings);
+    let uid = created.insert(Box::pin(create(scope, facts)).await?);
+    let etcd = Box::pin(await_applied(scope, &facts.name(), uid)).await?;
+    if let Some(obstacle) = refusal(&etcd) {
+        findings.obstacles.push(obstacle);
+        return Ok(());
+    }
     let target = Target::new(scope, *etcd);
     Box::pin(certificates::check(observer, facts, &target.etcd, findings)).await?;
     Box::pin(pod::run(&target, facts, class.needs_volume(), findings)).await
@@ -124,6 +155,7 @@ pub(super) fn manifest(facts: &Facts) -> Value {
     });
     json_patch::merge(&mut etcd, &changes);
     let spec = &mut etcd["spec"];
+    account::spare(facts, spec);
     if spec["etcd"]["authSecretRef"]["name"] == copy {
         json_patch::merge(spec, &json!({"etcd": {"authSecretRef": null}}));
     }
@@ -140,43 +172,55 @@ pub(super) fn manifest(facts: &Facts) -> Value {
     etcd
 }
 
-/// Creates the Etcd, and returns it once the etcd-controller has applied it.
-async fn create(scope: &Scope, facts: &Facts) -> Result<Result<Box<Etcd>, Obstacle>> {
-    let (name, progress) = (facts.name(), Progress::start());
-    progress.show_on_terminal(&format!("trying Etcd {name} without members"));
-    let action = format!("create Etcd {name} for a trial");
+/// Creates the Etcd, and returns its UID.
+async fn create(scope: &Scope, facts: &Facts) -> Result<String> {
+    let action = format!("create Etcd {} for a trial", facts.name());
     let object = from_value(manifest(facts)).map_err(io_error(&action))?;
     let etcds = scope.dynamic_api(&ApiResource::erase::<Etcd>(&()));
     let created = etcds.create(&PostParams::default(), &object).await;
-    created.map_err(request_error(action))?;
+    Ok(created.map_err(request_error(action))?.uid().unwrap_or_default())
+}
 
-    let mut etcd = await_state(scope, &name, CONTROLLER_TIMEOUT, |etcd| {
-        is_applied(etcd) || has_failed(etcd)
-    })
-    .await?;
+/// Returns the Etcd once the etcd-controller has applied it, or isn't going to.
+async fn await_applied(scope: &Scope, name: &str, uid: &str) -> Result<Box<Etcd>> {
+    let progress = Progress::start();
+    progress.show_on_terminal(&format!("trying Etcd {name} without members"));
+    let has_result = |etcd: &Etcd| is_applied(etcd) || has_failed(etcd);
+    let etcd = await_state(scope, name, uid, CONTROLLER_TIMEOUT, has_result).await?;
     if has_failed(&etcd) {
-        etcd = await_state(scope, &name, ERROR_PATIENCE, is_applied).await?;
+        return await_state(scope, name, uid, ERROR_PATIENCE, is_applied).await;
     }
-    Ok(refusal(&etcd).map_or(Ok(etcd), Err))
+    Ok(etcd)
 }
 
 /// Returns the Etcd when it is in the state, or else after the `limit`.
 async fn await_state(
     scope: &Scope,
     name: &str,
+    uid: &str,
     limit: Duration,
     is_reached: fn(&Etcd) -> bool,
 ) -> Result<Box<Etcd>> {
     let reached = watch(scope, name, |etcd: Option<Etcd>| {
-        Ok(etcd.as_ref().is_none_or(is_reached).then_some(()))
+        let own = etcd.as_ref().filter(|etcd| is_on_trial(etcd, uid));
+        Ok(own.is_none_or(is_reached).then_some(()))
     });
     timeout(limit, Box::pin(reached)).await.unwrap_or(Ok(()))?;
-    match scope.get(name).await? {
+    match scope.get(name).await?.filter(|etcd| is_on_trial(etcd, uid)) {
         Some(etcd) => Ok(Box::new(etcd)),
         None => refuse(format!(
             "Etcd {name} was deleted during its trial: does another `druidctl adopt` run?"
         )),
     }
+}
+
+/// Another look deletes the Etcd of this one, and creates its own under the same name.
+pub(super) fn is_on_trial(etcd: &Etcd, uid: &str) -> bool {
+    has_uid(etcd, uid) && etcd.metadata.deletion_timestamp.is_none()
+}
+
+fn has_uid(etcd: &Etcd, uid: &str) -> bool {
+    etcd.metadata.uid.as_deref() == Some(uid)
 }
 
 fn is_applied(etcd: &Etcd) -> bool {
@@ -216,46 +260,5 @@ pub(super) fn refusal(etcd: &Etcd) -> Option<Obstacle> {
             &tls.message,
             "Correct the certificate: see docs/usage/tls.md#use-your-own-certificates.",
         )
-    })
-}
-
-/// Deletes the Etcds of trials for this StatefulSet with all that they own. A command that was killed may have left one.
-pub(super) async fn clean_up(scope: &Scope, source: &Source) -> Result<()> {
-    let etcds: Vec<Etcd> = scope.list("").await?;
-    for etcd in etcds.iter().filter(|etcd| is_trial(etcd, source)) {
-        let progress = Progress::start();
-        progress.show_on_terminal(&format!("deleting Etcd {} of the trial", etcd.name_any()));
-        // An Etcd doesn't wait for its toolboxes.
-        let pods: Vec<Pod> = scope
-            .list(&labels::selector(&labels::of_etcd(&etcd.name_any())))
-            .await?;
-        let is_own = |pod: &&Pod| {
-            pod.owner_references()
-                .iter()
-                .any(|owner| Some(&owner.uid) == etcd.metadata.uid.as_ref())
-        };
-        let own = pods.iter().filter(is_own).map(|pod| Box::pin(delete(scope, pod)));
-        tokio::try_join!(try_join_all(own), Box::pin(delete(scope, etcd)))?;
-    }
-    Ok(())
-}
-
-/// Deletes an object after its children, and waits until it is gone: the real Etcd needs their names.
-async fn delete<K: Kind>(scope: &Scope, object: &K) -> Result<()> {
-    let (name, uid) = (object.name_any(), object.uid());
-    let what = format!("{} {name} of the trial", K::kind(&()));
-    let params = DeleteParams::foreground().preconditions(Preconditions {
-        uid: uid.clone(),
-        resource_version: None,
-    });
-    match scope.api::<K>().delete(&name, &params).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => return Ok(()),
-        deleted => drop(deleted.map_err(request_error(format!("delete {what}")))?),
-    }
-    let gone = watch(scope, &name, |found: Option<K>| {
-        Ok(found.is_none_or(|found| found.uid() != uid).then_some(()))
-    });
-    timeout(CONTROLLER_TIMEOUT, Box::pin(gone)).await.unwrap_or_else(|_| {
-        refuse(format!("{what} is still being deleted after {CONTROLLER_TIMEOUT:?}: look at its finalizers, and run the command again"))
     })
 }

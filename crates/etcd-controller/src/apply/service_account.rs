@@ -15,6 +15,7 @@ use crate::{
     operation::{is_observed, observed_generation, requested_operation},
     ownership::ownership,
     requests::patch,
+    trial::is_on_trial,
 };
 
 pub(super) async fn apply_service_account(
@@ -49,10 +50,12 @@ pub(super) async fn apply_service_account(
                     .warning(etcd, "Reconcile", policy_met::WOULD_REFUSE, note)
                     .await;
             }
-            Ok((
-                kind_and_name(&wanted),
-                complete(ctx.operator, &account, &wanted).await?,
-            ))
+            let change = if is_on_trial(etcd) {
+                Change::None
+            } else {
+                complete(ctx.operator, &account, &wanted).await?
+            };
+            Ok((kind_and_name(&wanted), change))
         }
         Some(account) => Err(ChildError::UnpreparedAccount(account.name_any())),
     }

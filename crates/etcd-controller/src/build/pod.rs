@@ -51,6 +51,8 @@ pub fn spec(cluster: &ValidatedCluster, layout: &Layout) -> PodSpec {
         containers: vec![etcd(cluster, layout)],
         volumes: Some(volumes(cluster)),
         service_account_name: Some(names::service_account(&cluster.name)),
+        image_pull_secrets: Some(cluster.images.pull_secrets.clone())
+            .filter(|all| cluster.pod.names_pull_secrets && !all.is_empty()),
         automount_service_account_token: Some(false),
         // Variables of a Service called `etcd` would set flags of etcd, and those of thousands of Services
         // don't fit.

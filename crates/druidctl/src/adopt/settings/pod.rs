@@ -107,6 +107,12 @@ fn pull_secrets(account: &mut Account, source: &Source) {
         .image_pull_secrets
         .clone()
         .filter(|own| !own.is_empty());
+    if own.is_none() && source.is_account_hidden {
+        account.dropped(
+            "imagePullSecrets of the ServiceAccount",
+            "You may not read it. If it has any, set spec.imagePullSecrets",
+        );
+    }
     let inherited = || source.service_account.as_ref()?.image_pull_secrets.clone();
     for secret in own.or_else(inherited).into_iter().flatten() {
         let name = format!("imagePullSecrets {}", secret.name);

@@ -10,10 +10,14 @@ use crate::adopt::{decision::Step, file, obstacles::of_file};
 
 const CLEAN: &str = "metadata:\n  name: main\nspec:\n  storageClass: fast\n";
 
-fn read(bytes: impl AsRef<[u8]>) -> Result<Value, String> {
+fn save(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
     let saved = tempfile::NamedTempFile::new().unwrap();
     fs::write(saved.path(), bytes).unwrap();
-    file::read(saved.path(), "shop").map_err(|error| error.to_string())
+    saved
+}
+
+fn read(bytes: impl AsRef<[u8]>) -> Result<Value, String> {
+    file::read(save(bytes).path()).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -27,6 +31,7 @@ fn a_file_means_the_same_however_it_was_saved() {
         format!("\u{feff}{CLEAN}"),
         CLEAN.replace('\n', "\r\n"),
         format!("---\n{CLEAN}---\n"),
+        format!("{CLEAN}status: {{ready: true}}\n"),
         format!("#\u{a0}“the\u{a0}Etcd”\n{CLEAN}"),
     ];
     for bytes in texts.map(String::into_bytes).into_iter().chain([utf16]) {
@@ -43,12 +48,6 @@ fn a_slip_is_named() {
         ("fast", "“fast”", "line 4 has a typographic quote"),
         ("name: ", "name:", "metadata is \"name:main\""),
         ("main", "My etcd", "metadata.name is \"My etcd\""),
-        ("main", "", "metadata.name is null"),
-        (
-            "main",
-            "main\n  namespace: other",
-            "beside the StatefulSet, in shop",
-        ),
         ("metadata", "metdata", "\"metdata\" is at the top level"),
         ("spec:", "kind: Secret\nspec:", "kind is \"Secret\""),
         ("spec:", "---\nspec:", "2 documents"),
@@ -57,18 +56,29 @@ fn a_slip_is_named() {
     ] {
         let error = read(CLEAN.replace(old, new)).unwrap_err();
         assert!(error.contains(expected), "{new:?}: {error}");
+        let for_abort = file::read_unchecked(save(CLEAN.replace(old, new)).path());
+        let is_yaml = !new.contains("slow") && !new.starts_with(['\u{2003}']) && new != "name:\u{a0}";
+        assert!(for_abort.is_ok() || !is_yaml, "{new:?}: {for_abort:?}");
     }
 }
 
 #[test]
 fn an_unknown_field_is_told_from_other_refusals() {
     let refusal = "failed to create typed patch object (shop/main; Kind=Etcd): .spec.backup.stor: field not declared in schema";
-    let error = file::check_fields(refusal).unwrap_err().to_string();
+    let written = json!({"spec": {"backup": {"stor": {}}}});
+    let error = file::check_fields(refusal, &written).unwrap_err().to_string();
     assert!(
         error.starts_with("an Etcd has no field \"spec.backup.stor\""),
         "{error}"
     );
-    assert!(file::check_fields("spec.replicas: must be odd").is_ok());
+    assert!(file::check_fields("spec.replicas: must be odd", &written).is_ok());
+
+    let refusal = refusal.replace("backup.stor", "imagePullSecrets");
+    let error = file::check_fields(&refusal, &written).unwrap_err().to_string();
+    assert!(
+        error.contains("update Druid, or set `spec.imagePullSecrets: null`"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -101,4 +111,29 @@ fn a_changed_file_is_never_ignored() {
     let patch = json!({"spec": {"backup": {"store": {"container": "other"}}, "storageClas": "slow"}});
     assert!(found.remedy.contains(&format!("-p '{patch}'")), "{found:?}");
     assert_eq!(world.notices("keeps spec.storageClass,").len(), 1);
+}
+
+#[test]
+fn the_text_of_users_stays_text() {
+    for value in [
+        "\"\u{a0}a \\\" # \u{200b}\"",
+        "'it''s\u{a0}'",
+        "\"one\n    \u{a0}two\"",
+        "|\n    “one”\n\n    \u{a0}two",
+        "10\u{a0}GB, “fast”",
+        "{\"a\":\"\u{a0}\"}",
+    ] {
+        let text = format!("spec:\n  note: {value}\n");
+        assert!(read(&text).is_ok(), "{value:?}: {:?}", read(&text));
+        let error = read(format!("{text}  next:\u{a0}1\n")).unwrap_err();
+        assert!(error.contains("no-break space"), "{value:?}: {error}");
+    }
+}
+
+#[test]
+fn another_namespace_is_only_named() {
+    let mut world = World::new(3);
+    world.wishes.etcd = read("metadata: {namespace: other}\nspec: {}").unwrap();
+    assert_eq!(world.facts().manifest["metadata"]["namespace"], "shop");
+    assert_eq!(world.notices("\"other\" as metadata.namespace").len(), 1);
 }

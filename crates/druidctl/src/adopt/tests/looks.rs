@@ -265,3 +265,28 @@ fn common_names_begin_to_count_only_with_consent() {
         );
     }
 }
+
+#[test]
+fn orphans_of_an_earlier_etcd_take_the_name() {
+    let places: [fn(&mut World, &Value); 5] = [
+        |world, object| world.others.claims.push(typed(object)),
+        |world, object| world.others.pods.push(typed(object)),
+        |world, object| world.services.push(object.clone()),
+        |world, object| world.others.namesake_set = Some(typed(object)),
+        |world, object| world.others.namesake_account = Some(typed(object)),
+    ];
+    let of_trial = json!([{"kind": "Etcd", "name": super::NEW}]);
+    for place in places {
+        for (etcd, owners, expected) in [
+            (super::NEW, &json!([]), vec![Reason::NameTaken]),
+            (super::NEW, &of_trial, Vec::new()),
+            ("other", &json!([]), Vec::new()),
+        ] {
+            let metadata =
+                json!({"name": "left", "labels": api::labels::of_etcd(etcd), "ownerReferences": owners});
+            let mut world = World::new(3);
+            place(&mut world, &json!({"metadata": metadata}));
+            assert_eq!(reasons(&world), expected, "{metadata}");
+        }
+    }
+}

@@ -245,3 +245,23 @@ fn the_keys_of_tokens_stay_beside_the_volumes_of_the_file() {
     assert_eq!(spec["volumes"][1]["name"], "token-keys");
     assert_eq!(spec["etcd"]["volumeMounts"][1]["mountPath"], "/mnt/token-keys");
 }
+
+#[test]
+fn an_account_that_may_not_be_read_is_named() {
+    let mut facts = World::new(3).facts();
+    facts.source.is_account_hidden = true;
+    let facts = super::assemble(
+        facts.wishes,
+        facts.source,
+        facts.objects,
+        facts.cluster,
+        NEW,
+        None,
+    )
+    .unwrap();
+    let notices = crate::adopt::notices::all(&facts).join("\n");
+    assert!(
+        notices.contains("imagePullSecrets of the ServiceAccount"),
+        "{notices}"
+    );
+}

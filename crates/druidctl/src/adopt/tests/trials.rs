@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use k8s_openapi::api::{
-    core::v1::{Event, PersistentVolume},
+    core::v1::{Event, PersistentVolume, PodSpec},
     storage::v1::StorageClass,
 };
 use serde_json::{Value, json};
 
-use super::{World, certificate, typed};
+use super::{NEW, World, certificate, typed};
 use crate::adopt::{
     observe::is_trial,
     obstacles::Reason,
     trial::{
-        self, Findings,
+        self, Findings, account,
         certificates::changes_for_clients,
         class::{self, Verdict},
-        pod, store,
+        pod, removal, store,
     },
 };
 
@@ -96,8 +96,10 @@ fn a_class_has_to_give_each_member_a_volume() {
         judge(Some("local"), Some(&classes), Some(&volumes)),
         Verdict::Works
     );
-    assert_eq!(judge(Some("new"), Some(&classes), None), Verdict::Unproven);
-    assert_eq!(judge(Some("used"), None, None), Verdict::Unproven);
+    assert_eq!(
+        judge(Some("new"), Some(&classes), Some(&volumes)),
+        Verdict::Unproven
+    );
     for (name, volumes, text) in [
         (Some("typo"), Some(&volumes[..]), "there is no StorageClass typo"),
         (None, Some(&volumes[..]), "there is no default StorageClass"),
@@ -106,7 +108,6 @@ fn a_class_has_to_give_each_member_a_volume() {
             Some(&volumes[1..]),
             "2 prepared ones are available for 3 members",
         ),
-        (Some("local"), None, "may not list"),
     ] {
         let verdict = judge(name, Some(&classes), volumes);
         assert!(
@@ -151,7 +152,7 @@ fn a_store_passes_only_if_it_works_and_isnt_another_clusters() {
         (r#"{"snapshots": 2}"#, 0, 1),
         (r#"{"notDeleted": "locked"}"#, 0, 1),
         (r#"{"error": {"message": "no such bucket"}}"#, 1, 0),
-        ("", 1, 0),
+        ("", 0, 1),
     ] {
         let mut findings = Findings::default();
         store::judge(
@@ -185,4 +186,85 @@ fn clients_hear_of_other_cas_and_of_lost_names() {
         replaced.contains("lack a CA") && replaced.contains("trust a CA"),
         "{replaced}"
     );
+}
+
+#[test]
+fn no_claim_is_made_that_could_use_up_or_leave_a_volume() {
+    let mut world = World::new(3);
+    world.write(&json!({"storageClass": "new"}));
+    let class = |policy: &str| -> Option<Vec<StorageClass>> {
+        typed(&json!([{"metadata": {"name": "new"}, "provisioner": "csi", "reclaimPolicy": policy}]))
+    };
+    let free =
+        json!([{"metadata": {}, "spec": {"storageClassName": "new"}, "status": {"phase": "Available"}}]);
+    for (classes, volumes, cause) in [
+        (None, None, "may not list StorageClasses"),
+        (class("Delete"), None, "may not list PersistentVolumes"),
+        (class("Delete"), Some(typed(&free)), "would use up"),
+        (class("Retain"), Some(Vec::new()), "would stay behind"),
+    ] {
+        let verdict = class::judge(&world.facts(), classes.as_deref(), volumes.as_deref());
+        let mut findings = Findings::default();
+        verdict.report(&mut findings);
+        assert!(
+            !verdict.needs_volume() && findings.obstacles.is_empty(),
+            "{verdict:?}"
+        );
+        assert!(findings.warnings[0].contains(cause), "{findings:?}");
+        assert!(!findings.summary().contains("Nothing is in the way"));
+    }
+}
+
+#[test]
+fn a_prepared_account_gets_nothing_from_the_trial() {
+    let mut world = World::new(3);
+    let annotations = json!({"same": "1", "role": "new"});
+    world.write(
+        &json!({"imagePullSecrets": [{"name": "own"}], "serviceAccount": {"annotations": annotations}}),
+    );
+    let spec = trial::manifest(&world.facts())["spec"].take();
+    assert!(spec["imagePullSecrets"].is_array() && spec["serviceAccount"]["annotations"] == annotations);
+
+    let metadata = json!({"name": NEW, "annotations": {"same": "1", "role": "old"}});
+    let prepared = json!({"metadata": metadata, "imagePullSecrets": [{"name": "present"}]});
+    world.others.namesake_account = Some(typed(&prepared));
+    let (facts, mut pod) = (world.facts(), PodSpec::default());
+    let spec = trial::manifest(&facts)["spec"].take();
+    assert!(spec["imagePullSecrets"].is_null());
+    assert_eq!(spec["serviceAccount"]["annotations"], json!({"same": "1"}));
+    assert_eq!(account::pending_annotations(&facts), ["role"]);
+    account::name_pull_secrets(&facts, &mut pod);
+    assert_eq!(
+        json!(pod.image_pull_secrets),
+        json!([{"name": "present"}, {"name": "own"}])
+    );
+}
+
+#[test]
+fn a_look_acts_only_on_the_etcd_that_it_has_seen() {
+    let mut etcd = json!({"metadata": {"uid": "own", "resourceVersion": "7"}, "spec": {"replicas": 0}});
+    let preconditions = removal::unchanged(&typed::<api::v1alpha1::Etcd>(&etcd));
+    assert_eq!(json!(preconditions), etcd["metadata"]);
+    assert!(trial::is_on_trial(&typed(&etcd), "own") && !trial::is_on_trial(&typed(&etcd), "other"));
+    etcd["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    assert!(!trial::is_on_trial(&typed(&etcd), "own"));
+}
+
+#[test]
+fn only_a_secret_that_was_issued_during_the_trial_is_deleted() {
+    let etcd = json!({"metadata": {"creationTimestamp": "2026-01-02T00:00:00Z"}, "spec": {"replicas": 0}});
+    let is_stray = |changes: Value| {
+        let mut metadata = json!({
+            "name": "tls", "creationTimestamp": "2026-01-02T00:00:05Z",
+            "annotations": {"cert-manager.io/certificate-name": "tls"},
+        });
+        json_patch::merge(&mut metadata, &changes);
+        removal::is_stray(&typed(&json!({"metadata": metadata})), &typed(&etcd))
+    };
+    assert!(is_stray(json!({})));
+    assert!(!is_stray(json!({"creationTimestamp": "2026-01-01T00:00:00Z"})));
+    assert!(!is_stray(json!({"annotations": null})));
+    assert!(!is_stray(
+        json!({"ownerReferences": [{"kind": "Etcd", "uid": "next"}]})
+    ));
 }

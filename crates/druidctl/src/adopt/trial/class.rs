@@ -7,12 +7,10 @@ use k8s_openapi::api::{
 use kube::{Api, Resource, ResourceExt as _, api::ListParams};
 use serde::de::DeserializeOwned;
 
+use super::Findings;
 use crate::{
-    adopt::{
-        facts::Facts,
-        obstacles::{Obstacle, Reason},
-    },
-    error::{Result, request_error},
+    adopt::{facts::Facts, obstacles::Reason},
+    error::{Result, request_error, unless_denied},
     scope::Scope,
 };
 
@@ -24,22 +22,25 @@ pub(in crate::adopt) enum Verdict {
     Works,
     /// Nothing shows yet that the class provisions volumes, so the trial's pod asks for one.
     Unproven,
+    /// With the cause. A claim might use up a prepared volume, or leave one behind, so the pod makes none.
+    Untried(String),
     Fails(String),
 }
 
 impl Verdict {
-    pub(super) fn needs_volume(&self) -> bool {
+    pub(in crate::adopt) fn needs_volume(&self) -> bool {
         *self == Self::Unproven
     }
 
-    pub(super) fn obstacle(&self) -> Option<Obstacle> {
-        let Self::Fails(message) = self else {
-            return None;
-        };
-        Some(Reason::StorageClass.because(
-            message,
-            "Set spec.storageClass in the file of -f to a class that provisions volumes, or prepare a volume for each member.",
-        ))
+    pub(in crate::adopt) fn report(&self, findings: &mut Findings) {
+        match self {
+            Self::Works | Self::Unproven => {}
+            Self::Untried(cause) => findings.not_tried("The storage class", cause),
+            Self::Fails(message) => findings.obstacles.push(Reason::StorageClass.because(
+                message,
+                "Set spec.storageClass in the file of -f to a class that provisions volumes, or prepare a volume for each member.",
+            )),
+        }
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) async fn check(scope: &Scope, facts: &Facts) -> Result<Verdict> {
         return Ok(judge(facts, None, None));
     };
     let volumes = match class_of(facts, &classes) {
-        Some(class) if class.provisioner != NO_PROVISIONER => None,
+        Some(class) if has_provisioned(facts, class) => None,
         _ => list_if_allowed(scope).await?,
     };
     Ok(judge(facts, Some(&classes), volumes.as_deref()))
@@ -61,10 +62,19 @@ where
 {
     let all = Api::<K>::all(scope.api::<PersistentVolumeClaim>().into_client());
     let listed = all.list(&ListParams::default()).await;
-    match listed.map_err(request_error(format!("list {}", K::plural(&())))) {
-        Err(error) if error.is_denial() => Ok(None),
-        listed => Ok(Some(listed?.items)),
-    }
+    let listed = listed.map_err(request_error(format!("list {}", K::plural(&()))));
+    Ok(unless_denied(listed)?.map(|listed| listed.items))
+}
+
+/// Whether the class provisions volumes, and a claim in the namespace has got one.
+fn has_provisioned(facts: &Facts, class: &StorageClass) -> bool {
+    let mut claims = facts
+        .objects
+        .claims
+        .iter()
+        .filter_map(|claim| claim.spec.as_ref());
+    class.provisioner != NO_PROVISIONER
+        && claims.any(|claim| claim.volume_name.is_some() && claim.storage_class_name == class.metadata.name)
 }
 
 fn wanted_name(facts: &Facts) -> Option<&str> {
@@ -98,24 +108,15 @@ pub(in crate::adopt) fn judge(
     volumes: Option<&[PersistentVolume]>,
 ) -> Verdict {
     let Some(classes) = classes else {
-        return Verdict::Unproven;
+        return Verdict::Untried("you may not list StorageClasses".to_owned());
     };
     let class = class_of(facts, classes);
-    if let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) {
-        let is_in_use = facts
-            .objects
-            .claims
-            .iter()
-            .filter_map(|claim| claim.spec.as_ref())
-            .any(|claim| claim.volume_name.is_some() && claim.storage_class_name == class.metadata.name);
-        // A volume of a class that retains them would outlast the trial.
-        let retains = class.reclaim_policy.as_deref() == Some("Retain");
-        return if is_in_use || retains {
-            Verdict::Works
-        } else {
-            Verdict::Unproven
-        };
+    if class.is_some_and(|class| has_provisioned(facts, class)) {
+        return Verdict::Works;
     }
+    let Some(volumes) = volumes else {
+        return Verdict::Untried("you may not list PersistentVolumes to count prepared ones".to_owned());
+    };
     let name = class
         .map(StorageClass::name_any)
         .or_else(|| wanted_name(facts).map(str::to_owned));
@@ -127,10 +128,19 @@ pub(in crate::adopt) fn judge(
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         class.filter(|class| !class.is_empty()) == name.as_ref() && phase == Some("Available")
     };
-    let free = volumes.map(|volumes| volumes.iter().filter(is_free).count());
+    let free = volumes.iter().filter(is_free).count();
     let members = usize::try_from(facts.etcd.spec.replicas).unwrap_or_default();
-    if free >= Some(members) {
+    if free >= members {
         return Verdict::Works;
+    }
+    if let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) {
+        return if free > 0 {
+            Verdict::Untried("a claim would use up one of its prepared volumes".to_owned())
+        } else if class.reclaim_policy.as_deref() == Some("Retain") {
+            Verdict::Untried("it retains volumes, so one would stay behind".to_owned())
+        } else {
+            Verdict::Unproven
+        };
     }
     let lack = match (class, name) {
         (Some(_), Some(name)) => format!("StorageClass {name} provisions no volumes"),
@@ -138,8 +148,7 @@ pub(in crate::adopt) fn judge(
         (_, None) => "there is no default StorageClass".to_owned(),
     };
     Verdict::Fails(match free {
-        Some(0) if class.is_none() => lack,
-        Some(free) => format!("{lack}, and {free} prepared ones are available for {members} members"),
-        None => format!("{lack}, and you may not list PersistentVolumes to count prepared ones"),
+        0 if class.is_none() => lack,
+        _ => format!("{lack}, and {free} prepared ones are available for {members} members"),
     })
 }

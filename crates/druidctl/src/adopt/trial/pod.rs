@@ -18,7 +18,7 @@ use kube::{
 use serde_json::{from_value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{Findings, store};
+use super::{Findings, account, store};
 use crate::{
     adopt::{
         facts::Facts,
@@ -105,6 +105,7 @@ fn fault(cause: &str) -> Obstacle {
 fn with_etcd(toolbox: &Toolbox, facts: &Facts) -> Pod {
     let (mut pod, wanted) = (toolbox.pod(), &facts.etcd.spec);
     let spec = pod.spec.get_or_insert_default();
+    account::name_pull_secrets(facts, spec);
     let mut members = toolbox.spec.containers.iter();
     let etcd = members
         .find(|container| container.name == ETCD_CONTAINER)

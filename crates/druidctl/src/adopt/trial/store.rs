@@ -3,7 +3,7 @@
 use api::v1alpha1::StoreSpec;
 use serde::Deserialize;
 
-use super::Findings;
+use super::{Findings, account};
 use crate::{
     adopt::{facts::Facts, obstacles::Reason},
     backups::store_flags,
@@ -32,6 +32,12 @@ struct Failure {
 }
 
 pub(super) async fn check(scope: &Scope, pod: &str, facts: &Facts, findings: &mut Findings) -> Result<()> {
+    let pending = account::pending_annotations(facts).join(", ");
+    if !pending.is_empty() {
+        let cause = format!("ServiceAccount {} gets {pending} only in the move", facts.name());
+        findings.not_tried("The store", &cause);
+        return Ok(());
+    }
     let backup = &facts.etcd.spec.backup;
     let progress = Progress::start();
     progress.show_on_terminal("trying the store");
@@ -73,14 +79,13 @@ async fn probe(scope: &Scope, pod: &str, store: &StoreSpec, role: Option<&str>) 
 
 /// Adds what the steward's `output` says about the store in this field. Pure.
 pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, findings: &mut Findings) {
+    let Ok(answer) = serde_json::from_slice::<Answer>(output) else {
+        let cause =
+            "the steward gave no answer, as none before 0.4.0 does. Update Druid, or try the store yourself";
+        return findings.not_tried(field, cause);
+    };
     let mut block =
         |message: String, remedy: &str| findings.obstacles.push(Reason::Store.because(message, remedy));
-    let Ok(answer) = serde_json::from_slice::<Answer>(output) else {
-        return block(
-            format!("{field} couldn't be tried: the steward gave no answer"),
-            "A steward before 0.4.0 can't do that. Update Druid, or try the store yourself and pass --skip-trial.",
-        );
-    };
     if let Some(error) = answer.error {
         return block(
             format!(
