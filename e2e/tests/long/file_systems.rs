@@ -1,5 +1,7 @@
 //! Volumes with a file system of their own, whose size is enforced.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::{Etcd, find_condition};
 use e2e::{
@@ -12,11 +14,14 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::{ResourceExt as _, api::DeleteParams};
 use serde_json::{Value, json};
 use testkit::machine::{built_binary, execute};
+use tokio::time::{sleep, timeout};
 
 const MEMBERS_GUIDE: &str = include_str!("../../../docs/usage/members.md");
 /// A little above the smallest XFS.
 const SMALL_VOLUME: &str = "320Mi";
 const VALUE_BYTES: usize = 1 << 20;
+/// Far longer than an election.
+const OUTAGE: Duration = Duration::from_secs(30);
 
 fn on_class(class: &str, replicas: u32, backup: &Value) -> Value {
     let mut manifest = etcd("t1", replicas, backup);
@@ -25,20 +30,24 @@ fn on_class(class: &str, replicas: u32, backup: &Value) -> Value {
     manifest
 }
 
-/// Writes until etcd fails. Returns the number of acknowledged writes.
+/// Writes until the cluster takes no more. The first member that fails only interrupts that. Returns the number of
+/// acknowledged writes.
 async fn fill_volumes(ns: &TestNamespace) -> Result<u32> {
     let url = format!("http://{}:2379", client_address(ns, "t1").await?);
     let mut client = connect_when_served(&[url], None).await?;
-    for written in 0..320 {
+    let (mut written, mut last_write) = (0, Instant::now());
+    while last_write.elapsed() < OUTAGE {
+        ensure!(written < 320, "the volumes hold more than their size");
         let put = client.put(format!("/full/{written}"), vec![0; VALUE_BYTES], None);
-        if put.await.is_err() {
-            return Ok(written);
+        match timeout(OUTAGE / 4, put).await {
+            Ok(Ok(_)) => (written, last_write) = (written + 1, Instant::now()),
+            _ => sleep(Duration::from_secs(1)).await,
         }
     }
-    anyhow::bail!("the volumes hold more than their size")
+    Ok(written)
 }
 
-/// The volumes of all members fill up together. XFS, because ext4 only grows under a kubelet with `CAP_SYS_RESOURCE`.
+/// The volumes fill up until the quorum is lost. XFS, because ext4 only grows under a kubelet with `CAP_SYS_RESOURCE`.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn full_volumes_are_named_and_the_guide_mends_them() -> Result<()> {
