@@ -36,7 +36,9 @@ impl TestNamespace {
         let pod: Pod = self.api().get(name).await?;
         let containers = pod.spec.unwrap_or_default().containers;
         let container = containers.first().context("no container")?;
-        let pid = self.main_process(name, &container.name).await?;
+        // Any will do: in a pod that shares its processes, the one with the ID 1 isn't in this container.
+        let processes = self.processes_of(name, &container.name).await?;
+        let pid = *processes.first().context("no process")?;
         Ok(Endpoint {
             name: format!("{}/{name}", self.name),
             address: pod
@@ -49,13 +51,20 @@ impl TestNamespace {
 
     /// The machine's ID of the process that has the ID 1 in a container.
     pub async fn main_process(&self, pod: &str, container: &str) -> Result<u32> {
-        let table = self.ctr_task(pod, container, &["ps"]).await?;
-        let mut pids = table.split_whitespace().filter_map(|word| word.parse().ok());
+        let mut pids = self.processes_of(pod, container).await?.into_iter();
         let is_main = |pid: &u32| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             status.contains(&format!("NSpid:\t{pid}\t1\n"))
         };
         pids.find(is_main).context("no process")
+    }
+
+    async fn processes_of(&self, pod: &str, container: &str) -> Result<Vec<u32>> {
+        let table = self.ctr_task(pod, container, &["ps"]).await?;
+        Ok(table
+            .split_whitespace()
+            .filter_map(|word| word.parse().ok())
+            .collect())
     }
 }
 
