@@ -10,7 +10,7 @@ name=demo namespace=default steps=$(grep -c '^step "' e2e/demo.sh)
 if external_cluster; then namespace=druid-demo; fi
 k() { kubectl -n $namespace "$@"; }
 step() { printf '\n== %d of %d (at %d s): %s\n' $((++step)) "$steps" $SECONDS "$*"; }
-step=0
+step=0 patience=10m # enough for an emulated machine
 now() { date +%s%3N; } # milliseconds
 
 claim_external_cluster() { # the demo replaces the CRDs and controllers, so they must be its own
@@ -36,7 +36,7 @@ region=us-east-1
 s3ForcePathStyle=true
 KEYS
   sed "s|image: localhost/|image: $REGISTRY/|" "$HERE/manifests/s3.yaml" | k apply -f -
-  k rollout status deployment/s3 --timeout=180s
+  k rollout status deployment/s3 --timeout=$patience
   endpoint=http://s3.$namespace.svc:9000
 }
 
@@ -94,8 +94,8 @@ YAML
 cat "$manifest"
 begin=$(now)
 k apply -f "$manifest"
-k wait etcd/$name --for=condition=AllMembersReady --timeout=180s >/dev/null
-k wait etcd/$name --for=condition=Ready --timeout=60s >/dev/null
+k wait etcd/$name --for=condition=AllMembersReady --timeout=$patience >/dev/null
+k wait etcd/$name --for=condition=Ready --timeout=$patience >/dev/null
 took=$(($(now) - begin))
 echo "three members are ready $((took / 1000)).$((took % 1000 / 100)) s after kubectl apply"
 
@@ -115,12 +115,12 @@ spec:
   etcdName: $name
   config: {onDemandSnapshot: {type: full}}
 YAML
-k wait eot/$name-snapshot --for=jsonpath='{.status.state}'=Succeeded --timeout=60s >/dev/null
+k wait eot/$name-snapshot --for=jsonpath='{.status.state}'=Succeeded --timeout=$patience >/dev/null
 k exec $name-0 -c etcd -- etcdctl put /demo/after "the full snapshot" >/dev/null
-k wait etcd/$name --for=condition=BackupReady --timeout=60s >/dev/null
+k wait etcd/$name --for=condition=BackupReady --timeout=$patience >/dev/null
 snapshots() { k get etcdmember -o json | jq -r '.items[].status.snapshots | (.lastFull, .lastDelta) | .name // empty'; }
 has_delta() { [[ $(snapshots) == *Incr-* ]]; }
-retry 60 has_delta
+retry 600 has_delta
 
 step "The result"
 k get etcd,etcdmember,eot
