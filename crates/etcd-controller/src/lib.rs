@@ -45,7 +45,6 @@ mod snapshot_attempts;
 mod takeover;
 mod target;
 mod tls;
-mod trial;
 mod users;
 
 use std::sync::Arc;

@@ -23,7 +23,6 @@ use crate::{
     extra_options,
     observe::{dereference::Referenced, stateful_set::applied_storage},
     tls::{material::tls_material, renewal},
-    trial::is_on_trial,
 };
 
 /// Checks an Etcd, what it refers to, and whether the running cluster can be changed like this. Fills in the defaults.
@@ -192,7 +191,7 @@ fn pod_options(etcd: &Etcd) -> PodOptions {
             .iter()
             .map(|secret| secret.name.clone())
             .collect(),
-        names_pull_secrets: is_on_trial(etcd),
+        names_pull_secrets: etcd.trial_for().is_some(),
         defaults: PodDefaults::default(),
         scheduling: spec.scheduling_constraints.clone().unwrap_or_default(),
         priority_class: spec.priority_class_name.clone().filter(|class| !class.is_empty()),

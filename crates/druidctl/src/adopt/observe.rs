@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{
-    labels::{
-        self,
-        annotation::{ADOPTED_BY, TRIAL_FOR},
-    },
+    labels::{self, annotation::ADOPTED_BY},
     names,
     v1alpha1::Etcd,
 };
@@ -196,7 +193,7 @@ pub(super) fn is_trial(etcd: &Etcd, source: &Source) -> bool {
         .status
         .as_ref()
         .is_some_and(|status| status.cluster_id.is_some());
-    etcd.annotations().get(TRIAL_FOR) == Some(&source.name) && etcd.spec.replicas == 0 && !has_cluster
+    etcd.trial_for() == Some(&source.name) && !has_cluster
 }
 
 /// Adds the Etcd to what was observed. Pure.

@@ -202,11 +202,11 @@ async fn await_state(
     is_reached: fn(&Etcd) -> bool,
 ) -> Result<Box<Etcd>> {
     let reached = watch(scope, name, |etcd: Option<Etcd>| {
-        let own = etcd.as_ref().filter(|etcd| is_on_trial(etcd, uid));
+        let own = etcd.as_ref().filter(|etcd| is_of_this_look(etcd, uid));
         Ok(own.is_none_or(is_reached).then_some(()))
     });
     timeout(limit, Box::pin(reached)).await.unwrap_or(Ok(()))?;
-    match scope.get(name).await?.filter(|etcd| is_on_trial(etcd, uid)) {
+    match scope.get(name).await?.filter(|etcd| is_of_this_look(etcd, uid)) {
         Some(etcd) => Ok(Box::new(etcd)),
         None => refuse(format!(
             "Etcd {name} was deleted during its trial: does another `druidctl adopt` run?"
@@ -215,7 +215,7 @@ async fn await_state(
 }
 
 /// Another look deletes the Etcd of this one, and creates its own under the same name.
-pub(super) fn is_on_trial(etcd: &Etcd, uid: &str) -> bool {
+pub(super) fn is_of_this_look(etcd: &Etcd, uid: &str) -> bool {
     has_uid(etcd, uid) && etcd.metadata.deletion_timestamp.is_none()
 }
 

@@ -15,7 +15,6 @@ use crate::{
     operation::{is_observed, observed_generation, requested_operation},
     ownership::ownership,
     requests::patch,
-    trial::is_on_trial,
 };
 
 pub(super) async fn apply_service_account(
@@ -50,7 +49,7 @@ pub(super) async fn apply_service_account(
                     .warning(etcd, "Reconcile", policy_met::WOULD_REFUSE, note)
                     .await;
             }
-            let change = if is_on_trial(etcd) {
+            let change = if etcd.trial_for().is_some() {
                 Change::None
             } else {
                 complete(ctx.operator, &account, &wanted).await?

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     duration::{GoDuration, InvalidDuration},
+    labels::annotation::TRIAL_FOR,
     quantity::{self, InvalidQuantity},
     schedule::{CronSchedule, InvalidSchedule, Schedule},
     v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider},
@@ -124,6 +125,13 @@ impl Etcd {
     /// A condition in its status.
     pub fn condition(&self, type_: &str) -> Option<&crate::v1alpha1::Condition> {
         crate::v1alpha1::find_condition(&self.status.as_ref()?.conditions, type_)
+    }
+
+    /// The StatefulSet for whose move `druidctl adopt` tries this Etcd. Such an Etcd has no members, and must not change
+    /// anything that outlasts it.
+    pub fn trial_for(&self) -> Option<&String> {
+        let annotations = self.metadata.annotations.as_ref()?;
+        annotations.get(TRIAL_FOR).filter(|_| self.spec.replicas == 0)
     }
 
     /// Name of the volume claim template.
