@@ -203,8 +203,12 @@ impl TestNamespace {
         .await
     }
 
-    /// Waits until the image of a member can't be pulled, and returns its name.
-    pub async fn wait_for_missing_image(&self, etcd: &str) -> anyhow::Result<String> {
+    /// Waits until the preflight pod can't pull its image, and forces that template on a member. Returns the member's name.
+    pub async fn force_missing_image(&self, etcd: &str) -> anyhow::Result<String> {
+        self.wait_for_error(etcd, "can't pull image").await?;
+        self.api::<Pod>()
+            .delete(&format!("{etcd}-1"), &DeleteParams::default())
+            .await?;
         let begun = Instant::now();
         loop {
             if let Some(pod) = self.pods(etcd).await?.iter().find(|pod| lacks_image(pod)) {

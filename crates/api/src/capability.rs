@@ -42,6 +42,8 @@ pub enum Capability {
     RestoreKeys,
     /// Renews the Leases of the snapshots also while it reports in an EtcdMember.
     RenewSnapshotLeases,
+    /// Reads the configuration files for its pod's template.
+    ReadTemplateFiles,
 }
 
 impl Capability {
@@ -58,6 +60,7 @@ impl Capability {
             Self::ManageUsers,
             Self::RestoreKeys,
             Self::RenewSnapshotLeases,
+            Self::ReadTemplateFiles,
         ]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
@@ -81,6 +84,7 @@ impl Capability {
             Self::ManageUsers => "ManageUsers",
             Self::RestoreKeys => "RestoreKeys",
             Self::RenewSnapshotLeases => "RenewSnapshotLeases",
+            Self::ReadTemplateFiles => "ReadTemplateFiles",
         }
     }
 

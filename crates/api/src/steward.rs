@@ -28,6 +28,8 @@ pub fn server_name(etcd: &str, namespace: &str) -> String {
 /// Environment variable of the steward's container with the name of its pod.
 pub const POD_NAME_ENV: &str = "POD_NAME";
 
+/// Environment variable with the ID of the pod's template: see [`file_for_template`].
+pub const POD_TEMPLATE_ENV: &str = "DRUID_POD_TEMPLATE_ID";
 /// Environment variable with the name of the Secret that the pod has for the store. Only a new pod gets another one, while
 /// the configuration names it already.
 pub const STORE_SECRET_ENV: &str = "STORE_SECRET";
@@ -138,6 +140,11 @@ pub mod auth {
 /// Name of a member's etcd configuration file in the ConfigMap.
 pub fn etcd_file(member: &str) -> String {
     format!("etcd-{member}.yaml")
+}
+
+/// Name of the file that pods of one template read in place of `file`, if the ConfigMap has it.
+pub fn file_for_template(template_id: &str, file: &str) -> String {
+    format!("{template_id}.{file}")
 }
 
 /// Options that etcd reads only when its data directory is empty. A scale-out changes them for all members,

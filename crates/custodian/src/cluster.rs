@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    Namespaced, names,
+    AppliedState, Namespaced, names,
     takeover::{SIDECAR, has_sidecar, is_pod_of_etcd_druid},
     v1alpha1::{Etcd, EtcdMember, LastError, LastOperationState},
 };
@@ -179,7 +179,13 @@ impl ObservedCluster {
     /// Whether the etcd-controller has reconciled the newest spec.
     pub fn is_spec_reconciled(&self) -> bool {
         let observed = self.etcd.status.as_ref().and_then(|s| s.observed_generation);
-        observed >= self.etcd.metadata.generation
+        // The cache of the StatefulSet may lag behind that of the Etcd.
+        let applied = self
+            .stateful_set
+            .as_deref()
+            .and_then(|set| AppliedState::of(set).generation);
+        let generation = self.etcd.metadata.generation;
+        observed >= generation && applied.is_none_or(|applied| Some(applied) >= generation)
     }
 
     /// What the etcd-controller is doing, in a change that takes several steps.

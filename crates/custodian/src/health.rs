@@ -102,7 +102,14 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
 /// `AllMembersUpdated` if all pods have the newest template, and all members their newest configuration.
 fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition {
     if let Some(error) = cluster.reconcile_error() {
-        return not_reconciled(ConditionStatus::Unknown, error);
+        // After a rollback, the newest template isn't that of the spec.
+        let is_rolled_back = error.code == LastError::ROLLOUT_BLOCKED;
+        let status = if is_rolled_back {
+            ConditionStatus::False
+        } else {
+            ConditionStatus::Unknown
+        };
+        return not_reconciled(status, error);
     }
     // Only for the image in the spec: a new default image may have to wait.
     let status = cluster.etcd.status.as_ref();

@@ -7,6 +7,7 @@ mod pull_secrets;
 pub(crate) mod recovery;
 mod role;
 mod service_account;
+pub(crate) mod setup;
 pub(crate) mod stateful_set;
 
 use api::{
@@ -105,10 +106,27 @@ pub(crate) async fn objects(
     etcd: &Etcd,
     layout: &Layout,
     mut objects: Objects,
-) -> Result<Changes, ChildError> {
-    compat::keep_steward_file(&mut objects.config_map, ctx.caches.applied_config(etcd));
+) -> Result<Changes, ReconcileError> {
+    let applied_config = ctx.caches.applied_config(etcd);
+    if let Some(applied) = &applied_config {
+        compat::keep_steward_file(&mut objects.config_map, applied);
+    }
     stateful_set::mark_update(ctx, etcd, &mut objects.stateful_set, layout).await?;
-    let (context, caches, objects) = (ctx.operator, ctx.caches, &objects);
+    if let Some(id) = &layout.setup_id {
+        Box::pin(setup::carry_over(ctx, etcd, &mut objects, id)).await?;
+    }
+    let has_other_files = applied_config.is_none_or(|applied| applied.data != objects.config_map.data);
+    Ok(write(ctx, etcd, layout, &objects, has_other_files).await?)
+}
+
+async fn write(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    layout: &Layout,
+    objects: &Objects,
+    has_other_files: bool,
+) -> Result<Changes, ChildError> {
+    let (context, caches) = (ctx.operator, ctx.caches);
     check_members_decodable(caches, etcd)?;
     // Destructured, so that a new kind can't be forgotten here.
     let Objects {
@@ -145,8 +163,10 @@ pub(crate) async fn objects(
     changes.add(apply_child(context, &caches.role_bindings, role_binding).await?);
     let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
     changes.add((config_name, config_change));
-    // A steward exits on a configuration without its member, so pods that are about to go keep the old one.
-    refresh_mounts(&context.client, etcd, ..layout.replicas, config_change).await;
+    if has_other_files {
+        // A steward exits on a configuration without its member, so pods that are about to go keep the old one.
+        refresh_mounts(&context.client, etcd, ..layout.replicas, config_change).await;
+    }
     changes.add(apply_child(context, &caches.services, peer_service).await?);
     let change = client_service::write(ctx, etcd, layout.client_endpoints, Some(client_service)).await?;
     changes.add((kind_and_name(client_service), change));

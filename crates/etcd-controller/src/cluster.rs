@@ -103,7 +103,11 @@ pub struct Layout {
     pub voters: u32,
     /// The ordinal of the member that is scaled in, or gives up its volume.
     pub leaving: Option<u32>,
+    /// The ordinal of the member that has the data while an only member gets a new volume.
+    pub spare: Option<u32>,
     pub client_endpoints: ClientEndpoints,
+    /// Identifies the setup that the spec asks for. Without it, all pods get the newest settings at once, and nothing is rolled back.
+    pub setup_id: Option<String>,
     /// The image of etcd in the pod template.
     pub etcd_image: String,
     /// The volumes that the StatefulSet creates.
@@ -387,7 +391,8 @@ pub struct VolumeOptions {
     pub storage: Storage,
     /// Whether the spec has a size. The default is no reason to shrink a volume.
     pub names_size: bool,
-    /// What the spec wanted when the StatefulSet was last applied. `None` if another operator or release has done that.
+    /// What the spec wanted before an edit that the StatefulSet doesn't follow yet, or else what it wants. `None` if another
+    /// operator or release has applied the StatefulSet last.
     pub before: Option<Storage>,
 }
 

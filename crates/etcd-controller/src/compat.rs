@@ -37,7 +37,7 @@ pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied:
 
 /// Keeps the text of the stewards' file while it means the same. Releases write it differently, and all stewards of a
 /// cluster start again when a byte of it changes.
-pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: Option<ConfigMap>) {
+pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: &ConfigMap) {
     let meaning = |text: &str| {
         let mut config: StewardConfig = serde_saphyr::from_str(text).ok()?;
         // Release 304eeaf lacks this key. It only matters during a switch of TLS, which changes the file anyway.
@@ -45,11 +45,11 @@ pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: Option<ConfigMa
         Some(config)
     };
     if let Some(wanted) = wanted.data.as_mut().and_then(|data| data.get_mut(FILE))
-        && let Some(applied) = applied.and_then(|applied| applied.data?.remove(FILE))
-        && applied != *wanted
-        && meaning(&applied) == meaning(wanted)
+        && let Some(applied) = applied.data.as_ref().and_then(|data| data.get(FILE))
+        && applied != wanted
+        && meaning(applied) == meaning(wanted)
     {
-        *wanted = applied;
+        wanted.clone_from(applied);
     }
 }
 

@@ -113,3 +113,13 @@ pub struct EncodeError {
     pub(crate) file: String,
     pub(crate) source: serde_saphyr::ser::Error,
 }
+
+impl EncodeError {
+    /// The text of a file in the ConfigMap.
+    pub(crate) fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, Self> {
+        serde_saphyr::to_string(value).map_err(|source| Self {
+            file: file.to_owned(),
+            source,
+        })
+    }
+}

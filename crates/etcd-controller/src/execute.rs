@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use api::{labels::finalizer, v1alpha1::Etcd};
+use api::{
+    labels::finalizer,
+    v1alpha1::{Etcd, IntendedMember},
+};
 use kube::{Resource, ResourceExt as _};
 use operator::{finalizers, request_error};
 use service::error_chain;
@@ -30,7 +33,7 @@ use crate::{
     error::ReconcileError,
     grants::grant_for_etcd,
     observation::{Mandate, Observed},
-    plan::{Action, Plan},
+    plan::{Action, Plan, members},
     progress::Progress,
     raft_snapshots::RaftSnapshotProgress,
     rollout::{Rollout, Rollouts, limit::RolloutLimit},
@@ -57,6 +60,7 @@ pub(crate) struct Executed {
     /// The certificates of the plan.
     pub(crate) tls: Option<Tls>,
     pub(crate) rollout: Rollout,
+    pub(crate) members: Vec<IntendedMember>,
     /// When a failed grant is repeated.
     pub(crate) regrant_after: Option<Duration>,
     /// When etcd's members are compared with the pods again.
@@ -116,20 +120,26 @@ impl Executor {
             result = self.maintain(ctx, seen, &plan, progress, result).await;
         }
         let rollout = match &result {
-            Ok(progress) if !has_failed && !is_watched => {
+            _ if is_watched => self.rollouts.hold(ctx, etcd),
+            Ok(progress) if !has_failed => {
                 Box::pin(
                     self.rollouts
                         .proceed(ctx, etcd, progress, &plan.layout.outdated_claims),
                 )
                 .await
             }
-            _ => self.rollouts.hold(ctx, etcd),
+            _ => Box::pin(self.rollouts.only_roll_back(ctx, etcd)).await,
+        };
+        let members = match plan.target {
+            Target::Spec(..) if !has_failed => members::of_layout(etcd, &plan.layout),
+            _ => members::of_existing(seen),
         };
         Ok(Executed {
             result,
             changes,
             tls: plan.tls,
             rollout,
+            members,
             regrant_after: regrant,
             compare_after: self.membership.due_in(etcd),
         })

@@ -40,6 +40,7 @@ mod requests;
 mod requeue;
 mod retained;
 mod rollout;
+mod setup;
 mod snapshot;
 mod snapshot_attempts;
 mod takeover;

@@ -2,22 +2,29 @@
 //!
 //! The layout holds back what the cluster isn't prepared for. An action prepares it, and releases that part of the layout
 //! when it has succeeded. So the layout is safe to apply wherever the actions end.
+//!
+//! The parts of one edit have one order, in which nothing is made only to be replaced: the claim template, the number of
+//! members, their pods together with their [settings](crate::setup), and their volumes.
 
 mod authentication;
 pub(crate) mod capabilities;
+pub(crate) mod members;
 mod replacement;
 mod scaling;
 pub(crate) mod version;
 pub(crate) mod volumes;
 
 use api::{
+    AppliedState,
     capability::Capability,
     names::{ETCD_CONTAINER, STEWARD_CONTAINER},
 };
 use k8s_openapi::api::core::v1::Pod;
+use operator::apply::hash;
 
 use self::{replacement::Replacement, version::VersionChange};
 use crate::{
+    build::{config, stateful_set::stateful_set},
     certificates::Certificates,
     cluster::{ClientEndpoints, Layout, Tls, ValidatedCluster},
     error::{ReconcileError, ValidateError},
@@ -31,6 +38,7 @@ use crate::{
     ownership::is_applied,
     pending_update::RequestedUpdate,
     progress::Progress,
+    setup::{LastServed, Settings},
     takeover::Move,
     target::Target,
 };
@@ -136,9 +144,11 @@ fn follow(
             .and_then(storage)
             .unwrap_or_else(|| cluster.volume.storage.clone()),
         leaving: replacement.leaving(),
+        spare: replacement.spare(),
         update: RequestedUpdate::of(etcd, is_observed(etcd), &cluster.images.etcd, set),
         ..Layout::settled(cluster)
     };
+    choose_setup(seen, cluster, &mut layout);
     let scaling = scaling::scale(seen, cluster, replacement.members(), &mut layout)?;
     let mut actions: Vec<_> = replacement.marks().collect();
     actions.extend(route_clients(seen, &mut layout));
@@ -163,6 +173,27 @@ fn follow(
     let is_under_way = actions.iter().any(Action::concerns_members);
     actions.extend(replacement.next_step(&mut layout, is_under_way));
     Ok((layout, actions))
+}
+
+/// Identifies the wanted setup. If that was rolled back, the cluster isn't prepared for its version of etcd either.
+fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster, layout: &mut Layout) {
+    let settled = Layout::settled(cluster);
+    let options = config::etcd(cluster, &settled, 0).as_object().cloned();
+    let settings = Settings::new(options.unwrap_or_default(), cluster.steward.backup.clone());
+    let id = hash(&(
+        AppliedState::of(&stateful_set(cluster, &settled)).template_hash,
+        settings,
+    ));
+    let rollback = seen
+        .config
+        .as_ref()
+        .and_then(LastServed::of)
+        .filter(|record| record.replaces(&id));
+    if let Some(image) = rollback.and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?))
+    {
+        layout.etcd_image = image;
+    }
+    layout.setup_id = Some(id);
 }
 
 /// The cluster keeps its members and volumes during a move, whatever the spec wants.

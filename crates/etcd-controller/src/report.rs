@@ -1,12 +1,13 @@
 //! The last step of a reconcile: reports its outcome in the status of the Etcd, and in Events.
 
+mod request;
 pub(crate) mod status;
 mod warnings;
 
 use api::{
     capability::Capability,
     labels::annotation::OPERATION_RECONCILE,
-    v1alpha1::{Condition, Etcd},
+    v1alpha1::{Condition, Etcd, IntendedMember},
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -76,9 +77,17 @@ pub(crate) async fn report(
         // An Etcd that was suspended from the start has nothing to report.
         let has_begun = observed_generation(etcd).is_some() || certificates.referenced.is_some();
         if has_begun || outcome != ReconcileOutcome::Skipped {
-            write_status(ctx, etcd, &outcome, &diagnosis, tls_status).await?;
+            write_status(ctx, etcd, &outcome, &diagnosis, tls_status, &done.members).await?;
         }
-        if is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. })) {
+        let is_finished = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
+        if is_finished
+            && !request::is_status_outdated(
+                etcd,
+                !done.changes.is_empty(),
+                ctx.caches.stateful_set(etcd).as_ref(),
+                &seen.formed_members,
+            )
+        {
             clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
         }
         let pauses = [done.rollout.next_step?, done.compare_after];
@@ -150,6 +159,7 @@ pub(crate) async fn write_status(
     outcome: &ReconcileOutcome,
     diagnosis: &Diagnosis,
     tls: Option<(Option<Condition>, Option<Time>)>,
+    intended: &[IntendedMember],
 ) -> Result<(), ReconcileError> {
     let reported_expiry = || etcd.status.as_ref()?.certificates_expire_at.clone();
     let (tls_ready, expiry) = tls.unwrap_or_else(|| (condition::reported(etcd), reported_expiry()));
@@ -179,6 +189,9 @@ pub(crate) async fn write_status(
     );
     let conditions = tls_ready.into_iter().chain(policy_met);
     let mut status = status::status(etcd, members, outcome, diagnosis, target, conditions);
+    if !intended.is_empty() {
+        status["intendedMembers"] = json!(intended);
+    }
     if let Some(expiry) = expiry {
         status["certificatesExpireAt"] = json!(expiry);
     }

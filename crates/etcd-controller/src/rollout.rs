@@ -14,18 +14,14 @@ mod offline_resize;
 mod outdated_volumes;
 mod preflight;
 mod quota;
+mod rollback;
+mod serving;
 pub(crate) mod stage;
 mod successor;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use api::{
-    Namespaced, OrderChange, names,
-    v1alpha1::{Etcd, EtcdMember},
-};
+use api::{Namespaced, names, v1alpha1::Etcd};
 use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Resource as _, ResourceExt as _};
@@ -38,20 +34,17 @@ use self::{
     decision::{RolloutStep, next_step},
     limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
-    member::{Health, Member, STUCK_AFTER, add_answers, may_restart, observe},
+    member::{Health, Member, STUCK_AFTER, add_answers, observe},
     obstacle::{Obstacle, Obstacles},
-    preflight::Verdict,
+    serving::Cluster,
 };
 use crate::{
-    actions::version::can_run_template,
-    children::members::annotate_member,
     context::StepContext,
     error::{ReconcileError, ValidateError},
     observe::{
         caches::Caches,
         claims::Claims,
-        member_objects::read_records,
-        pods::{is_ready, list_pods, pod_of, runs_steward, waiting_reason},
+        pods::{list_pods, pod_of, runs_steward, waiting_reason},
     },
     operation::{is_observed, is_suspended},
     pending_update::{Due, due, has_outdated_pods},
@@ -124,6 +117,15 @@ impl Rollouts {
             return self.hold(ctx, etcd);
         }
         let began = Instant::now();
+        let rolled_back = match rollback::supervise(ctx, etcd).await {
+            Ok(cause) => cause.as_deref().map(obstacle::rolled_back),
+            Err(error) => {
+                return Rollout {
+                    blockage: None,
+                    next_step: Err(error),
+                };
+            }
+        };
         let replaces_serving = !matches!(progress, Progress::Preparing(_));
         let failure =
             |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
@@ -148,7 +150,28 @@ impl Rollouts {
             let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
             Ok(pause.into_iter().chain(volume?).min())
         });
+        let blockage = rolled_back.or(blockage);
         Rollout { blockage, next_step }
+    }
+
+    /// While the spec fails, no pod is replaced for it. But an earlier edit must not keep a member down.
+    pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        let next_step = async {
+            if !may_roll_out(etcd) || rollback::supervise(ctx, etcd).await?.is_none() {
+                return Ok(None);
+            }
+            let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =
+                take_step(ctx, &self.limit, etcd, &Claims::new(), false).await?
+            else {
+                return Ok(None);
+            };
+            Ok(Some(pause))
+        };
+        let next_step = next_step.await;
+        Rollout {
+            next_step,
+            ..self.hold(ctx, etcd)
+        }
     }
 
     /// Replaces nothing in this reconcile.
@@ -245,93 +268,16 @@ async fn take_step(
             replace(ctx.operator, etcd, &pods, member, &why).await?;
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
-        RolloutStep::ReplaceServing(member)
-            if let Some(claim) = outdated_volumes::claim_of(member, outdated)
-                && let Some(pod) = pod_of(etcd, &pods, member.ordinal) =>
-        {
-            outdated_volumes::choose(ctx, etcd, &set, (member, pod), claim).await
-        }
-        RolloutStep::ReplaceServing(member) if members.len() == 1 => {
-            replace_only(ctx, limit, etcd, &set, &pods, member).await
-        }
         RolloutStep::ReplaceServing(member) => {
-            let pause = replace_serving(ctx, etcd, &pods, &members, member).await?;
-            Ok(Attempt::Continue(Some(pause)))
+            let cluster = Cluster {
+                set: &set,
+                pods: &pods,
+                members: &members,
+                outdated,
+            };
+            serving::take_turn(ctx, limit, etcd, cluster, member).await
         }
     }
-}
-
-/// Replaces the pod of an only member that serves, once its successor is known to run.
-async fn replace_only(
-    ctx: StepContext<'_>,
-    limit: &RolloutLimit,
-    etcd: &Etcd,
-    set: &StatefulSet,
-    pods: &[Pod],
-    member: &Member,
-) -> Result<Attempt, ReconcileError> {
-    let Some(old) = pod_of(etcd, pods, member.ordinal) else {
-        return Ok(Attempt::Continue(None));
-    };
-    let (new, keeps) = (
-        successor::successor(set, member.ordinal),
-        "the only member keeps its old pod",
-    );
-    Ok(
-        match Box::pin(preflight::check(ctx.client(), etcd, old, &new)).await? {
-            Verdict::Clear => {
-                // No other member has to give way, but druidctl tells the outage from a fault by this.
-                announce(ctx, etcd, member).await?;
-                replace(ctx.operator, etcd, pods, member, "it is the only member").await?;
-                Attempt::Continue(Some(NEXT_STEP_AFTER))
-            }
-            Verdict::Pending => Attempt::HeldUp(Obstacle::preflight(keeps, None), SILENT_MEMBER_INTERVAL),
-            Verdict::Failed(fault) => {
-                pause_rollout(ctx.caches, limit, etcd);
-                Attempt::HeldUp(Obstacle::preflight(keeps, Some(&fault)), ASK_AGAIN_AFTER)
-            }
-        },
-    )
-}
-
-/// Replaces the pod of a member that serves, while all others serve too. Returns when to continue.
-async fn replace_serving(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    pods: &[Pod],
-    members: &[Member],
-    member: &Member,
-) -> Result<Duration, ReconcileError> {
-    if !may_stop(ctx, etcd, member).await? {
-        return Ok(ASK_AGAIN_AFTER);
-    }
-    let why = hand_over(ctx.stewards, etcd, pods, member).await?;
-    // A node may have been drained in the meantime, or a container may have crashed.
-    let current = list_pods(ctx.client(), etcd).await?;
-    let is_unchanged = |pod: &&Pod| {
-        let is_terminating = pod.metadata.deletion_timestamp.is_some();
-        !is_terminating
-            && pods
-                .iter()
-                .any(|before| before.uid() == pod.uid() && is_ready(before) == is_ready(pod))
-    };
-    if current.iter().filter(is_unchanged).count() == members.len() {
-        replace(ctx.operator, etcd, &current, member, &why).await?;
-    }
-    Ok(NEXT_STEP_AFTER)
-}
-
-/// Whether a member that serves may be stopped, which this announces.
-async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    if !can_run_template(ctx, etcd).await {
-        info!("a rollout waits until etcd has converted its data for an earlier version");
-        return Ok(false);
-    }
-    let is_announced = announce(ctx, etcd, member).await?;
-    if !is_announced {
-        info!("a rollout waits for a member that restarts its etcd");
-    }
-    Ok(is_announced)
 }
 
 /// Whether pods that serve may be replaced now.
@@ -409,38 +355,6 @@ async fn ask_members(
     Ok(())
 }
 
-/// Announces the replacement of a pod that serves. Returns false if a steward has announced that it restarts
-/// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
-/// since the API server orders the writes, at least one side sees the other and gives way.
-async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    let announcement = OrderChange::PodReplacedAt(Timestamp::now());
-    let action = "announce the replacement of a pod";
-    annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
-    let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
-    let restarts = |record: &Arc<EtcdMember>| record.name_any() != member.name && may_restart(record);
-    Ok(!records.iter().any(restarts))
-}
-
-/// Has the leader move the leadership. Returns why the pod may be replaced.
-async fn hand_over(
-    stewards: &dyn StewardCalls,
-    etcd: &Etcd,
-    pods: &[Pod],
-    member: &Member,
-) -> Result<String, StewardError> {
-    // Without a steward that can do it, etcd moves the leadership itself when it is stopped.
-    let steward = pod_of(etcd, pods, member.ordinal)
-        .filter(|pod| member.is_leader() && runs_steward(pod))
-        .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
-    Ok(match steward {
-        Some(steward) => match stewards.move_leader(&steward.target).await {
-            Err(error) if error.is_unsupported() => "all members serve".to_owned(),
-            moved => format!("all members serve, and {} leads now", moved?.leader),
-        },
-        None => "all members serve".to_owned(),
-    })
-}
-
 async fn replace(
     context: &Context,
     etcd: &Etcd,
@@ -476,7 +390,7 @@ fn is_rolling(etcd: &Etcd, set: &StatefulSet, outdated: &Claims) -> bool {
 
 fn why_broken(pod: Option<&Pod>, member: &Member) -> String {
     let state = match member.health {
-        Health::Stuck => "its etcd hasn't served for a minute",
+        Health::Stuck => "its etcd crashes, or hasn't served for a minute",
         _ => "no etcd runs in it",
     };
     match pod.and_then(waiting_reason) {

@@ -9,7 +9,7 @@ use std::{
 use api::{
     port,
     steward::{
-        ClusterMember, EPHEMERAL_STORAGE_LIMIT_ENV, FILE, POD_NAME_ENV, RestoreSourceConfig,
+        ClusterMember, EPHEMERAL_STORAGE_LIMIT_ENV, POD_NAME_ENV, POD_TEMPLATE_ENV, RestoreSourceConfig,
         SCRATCH_SIZE_LIMIT_ENV, STORE_SECRET_ENV, STRICT_RESTORES_ENV, StewardConfig, path,
     },
     v1alpha1::BootstrapWithExistingClusterSpec,
@@ -18,7 +18,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use service::telemetry::{LogFormat, TelemetryConfig};
 use tokio::sync::watch;
 
-use crate::compat;
+use crate::{compat, config_folder::ConfigFolder};
 
 /// inotify events of a mounted folder whose content changes.
 const CHANGES: AddWatchFlags = AddWatchFlags::IN_CREATE
@@ -35,6 +35,9 @@ pub struct Args {
     /// Name of the pod, which determines which member this is.
     #[arg(long, env = POD_NAME_ENV)]
     pub pod_name: String,
+    /// ID of the pod's template. Files in the folder whose names begin with it take the place of the others.
+    #[arg(long, env = POD_TEMPLATE_ENV)]
+    pub pod_template_id: Option<String>,
     /// Name of the Secret that the pod has for the store.
     #[arg(long, env = STORE_SECRET_ENV)]
     pub store_secret: Option<String>,
@@ -141,16 +144,20 @@ impl Args {
         compat::client_tls_folder(&self.client_tls, &self.etcd_tls)
     }
 
+    pub fn config_folder(&self) -> ConfigFolder {
+        ConfigFolder::new(&self.config, self.pod_template_id.clone())
+    }
+
     /// Reads the file `steward.yaml`.
     pub fn read(&self) -> Result<String, ConfigError> {
-        let path = self.config.join(FILE);
+        let path = self.config_folder().steward_file();
         fs::read_to_string(&path).map_err(|source| ConfigError::Read { path, source })
     }
 
     /// Parses the text of the file, and finds this member in it.
     pub fn parse(&self, text: &str) -> Result<(StewardConfig, ClusterMember), ConfigError> {
         let config: StewardConfig = serde_saphyr::from_str(text).map_err(|error| ConfigError::Parse {
-            path: self.config.join(FILE),
+            path: self.config_folder().steward_file(),
             message: error.to_string(),
         })?;
         let member = config
@@ -187,13 +194,12 @@ pub fn watch_folders(folders: &[&Path]) -> nix::Result<watch::Receiver<()>> {
 }
 
 /// Blocks until the text of the steward's file differs from `previous`. Returns at once if it does already.
-pub fn wait_for_change(folder: &Path, previous: &str) -> nix::Result<()> {
-    let file = folder.join(FILE);
+pub fn wait_for_change(folder: &ConfigFolder, previous: &str) -> nix::Result<()> {
     let inotify = Inotify::init(InitFlags::IN_CLOEXEC)?;
-    inotify.add_watch(folder, CHANGES)?;
+    inotify.add_watch(folder.path(), CHANGES)?;
     loop {
         // The kubelet updates a ConfigMap by replacing a link. In between there may be no file.
-        let current = fs::read(&file).ok();
+        let current = fs::read(folder.steward_file()).ok();
         if current.is_some_and(|current| current != previous.as_bytes()) {
             return Ok(());
         }
@@ -205,6 +211,8 @@ pub fn wait_for_change(folder: &Path, previous: &str) -> nix::Result<()> {
 mod tests {
     use std::{sync::mpsc, thread, time::Duration};
 
+    use api::steward::FILE;
+
     use super::*;
 
     #[test]
@@ -212,7 +220,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (sender, seen) = mpsc::channel();
         let watch = |previous: &'static str| {
-            let (folder, sender) = (folder.path().to_owned(), sender.clone());
+            let (folder, sender) = (ConfigFolder::new(folder.path(), None), sender.clone());
             thread::spawn(move || sender.send(wait_for_change(&folder, previous)));
         };
         fs::write(folder.path().join(FILE), "new").unwrap();

@@ -6,6 +6,7 @@ pub mod bootstrap;
 pub mod chown;
 mod compat;
 pub mod config;
+pub mod config_folder;
 pub mod etcd;
 pub mod etcd_config;
 pub mod key_restore;

@@ -121,7 +121,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
 
 /// Cancels `shutdown` when the steward's configuration differs from `text`. etcd keeps running.
 fn stop_when_config_changes(args: &Args, text: String, shutdown: CancellationToken) {
-    let folder = args.config.clone();
+    let folder = args.config_folder();
     // Not a task: it blocks until the process ends, and the runtime would wait for it.
     std::thread::spawn(move || match config::wait_for_change(&folder, &text) {
         Ok(()) => {

@@ -34,7 +34,7 @@ fn is_ready(pod: &Pod) -> bool {
         .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// The image of a new template doesn't exist: one member is down, and the others are left alone. A third template
+/// The image of a new template doesn't exist, and a pod is deleted: one member is down, and the others are left alone. A third template
 /// reaches the broken one first, and no restart changes the membership.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
@@ -48,7 +48,7 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
         let mut broken = plain.clone();
         broken["spec"]["etcd"] = json!({"image": "localhost/etcd:missing"});
         ns.apply::<Etcd>(&broken).await?;
-        let victim = ns.wait_for_missing_image("t1").await?;
+        let victim = ns.force_missing_image("t1").await?;
         tokio::time::sleep(QUIET).await;
         let changed = ns
             .pod_uids("t1")

@@ -120,6 +120,9 @@ keys! {
     /// The defaults that were chosen for the pods, as JSON.
     POD_DEFAULTS = "druid.gardener.cloud/pod-defaults",
         on "StatefulSet, ConfigMap", by [EtcdController], for [EtcdController];
+    /// The pod template and the settings with which all members served last, as JSON. It is there until they serve with new ones.
+    LAST_SERVED = "druid.gardener.cloud/last-served",
+        on "ConfigMap", by [EtcdController], for [EtcdController];
     /// The hash of the state that was applied last. A field that is no longer wanted changes it.
     APPLIED_HASH = "druid.gardener.cloud/applied-hash",
         on "each applied child", by [Controllers], for [Controllers, Chart];

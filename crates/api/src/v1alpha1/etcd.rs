@@ -6,6 +6,7 @@ mod bootstrap;
 mod config;
 mod defaults;
 mod edits;
+mod intended_members;
 mod jobs;
 mod maintenance;
 mod pod_address;
@@ -31,6 +32,7 @@ pub use config::{
     ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel, ServiceType,
     TrafficDistribution,
 };
+pub use intended_members::{IntendedMember, IntendedRole};
 pub use jobs::JobsSpec;
 use k8s_openapi::{
     api::core::v1::{Affinity, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume},

@@ -166,6 +166,9 @@ pub struct EtcdMemberStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_config_hash: Option<String>,
+    /// Set while etcd keeps ending soon after its start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_loop: Option<CrashLoop>,
     /// Hash of the certificate authorities that etcd has loaded.
     #[serde(rename = "observedTLSHash", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
@@ -211,6 +214,20 @@ pub struct EtcdMemberStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,
+}
+
+/// Repeated crashes of etcd, each soon after its start.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CrashLoop {
+    /// Hash of the configuration with which etcd was started last.
+    #[schemars(length(max = 128))]
+    pub config_hash: String,
+    /// When etcd has crashed last.
+    pub last_crash_time: Time,
+    /// How etcd has ended, with its last error.
+    #[schemars(length(max = 2048))]
+    pub message: String,
 }
 
 /// Transitions that an EtcdMember keeps.

@@ -85,6 +85,9 @@ pub struct LastError {
 }
 
 impl LastError {
+    /// The code of a rollout that can't go on, or was rolled back.
+    pub const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
+
     /// Whether the error says why a member doesn't serve, rather than why a spec isn't applied.
     pub fn is_member_fault(&self) -> bool {
         crate::conditions::member_fault::ALL.contains(&self.code.as_str())

@@ -97,7 +97,7 @@ sections:
     meaning: The API server would refuse a pod with the new template, so the old pods stay.
     next: Correct the spec, or the policy or quota that the message names.
   - reasons: [RolloutBlocked]
-    meaning: "Outdated pods or volumes, or a lost volume, aren't replaced: for 45 seconds, a member has had a fault or requests have failed; or for five minutes, a pod hasn't become ready; or the [preflight pod](../usage/rollouts.md#a-single-member) fails."
+    meaning: "Outdated pods or volumes, or a lost volume, aren't replaced: for 45 seconds, a member has had a fault or requests have failed; or for five minutes, a pod hasn't become ready; or the preflight pod fails. Or the change was [rolled back](../usage/rollouts.md#when-a-change-doesnt-work)."
     next: Correct the spec, repair the member, or let the etcd-controller reach the stewards. To give a broken pod the new template all the same, delete it.
   - reasons: [UnknownVoter]
     meaning: etcd has a voter that isn't a member of this Etcd.

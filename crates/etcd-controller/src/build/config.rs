@@ -29,10 +29,13 @@ pub(super) fn planned_config_map(
     layout: &Layout,
 ) -> Result<ConfigMap, EncodeError> {
     let mut data = BTreeMap::new();
-    data.insert(FILE.to_owned(), yaml(FILE, &steward(cluster, layout))?);
+    data.insert(
+        FILE.to_owned(),
+        EncodeError::yaml(FILE, &steward(cluster, layout))?,
+    );
     for ordinal in 0..layout.replicas {
         let file = etcd_file(&cluster.member_name(ordinal));
-        let text = yaml(&file, &etcd(cluster, layout, ordinal))?;
+        let text = EncodeError::yaml(&file, &etcd(cluster, layout, ordinal))?;
         data.insert(file, text);
     }
     let sources = cluster.certificate_sources.clone();
@@ -51,13 +54,6 @@ pub(super) fn planned_config_map(
 pub fn hash(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> String {
     let config = etcd(cluster, layout, ordinal);
     config.as_object().map(etcd_config_hash).unwrap_or_default()
-}
-
-pub(crate) fn yaml(file: &str, value: &impl serde::Serialize) -> Result<String, EncodeError> {
-    serde_saphyr::to_string(value).map_err(|source| EncodeError {
-        file: file.to_owned(),
-        source,
-    })
 }
 
 fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
@@ -142,7 +138,7 @@ pub(crate) fn initial_cluster_of(members: impl IntoIterator<Item = ClusterMember
 }
 
 /// etcd's configuration file. The steward adds the options that are only known when etcd starts.
-fn etcd(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Value {
+pub(crate) fn etcd(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> Value {
     let options = &cluster.etcd;
     let this = member(cluster, ordinal);
     let mut config = json!({

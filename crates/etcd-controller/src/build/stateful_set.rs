@@ -6,6 +6,7 @@ use api::{
     AppliedState,
     labels::{self, annotation, component},
     names, quantity,
+    steward::POD_TEMPLATE_ENV,
 };
 use k8s_openapi::{
     api::{
@@ -17,11 +18,17 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use kube::api::ObjectMeta;
-use operator::apply::hash;
+use operator::{
+    apply::hash,
+    pod::{containers_mut, env_var},
+};
 use serde_json::json;
 
 use super::{config::initial_cluster, meta, pod, pod_defaults, rbac::pull_secrets_annotation};
-use crate::cluster::{Layout, ValidatedCluster};
+use crate::{
+    cluster::{Layout, Storage, ValidatedCluster},
+    observe::stateful_set::storage,
+};
 
 /// The StatefulSet. Its pods start in parallel: the members of a new cluster need each other to become ready.
 pub fn stateful_set(cluster: &ValidatedCluster, layout: &Layout) -> StatefulSet {
@@ -52,21 +59,42 @@ pub fn stateful_set(cluster: &ValidatedCluster, layout: &Layout) -> StatefulSet 
     };
     AppliedState::edit(&mut set, |state| {
         state.template_hash = Some(template_hash);
-        state.storage = Some(json!(cluster.volume.storage));
+        state.storage = Some(json!(applied_storage(cluster)));
         state.initial_cluster = Some(initial_cluster(cluster, layout.replicas));
     });
     set
 }
 
+/// An edit of the volumes counts as applied only once the StatefulSet has been seen with them. Until then it may create claims as
+/// before, which have to be recognized as outdated.
+fn applied_storage(cluster: &ValidatedCluster) -> &Storage {
+    let (wanted, observed) = (
+        &cluster.volume.storage,
+        cluster.applied.as_ref().and_then(storage),
+    );
+    let before = cluster.volume.before.as_ref();
+    before
+        .filter(|_| observed.as_ref() != Some(wanted))
+        .unwrap_or(wanted)
+}
+
+/// The steward finds the files for this template by its ID, which is the hash of the rest.
 fn template(cluster: &ValidatedCluster, layout: &Layout, name: &str) -> PodTemplateSpec {
-    PodTemplateSpec {
+    let mut template = PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels(cluster, name)),
             annotations: Some(pod_annotations(cluster)),
             ..ObjectMeta::default()
         }),
         spec: Some(pod_defaults::apply(cluster, pod::spec(cluster, layout))),
+    };
+    let id = env_var(POD_TEMPLATE_ENV, &hash(&template));
+    let mut containers = template.spec.iter_mut().flat_map(containers_mut);
+    if let Some(steward) = containers.find(|container| container.name == names::STEWARD_CONTAINER) {
+        steward.env.get_or_insert_default().push(id);
     }
+    drop(containers);
+    template
 }
 
 /// A pod gets its cloud identity and its pull secrets from the ServiceAccount when it is created, so the template changes with

@@ -13,7 +13,7 @@ pub(crate) fn storage(set: &StatefulSet) -> Option<Storage> {
     requested_storage(claims.first()?)
 }
 
-/// The volumes that the spec wanted when the StatefulSet was last applied. It may not create those yet.
+/// The volumes of the last spec that the StatefulSet is known to have followed.
 pub(crate) fn applied_storage(set: &StatefulSet) -> Option<Storage> {
     serde_json::from_value(AppliedState::of(set).storage?).ok()
 }

@@ -2,7 +2,7 @@
 
 use api::{
     MemberOrders, Namespaced,
-    conditions::{data_volumes_ready, member, ready, tls_ready},
+    conditions::{all_members_updated, data_volumes_ready, member, ready, tls_ready},
     labels, member_record,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
@@ -17,6 +17,7 @@ use kube::{
 use operator::{Context, cache, reconcile::Guarded};
 
 use super::{caches::Caches, member_objects::configuration_refusal, recent_secrets::RecentSecrets};
+use crate::operation::requested_operation;
 
 /// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
 /// child changes.
@@ -82,7 +83,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
             .as_ref()
             .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(Timestamp::now())),
         status.and_then(|status| status.recovery.clone()),
-        step,
+        (step, awaited_report(etcd)),
         // Only the custodian watches the pods.
         status.map(|status| {
             let addresses = status.members.iter().filter_map(|member| member.address.clone());
@@ -106,6 +107,17 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
             .filter(|etcd| has_logins(etcd))
             .map(access_state),
     )
+}
+
+/// The annotation that requests a reconcile is removed when the custodian has reported on the change.
+fn awaited_report(etcd: &Guarded<Etcd>) -> Option<(bool, Option<i64>)> {
+    let requested = etcd
+        .0
+        .as_ref()
+        .ok()
+        .filter(|etcd| requested_operation(etcd).is_some());
+    let updated = requested?.condition(all_members_updated::TYPE)?;
+    Some((updated.is_true(), updated.observed_generation))
 }
 
 /// Whether clients may have to log in.
@@ -138,7 +150,12 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
     let serves = status.map(|status| {
         let is_true = |type_| find_condition(&status.conditions, type_).is_some_and(Condition::is_true);
         let has_caught_up = status.behind.unwrap_or(0) == 0;
-        (is_true(member::READY), is_true(member::RESTARTING), has_caught_up)
+        (
+            is_true(member::READY),
+            is_true(member::RESTARTING),
+            has_caught_up,
+            status.crash_loop.is_some(),
+        )
     });
     let refusal = status
         .and_then(configuration_refusal)

@@ -92,6 +92,10 @@ impl<'a> Replacement<'a> {
         self.cluster.wanted_replicas + u32::from(self.has_spare())
     }
 
+    pub(super) fn spare(&self) -> Option<u32> {
+        self.has_spare().then_some(SPARE)
+    }
+
     fn has_spare(&self) -> bool {
         let stays = self.running > SPARE && !matches!(self.obstacle, Progress::Blocked { .. });
         let is_due = self.outdated(SPARE).next().is_some() && (stays || self.may_begin());

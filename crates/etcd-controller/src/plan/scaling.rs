@@ -41,7 +41,17 @@ pub(super) fn scale(
 ) -> Result<Option<Action>, ValidateError> {
     let size = size(seen, cluster, wanted);
     layout.replicas = size.running;
+    let present = size.running.max(size.recorded);
     let action = match next_step(size) {
+        ScalingStep::Run(replicas)
+            if size.has_formed
+                && (1..replicas).contains(&present)
+                && creates_outdated_volumes(cluster, layout) =>
+        {
+            layout.replicas = present;
+            let text = "members are added when the StatefulSet creates the volumes that the spec wants";
+            Some(Action::Wait(Progress::WaitingForMembers(text.to_owned())))
+        }
         ScalingStep::Run(replicas) => {
             layout.replicas = replicas;
             Some(Action::Wait(progress_with(size, replicas)))
@@ -59,6 +69,12 @@ pub(super) fn scale(
     let votes = |ordinal: &u32| !is_joining(*ordinal) && layout.leaving != Some(*ordinal);
     layout.voters = u32::try_from((0..layout.replicas).filter(votes).count()).unwrap_or(u32::MAX);
     Ok(action)
+}
+
+/// A volume that is only too small can be enlarged in place.
+fn creates_outdated_volumes(cluster: &ValidatedCluster, layout: &Layout) -> bool {
+    let (created, wanted) = (&layout.storage, &cluster.volume.storage);
+    created.class != wanted.class || created.capacity > wanted.capacity
 }
 
 fn size(seen: &Observed<'_>, cluster: &ValidatedCluster, wanted: u32) -> Size {

@@ -81,7 +81,7 @@ pub(crate) fn template_image(set: &StatefulSet) -> Option<String> {
     etcd_image(set.spec.as_ref()?.template.spec.as_ref()?)
 }
 
-fn etcd_image(pod: &PodSpec) -> Option<String> {
+pub(super) fn etcd_image(pod: &PodSpec) -> Option<String> {
     container(pod, ETCD_CONTAINER)?.image.clone()
 }
 

@@ -30,6 +30,7 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
     "selector",
     "etcd",
     "memberRefs",
+    "intendedMembers",
     "lastOperation",
     "lastErrors",
     "targetVersion",

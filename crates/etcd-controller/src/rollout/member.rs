@@ -52,7 +52,7 @@ pub(super) enum Health {
     NotRunning,
     /// The pod was ready until [`STUCK_AFTER`] ago or earlier, and no etcd runs in it. The kubelet may bring it back.
     Interrupted,
-    /// etcd was started, and hasn't served for [`STUCK_AFTER`]. It may still vote.
+    /// etcd was started, and keeps crashing or hasn't served for [`STUCK_AFTER`]. It may still vote.
     Stuck,
     /// The member may serve soon: its data is restored, it is drained, it starts, or it has stopped serving a moment ago.
     /// Also if its node doesn't report, and while its pod starts with a template that nobody has asked to replace.
@@ -138,6 +138,9 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
     if !etcd.ready && reported.is_some_and(|status| is_restoring(status) || is_drained(status)) {
         return Health::Unsettled;
     }
+    if !etcd.ready && reported.is_some_and(|status| status.crash_loop.is_some()) {
+        return Health::Stuck;
+    }
     if etcd.started != Some(true) {
         return health_without_etcd(pod, now);
     }
@@ -178,15 +181,22 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
 /// The health of a pod for which the kubelet reports no started etcd. A pod that has served looks like this after each
 /// restart of its container or its node, and after a restart of the kubelet even while etcd serves.
 fn health_without_etcd(pod: &Pod, now: Timestamp) -> Health {
-    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    let ready_until = readiness_changed_at(pod)
-        .filter(|changed| started.is_some_and(|started| has_passed(started, FIRST_REPORT_WITHIN, changed.0)));
-    match ready_until {
+    match ready_until(pod) {
         _ if is_ready(pod) => Health::Unsettled,
         Some(until) if has_passed(until, STUCK_AFTER, now) => Health::Interrupted,
         Some(_) => Health::Unsettled,
         None => Health::NotRunning,
     }
+}
+
+/// When a pod that isn't ready has stopped being so; `None` if it never was.
+fn ready_until(pod: &Pod) -> Option<&Time> {
+    let started = pod.status.as_ref()?.start_time.as_ref()?;
+    readiness_changed_at(pod).filter(|changed| has_passed(started, FIRST_REPORT_WITHIN, changed.0))
+}
+
+pub(super) fn has_been_ready(pod: &Pod) -> bool {
+    is_ready(pod) || ready_until(pod).is_some()
 }
 
 fn readiness_changed_at(pod: &Pod) -> Option<&Time> {

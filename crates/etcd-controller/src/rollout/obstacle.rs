@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use api::v1alpha1::Etcd;
+use api::v1alpha1::{Etcd, LastError};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use service::error_chain;
@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub(crate) const POD_REFUSED: &str = "PodRefused";
-pub(crate) const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
+pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
 /// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
 const FAULT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
@@ -98,6 +98,16 @@ impl Obstacle {
             ROLLOUT_BLOCKED,
             description,
         )
+    }
+}
+
+/// A rollback is reported at once, and for as long as it lasts.
+pub(super) fn rolled_back(cause: &str) -> Blockage {
+    Blockage {
+        code: ROLLOUT_BLOCKED,
+        description: format!(
+            "the change is rolled back, because {cause}. Correct the spec, or remove the cause and run `druidctl restart` to try again"
+        ),
     }
 }
 

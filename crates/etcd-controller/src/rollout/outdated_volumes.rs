@@ -1,7 +1,7 @@
 //! Members whose volumes are to be replaced take their turns like those with outdated pods. The rollout only chooses one:
 //! `plan/replacement.rs` goes on from the mark on its claim.
 
-use api::{labels, v1alpha1::Etcd};
+use api::labels;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{EphemeralVolumeSource, PersistentVolumeClaim, PersistentVolumeClaimTemplate, Pod, Volume},
@@ -9,19 +9,8 @@ use k8s_openapi::api::{
 use kube::ResourceExt as _;
 use operator::apply::hash;
 
-use super::{
-    ASK_AGAIN_AFTER, Attempt, NEXT_STEP_AFTER, SILENT_MEMBER_INTERVAL, may_stop,
-    member::{Health, Member},
-    obstacle::Obstacle,
-    preflight::{self, Verdict},
-    successor::successor,
-};
-use crate::{
-    children::claims::mark_claim,
-    context::StepContext,
-    error::ReconcileError,
-    observe::claims::{Claims, Mark},
-};
+use super::member::{Health, Member};
+use crate::observe::claims::Claims;
 
 /// The claim that this member can give up. One that doesn't serve keeps it: another pod wouldn't end the wait for it.
 pub(super) fn claim_of<'a>(member: &Member, outdated: &'a Claims) -> Option<&'a PersistentVolumeClaim> {
@@ -30,33 +19,8 @@ pub(super) fn claim_of<'a>(member: &Member, outdated: &'a Claims) -> Option<&'a 
         .filter(|_| member.health == Health::Serving)
 }
 
-/// Chooses a member while all serve, once a preflight pod has got a volume like its next one.
-pub(super) async fn choose(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    set: &StatefulSet,
-    (member, pod): (&Member, &Pod),
-    claim: &PersistentVolumeClaim,
-) -> Result<Attempt, ReconcileError> {
-    let new = with_new_volumes(successor(set, member.ordinal), set);
-    let keeps = format!("member {} keeps its old volume", member.name);
-    Ok(
-        match Box::pin(preflight::check(ctx.client(), etcd, pod, &new)).await? {
-            Verdict::Pending => Attempt::HeldUp(Obstacle::preflight(&keeps, None), SILENT_MEMBER_INTERVAL),
-            Verdict::Failed(fault) => {
-                Attempt::HeldUp(Obstacle::preflight(&keeps, Some(&fault)), ASK_AGAIN_AFTER)
-            }
-            Verdict::Clear if may_stop(ctx, etcd, member).await? => {
-                mark_claim(ctx.client(), claim, Some(Mark::Leaving)).await?;
-                Attempt::Continue(Some(NEXT_STEP_AFTER))
-            }
-            Verdict::Clear => Attempt::Continue(Some(ASK_AGAIN_AFTER)),
-        },
-    )
-}
-
 /// The pod with ephemeral volumes in place of the StatefulSet's claims.
-fn with_new_volumes(mut pod: Pod, set: &StatefulSet) -> Pod {
+pub(super) fn with_new_volumes(mut pod: Pod, set: &StatefulSet) -> Pod {
     let templates = set
         .spec
         .iter()

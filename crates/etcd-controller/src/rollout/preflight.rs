@@ -1,6 +1,5 @@
-//! Tries new images, resources, volumes and scheduling rules in a short-lived pod before an only member is stopped for
-//! them. A dry run involves neither the scheduler nor a kubelet. In a larger cluster, the first new pod is that trial,
-//! unless its member has to give up its volume first.
+//! Tries new images, resources, volumes and scheduling rules in a short-lived pod before the first member is stopped for
+//! them. A dry run involves neither the scheduler nor a kubelet.
 
 mod placement;
 mod sources;
@@ -45,6 +44,8 @@ pub(super) enum Verdict {
     Clear,
     Pending,
     Failed(String),
+    /// A quota or a policy doesn't admit the preflight pod, which says nothing about the new pod.
+    Refused(String),
 }
 
 /// Starts or polls the trial of `new`, which is to replace `old`.
@@ -97,7 +98,7 @@ pub(super) async fn check(
     {
         let elsewhere = with(anywhere);
         if let Some(refusal) = try_create(&beside(client, etcd), &elsewhere, true).await? {
-            return Ok(Verdict::Failed(format!(
+            return Ok(Verdict::Refused(format!(
                 "the new one doesn't fit on its node ({misfit}), and for other nodes {}",
                 refused(&refusal)
             )));
@@ -144,7 +145,7 @@ async fn start(client: &Client, etcd: &Etcd, candidates: Vec<Pod>) -> Result<Ver
             refusal => first_refusal = first_refusal.or(refusal),
         }
     }
-    Ok(Verdict::Failed(refused(&first_refusal.unwrap_or_default())))
+    Ok(Verdict::Refused(refused(&first_refusal.unwrap_or_default())))
 }
 
 fn refused(refusal: &str) -> String {

@@ -31,7 +31,7 @@ pub(super) fn for_both(
     objects.snapshot_leases = members::snapshot_leases(cluster, &with_leases);
     objects.service_account.automount_service_account_token = Some(true);
     // It reads this file again whenever a container restarts.
-    let file = config::yaml(CONFIG_FILE, &their_config(cluster, layout, record))?;
+    let file = EncodeError::yaml(CONFIG_FILE, &their_config(cluster, layout, record))?;
     objects
         .config_map
         .data

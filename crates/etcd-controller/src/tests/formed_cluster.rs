@@ -233,8 +233,7 @@ async fn the_operation_annotation_stays_for_a_newer_spec() {
     );
     reconcile(&server, "main", manual()).await.unwrap();
     assert_eq!(annotations_of(&server), [""; 0]);
-    let config: ConfigMap = server.get("main-config").unwrap();
-    assert!(config.data.unwrap()["etcd-main-0.yaml"].contains("snapshot-count: 7"));
+    assert!(setups::file_of_new_pods(&server, "etcd-main-0.yaml").contains("snapshot-count: 7"));
 }
 
 /// It prevents all writes that depend on it, but not the deletion of the Etcd.

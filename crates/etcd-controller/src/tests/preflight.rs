@@ -1,4 +1,4 @@
-//! An only member keeps its pod until a preflight pod has run with the new template.
+//! The members keep their pods until a preflight pod has run with the new template.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -36,7 +36,7 @@ async fn blocked() -> Arc<Server> {
     server
 }
 
-fn report(server: &Server, state: &Value) {
+pub(super) fn report(server: &Server, state: &Value) {
     let containers =
         ["etcd", "etcd-steward"].map(|name| json!({"name": name, "image": "typo", "state": state}));
     server.patch::<Pod>(

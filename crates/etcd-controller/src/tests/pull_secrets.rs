@@ -76,8 +76,8 @@ async fn only_the_secrets_of_the_spec_change_the_pod_template() {
     assert_eq!(template_with(&["druid"], &[]).await, plain);
     let with_secret = template_with(&["druid"], &["team"]).await;
     assert_ne!(with_secret, plain);
-    assert_eq!(
-        with_secret["spec"], plain["spec"],
+    assert!(
+        with_secret["spec"]["imagePullSecrets"].is_null(),
         "a list of the pod would hide that of the account"
     );
 }

@@ -1,6 +1,7 @@
 //! Members get new volumes after an edit of the storage class, or to a lower size.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use testkit::fake_api::ReceivedRequest;
 
 use super::{
     rollouts::container,
@@ -357,6 +358,73 @@ async fn scaling_halfway_ends_on_the_new_class() {
             assert_eq!(cluster.state(), "Succeeded", "{before} {steps}");
         }
     }
+}
+
+/// The change of version holds the claim template back at first.
+#[tokio::test]
+async fn members_that_are_added_by_the_same_edit_get_the_new_class_at_once() {
+    let cluster = Cluster::start(1).await;
+    let version = json!({"status": {"etcdVersion": "3.5.30", "storageVersion": "3.4.0"}});
+    want(&cluster.server, 1, |etcd| {
+        etcd["spec"]["etcd"]["image"] = json!("etcd:3.5.30")
+    });
+    cluster.run(2).await;
+    cluster.server.patch::<EtcdMember>("main-0", &version);
+    want(&cluster.server, 3, |etcd| {
+        etcd["spec"]["storageClass"] = json!("new");
+        etcd["spec"]["etcd"]["image"] = json!("etcd:3.6.16");
+    });
+    cluster.run(3).await;
+    assert_eq!(cluster.claims(), ["old 8Gi outdated"]);
+    cluster
+        .server
+        .patch::<EtcdMember>("main-0", &json!({"status": {"storageVersion": null}}));
+    cluster.run(12).await;
+    assert_eq!(cluster.claims(), ["new 8Gi"; 3]);
+    assert_eq!(cluster.removed(), ["main-0"]);
+}
+
+#[tokio::test]
+async fn a_new_class_is_tried_only_until_a_member_has_it() {
+    for (members, trials) in [(1, 0), (3, 1)] {
+        let cluster = Cluster::start(members).await;
+        cluster.edit(members, "storageClass", "new");
+        let mut created = 0;
+        for _ in 0..24 {
+            cluster.run(1).await;
+            let is_trial = |request: &ReceivedRequest| {
+                request.method == "POST" && request.body["metadata"]["name"] == "main-preflight"
+            };
+            created += cluster.server.requests().into_iter().filter(is_trial).count();
+        }
+        assert_eq!(cluster.claims(), vec!["new 8Gi"; members as usize]);
+        assert_eq!(created, trials);
+    }
+}
+
+#[tokio::test]
+async fn the_status_has_the_role_of_each_member() {
+    let cluster = Cluster::start(1).await;
+    cluster.edit(1, "storageClass", "new");
+    let mut seen = Vec::new();
+    for _ in 0..16 {
+        cluster.run(1).await;
+        let members = cluster.server.get::<Etcd>("main").unwrap().intended_members();
+        let roles: Vec<_> = members.iter().map(|member| member.role.as_str()).collect();
+        seen.push(roles.join(" "));
+    }
+    seen.dedup();
+    assert_eq!(
+        seen,
+        [
+            "Regular",
+            "Regular Spare",
+            "Leaving Spare",
+            "Regular Spare",
+            "Regular Leaving",
+            "Regular"
+        ]
+    );
 }
 
 #[tokio::test]

@@ -96,7 +96,7 @@ async fn stewards_get_settings_that_every_release_parses() {
         spec["backup"]["store"]["prefix"] = json!("/slashed");
     })
     .await;
-    let text = file(&server, FILE);
+    let text = setups::file_of_new_pods(&server, FILE);
     assert!(text.contains("prefix: slashed"), "{text}");
     assert!(
         text.contains("0 23,0,1 * * *") && text.contains("0 4 * * 6,0"),

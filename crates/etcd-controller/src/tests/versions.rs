@@ -177,6 +177,8 @@ async fn pods_are_replaced_only_while_the_data_is_converted() {
     set["status"] = json!({"replicas": 3, "updatedReplicas": 0, "updateRevision": "newer"});
     server.put::<StatefulSet>(set);
     *stewards.unconverted.lock().unwrap() = vec!["main-1".to_owned()];
+    roll(&server, &stewards).await;
+    preflight::report(&server, &json!({"terminated": {"exitCode": 0}}));
     assert_eq!(roll(&server, &stewards).await, [""; 0]);
     stewards.unconverted.lock().unwrap().clear();
     assert_eq!(roll(&server, &stewards).await.len(), 1);

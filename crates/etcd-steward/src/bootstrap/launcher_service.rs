@@ -22,6 +22,7 @@ use crate::{
     member::{
         drain::MIN_VOTERS,
         etcd_process::{CrashLoop, EtcdProcess},
+        status,
     },
 };
 
@@ -193,7 +194,8 @@ impl LauncherService {
         let mut crashes = self.crashes.lock().await;
         let backoff = crashes.record_exit(signal == 0 && exit_code == PANIC_EXIT_CODE);
         warn!(exit_code, signal, hung, ?backoff, "etcd has ended");
-        let crash_loop = describe_crash_loop(&crashes, exited, backoff);
+        let config = self.etcd().running().borrow().clone();
+        let crash_loop = describe_crash_loop(&crashes, exited, config, backoff);
         drop(crashes);
         self.etcd().set_crashed(crash_loop);
         if hung && let Some(kubernetes) = self.bootstrap.context.kubernetes.clone() {
@@ -205,8 +207,13 @@ impl LauncherService {
     }
 }
 
-/// `None` after a single crash.
-fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -> Option<CrashLoop> {
+/// `None` after a single crash. `config` is what etcd was started with last.
+fn describe_crash_loop(
+    state: &CrashBackoff,
+    last: &Exited,
+    config: Option<ConfigHash>,
+    backoff: Duration,
+) -> Option<CrashLoop> {
     let how = match last.signal {
         0 => format!("exit code {}", last.exit_code),
         signal => format!("signal {signal}"),
@@ -230,8 +237,14 @@ fn describe_crash_loop(state: &CrashBackoff, last: &Exited, backoff: Duration) -
             .collect(),
     };
     let crashes = state.crashes;
+    let report = |config: ConfigHash| api::v1alpha1::CrashLoop {
+        config_hash: config.options,
+        last_crash_time: status::now(),
+        message: format!("{how}: {cause}"),
+    };
     (crashes > 1).then(|| CrashLoop {
         reason,
+        report: config.filter(|_| reason == condition::NOT_SERVING).map(report),
         message: format!(
             "etcd has ended soon after its start {crashes} times, the last time with {how}: {cause}; \
              started again after {backoff:?}{hint}"
@@ -344,7 +357,7 @@ mod tests {
                 error: error.to_owned(),
                 ..Exited::default()
             };
-            let crash_loop = describe_crash_loop(&state, &exited, Duration::from_secs(1)).unwrap();
+            let crash_loop = describe_crash_loop(&state, &exited, None, Duration::from_secs(1)).unwrap();
             assert_eq!(crash_loop.reason, reason, "{error}");
             assert_eq!(
                 crash_loop.message.contains("panicked"),

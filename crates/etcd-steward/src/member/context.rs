@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use api::{
-    steward::{ClusterConfig, ClusterMember, etcd_file},
+    steward::{ClusterConfig, ClusterMember},
     v1alpha1::{BootstrapWithExistingClusterSpec, ForeignVoter},
 };
 use etcd_client::{Client, MemberListResponse};
@@ -14,6 +14,7 @@ use tracing::debug;
 
 use super::{etcd_process::EtcdProcess, kubernetes::Kubernetes, status::Status, stored_voters::StoredVoters};
 use crate::{
+    config_folder::ConfigFolder,
     etcd::{Connector, Consistency, EtcdError, list_members},
     etcd_config::with_scheme,
     metrics::Metrics,
@@ -37,7 +38,7 @@ pub struct MemberContext {
     /// etcd's data directory on the volume.
     pub data_dir: PathBuf,
     /// Folder with the etcd configurations of all members, as the etcd-controller wrote them.
-    pub config_dir: PathBuf,
+    pub config_folder: ConfigFolder,
     /// Folder with the steward's certificate and key.
     pub steward_tls: PathBuf,
     /// Whether backups that contradict the members' records need consent. Otherwise they cause a warning.
@@ -171,7 +172,7 @@ impl MemberContext {
 
     /// The file with this member's etcd configuration.
     pub fn config_file(&self) -> PathBuf {
-        self.config_dir.join(etcd_file(&self.member.name))
+        self.config_folder.etcd_file(&self.member.name)
     }
 
     /// What the steward writes to the volume to mark it as this member's.
@@ -220,7 +221,7 @@ impl MemberContext {
             member: ClusterMember::default(),
             volume: PathBuf::from("/nowhere"),
             data_dir: PathBuf::from("/nowhere"),
-            config_dir: PathBuf::from("/nowhere"),
+            config_folder: ConfigFolder::new("/nowhere", None),
             steward_tls: PathBuf::from("/nowhere"),
             connector: Connector::plain("http://127.0.0.1:1"),
             kubernetes: None,

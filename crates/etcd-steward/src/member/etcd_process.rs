@@ -15,6 +15,8 @@ use crate::etcd_config::ConfigHash;
 pub(crate) struct CrashLoop {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
+    /// What the member's status says of it. `None` if the volume is full: no configuration is to blame for that.
+    pub(crate) report: Option<api::v1alpha1::CrashLoop>,
 }
 
 /// Shared by the session with the launcher and by all that follow the process. Clones are the same process.

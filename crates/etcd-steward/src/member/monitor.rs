@@ -264,6 +264,9 @@ impl Monitor {
         match self.context.etcd.crash_loop() {
             Some(crashes) => {
                 self.clear_role(&crashes.message);
+                self.context
+                    .status
+                    .update(|status| status.crash_loop.clone_from(&crashes.report));
                 self.set_not_ready(crashes.reason, &crashes.message);
             }
             None => self.report_silent("etcd doesn't run"),

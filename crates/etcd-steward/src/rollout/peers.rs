@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::{
     conditions::member as condition,
-    steward::etcd_file,
     v1alpha1::{Condition, EtcdMember, MemberState, find_condition},
 };
 use etcd_client::{Member, ResponseHeader};
@@ -36,7 +35,7 @@ const REPLACEMENT_TIME: Duration = Duration::from_mins(1);
 
 /// The current configuration of any member.
 pub(super) fn read_config(context: &MemberContext, member: &str) -> Result<Map<String, Value>, ConfigError> {
-    etcd_config::read(&context.config_dir.join(etcd_file(member)))
+    etcd_config::read(&context.config_folder.etcd_file(member))
 }
 
 /// What the member's etcd should run with.

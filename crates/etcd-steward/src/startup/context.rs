@@ -52,7 +52,7 @@ pub(super) async fn connect(
         member: member.clone(),
         volume: args.volume.clone(),
         data_dir: args.data_dir.clone(),
-        config_dir: args.config.clone(),
+        config_folder: args.config_folder(),
         steward_tls: args.steward_tls.clone(),
         strict_restores: args.strict_restores,
         connector: connector(setup)?,

@@ -13,7 +13,7 @@ use std::{
 use anyhow::Context as _;
 use api::{
     backup_access::SecretRole,
-    steward::{RestoreSourceConfig, etcd_file},
+    steward::RestoreSourceConfig,
     v1alpha1::{BackupSpec, SecretReference, StoreSpec},
 };
 use service::error_chain;
@@ -137,8 +137,9 @@ fn open_store(
         .map(str::to_owned);
     config.file = file;
     config.encryption = encryption(setup, role);
+    let (folder, member) = (setup.args.config_folder(), setup.member.name.clone());
     config.size_limit = SizeLimit::new(size_limit(
-        setup.args.config.join(etcd_file(&setup.member.name)),
+        move || folder.etcd_file(&member),
         setup.config.backup.clone(),
         setup.args.strict_restores,
     ));
@@ -169,9 +170,9 @@ fn encryption(setup: &Setup, role: StoreRole) -> Encryption {
 
 /// Follows the quota in etcd's configuration, which changes without a restart of the steward. While that file is unreadable,
 /// the last quota holds, or else etcd's default.
-fn size_limit(file: PathBuf, backup: BackupSpec, is_strict: bool) -> impl Fn() -> u64 {
+fn size_limit(file: impl Fn() -> PathBuf, backup: BackupSpec, is_strict: bool) -> impl Fn() -> u64 {
     let read_quota = move || {
-        etcd_config::read(&file).map(|config| {
+        etcd_config::read(&file()).map(|config| {
             config
                 .get("quota-backend-bytes")
                 .and_then(serde_json::Value::as_u64)
@@ -206,7 +207,7 @@ mod tests {
     fn only_a_strict_limit_follows_a_cut_of_the_quota_and_it_outlasts_the_file() {
         let (folder, backup) = (tempfile::tempdir().unwrap(), BackupSpec::default());
         let file = folder.path().join("etcd.yaml");
-        let limits = [true, false].map(|is_strict| size_limit(file.clone(), backup.clone(), is_strict));
+        let limits = [true, false].map(|is_strict| size_limit(|| file.clone(), backup.clone(), is_strict));
         let assert_quota = |quota: u64| {
             assert_eq!(limits[0](), backup.strict_max_snapshot_size(quota));
             assert_eq!(limits[1](), SizeLimit::DEFAULT_BYTES);

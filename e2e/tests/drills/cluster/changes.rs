@@ -86,7 +86,7 @@ impl Flow {
             }
             Self::MissingImage => {
                 etcd.edit(&[Image("missing")]).await?;
-                ns.wait_for_missing_image("t1").await?;
+                ns.force_missing_image("t1").await?;
                 etcd.edit(&[Image("3.7"), Label(2)]).await
             }
             Self::DeleteVolume => etcd.ns.delete_volume(1).await,

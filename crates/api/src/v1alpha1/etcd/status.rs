@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, KnownRevision, MAX_TASK_INTENTS,
-    PodAddress, Recovery, TaskIntent,
+    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, IntendedMember, KnownRevision,
+    MAX_TASK_INTENTS, PodAddress, Recovery, TaskIntent,
 };
 use crate::{
     open_enum::open_enum,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
-/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
+/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
 /// `takeoverAwaitsUpgradeConsent`, `retained`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
@@ -66,6 +66,10 @@ pub struct EtcdStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub members: Vec<EtcdMemberSummary>,
+    /// The members that are meant to run now, by ordinal. During a change, they differ from `spec.replicas`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub intended_members: Vec<IntendedMember>,
     /// The EtcdMember objects of this Etcd, in the same namespace.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(

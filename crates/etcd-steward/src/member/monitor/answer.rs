@@ -61,6 +61,7 @@ impl Monitor {
             }
             status.alarms = alarms_of(answer, own_id);
             status.observed_config_hash = Some(config.options.clone());
+            status.crash_loop = None;
             status.observed_tls_hash = Some(config.trusted_cas.clone()).filter(|hash| !hash.is_empty());
             status.initialization.take_if(|_| !is_learner);
             status.quota_expected_at = quota_expected_at;

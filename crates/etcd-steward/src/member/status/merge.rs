@@ -12,6 +12,7 @@ use serde_json::Value;
 pub(super) fn without_process_state(mut status: EtcdMemberStatus) -> EtcdMemberStatus {
     status.role = None;
     status.quota_expected_at = None;
+    status.crash_loop = None;
     status.backup_owner = status.backup_owner.map(|_| false);
     for mismatch in status.open_volume_mismatches() {
         mismatch.num_restarts += 1;

@@ -1,0 +1,48 @@
+//! The members that an Etcd is meant to have now. During a change, they differ from `spec.replicas`.
+
+use kube::ResourceExt as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Etcd;
+use crate::{names, open_enum::open_enum};
+
+/// A member that the etcd-controller runs now.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct IntendedMember {
+    /// Name of the member.
+    #[schemars(length(max = 253))]
+    pub name: String,
+    /// `Regular`, `Spare` or `Leaving`.
+    pub role: IntendedRole,
+}
+
+open_enum! {
+    /// What a member runs for.
+    pub enum IntendedRole {
+        /// One of `spec.replicas`.
+        Regular,
+        /// Keeps the data while an only member gets a new volume, and is removed afterwards.
+        Spare,
+        /// Is being removed from the cluster: it is scaled in, or joins again with a new volume.
+        Leaving,
+    }
+}
+
+impl Etcd {
+    /// The members that are meant to run now, by ordinal. While the status names none, as under etcd-druid or an earlier
+    /// release, they are those of `spec.replicas`.
+    pub fn intended_members(&self) -> Vec<IntendedMember> {
+        let reported = self.status.as_ref().map(|status| &status.intended_members);
+        if let Some(reported) = reported.filter(|members| !members.is_empty()) {
+            return reported.clone();
+        }
+        let regular = |ordinal| IntendedMember {
+            name: names::member(&self.name_any(), self.spec.member_name_prefix.as_deref(), ordinal),
+            role: IntendedRole::Regular,
+        };
+        (0..u32::try_from(self.spec.replicas).unwrap_or(0))
+            .map(regular)
+            .collect()
+    }
+}

@@ -1,0 +1,40 @@
+//! Which members are meant to run, and in which role, as `status.intendedMembers` has it for tasks and druidctl. Pure.
+
+use api::{
+    names,
+    v1alpha1::{Etcd, IntendedMember, IntendedRole},
+};
+use kube::ResourceExt as _;
+
+use crate::{cluster::Layout, observation::Observed, observe::stateful_set::replicas};
+
+/// The members of a layout that was applied.
+pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {
+    let wanted = etcd.spec.replicas.unsigned_abs();
+    with_roles(etcd, layout.replicas, |ordinal| match ordinal {
+        _ if layout.leaving == Some(ordinal) => IntendedRole::Leaving,
+        _ if layout.spare == Some(ordinal) => IntendedRole::Spare,
+        // A hibernation removes no member from the cluster.
+        _ if wanted > 0 && ordinal >= wanted => IntendedRole::Leaving,
+        _ => IntendedRole::Regular,
+    })
+}
+
+/// The members while the spec isn't applied. No member leaves then, unless it has the order already.
+pub(crate) fn of_existing(seen: &Observed<'_>) -> Vec<IntendedMember> {
+    let before = seen.etcd.intended_members();
+    let running = seen.set.as_ref().map_or(0, replicas);
+    with_roles(seen.etcd, running, |ordinal| match before.get(ordinal as usize) {
+        Some(member) if seen.is_ordered_to_leave(&member.name) => IntendedRole::Leaving,
+        Some(member) if member.role == IntendedRole::Spare => IntendedRole::Spare,
+        _ => IntendedRole::Regular,
+    })
+}
+
+fn with_roles(etcd: &Etcd, count: u32, role: impl Fn(u32) -> IntendedRole) -> Vec<IntendedMember> {
+    let member = |ordinal| IntendedMember {
+        name: names::member(&etcd.name_any(), etcd.spec.member_name_prefix.as_deref(), ordinal),
+        role: role(ordinal),
+    };
+    (0..count).map(member).collect()
+}

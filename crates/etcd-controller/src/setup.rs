@@ -1,0 +1,238 @@
+//! The *setup* of the members is their pod template, together with the settings that have to fit it. An edit changes it as one
+//! value, although the template is in the StatefulSet and the settings are in the ConfigMap. Pure. See
+//! docs/design/0054-one-setup.md.
+//!
+//! Invariants:
+//! - A pod reads the settings that were built together with its template ([`files`]).
+//! - From an edit until all members serve with it, the ConfigMap has the setup that served before ([`LastServed`]). It is
+//!   written together with the new settings and before the new template, so a crash can't lose it.
+//! - A setup that was rolled back isn't applied again while the spec asks for the same one.
+//!
+//! Example: an edit adds a volume, and an option of etcd that names a file in it. The old pods keep their options, and each
+//! new pod starts with both. If etcd crashes there, template and options are those of before the edit again.
+
+mod files;
+
+use api::{
+    AppliedState, labels::annotation::LAST_SERVED, names::STEWARD_CONTAINER, steward::POD_TEMPLATE_ENV,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, PodTemplateSpec},
+};
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use self::files::SettingsByTemplate;
+pub(crate) use self::files::{Settings, options_hash};
+use crate::{error::EncodeError, observe::pods::container, pending_update::has_outdated_pods};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Setup {
+    pub(crate) template: PodTemplateSpec,
+    /// Of the template as Druid has built it. The API server adds defaults, so templates are compared by this.
+    pub(crate) template_hash: Option<String>,
+    settings: Settings,
+}
+
+impl Setup {
+    /// What a new pod gets. `None` without members: their files are gone then.
+    fn of(config: &ConfigMap, set: &StatefulSet) -> Option<Self> {
+        Some(Self {
+            template: set.spec.as_ref()?.template.clone(),
+            template_hash: AppliedState::of(set).template_hash,
+            settings: Settings::read(config, template_id(set))?,
+        })
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.template_hash == other.template_hash && self.settings == other.settings
+    }
+
+    /// Gives the StatefulSet this template. Nothing waits for a maintenance window then: a member is down.
+    fn restore_template(&self, set: &mut StatefulSet) {
+        set.spec.get_or_insert_default().template = self.template.clone();
+        AppliedState::edit(set, |state| {
+            state.template_hash.clone_from(&self.template_hash);
+            state.update_pending = false;
+        });
+    }
+}
+
+/// The setup to roll back to, while the members haven't all served with a newer one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LastServed {
+    pub(crate) setup: Setup,
+    /// Identifies the setup that the spec asks for.
+    wanted_id: String,
+    /// When the members were last given another setup.
+    pub(crate) changed_at: Timestamp,
+    /// Why the wanted setup was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
+}
+
+impl LastServed {
+    pub(crate) fn of(config: &ConfigMap) -> Option<Self> {
+        serde_json::from_str(config.annotations().get(LAST_SERVED)?).ok()
+    }
+
+    /// Whether this setup stays in place of the one with that ID.
+    pub(crate) fn replaces(&self, wanted_id: &str) -> bool {
+        self.failure.is_some() && self.wanted_id == wanted_id
+    }
+
+    fn write(record: Option<&Self>, config: &mut ConfigMap) {
+        let annotations = config.annotations_mut();
+        match record {
+            Some(record) => annotations.insert(LAST_SERVED.to_owned(), json!(record).to_string()),
+            None => annotations.remove(LAST_SERVED),
+        };
+    }
+}
+
+/// The objects as they were applied last, and what is known about the members.
+pub(crate) struct Applied<'a> {
+    pub(crate) config: &'a ConfigMap,
+    pub(crate) set: Option<&'a StatefulSet>,
+    /// Whether a quorum serves, and no member crashes. Otherwise an edit may be the repair, and is never rolled back.
+    pub(crate) serves: bool,
+    /// False if stewards would ignore the files for their template. All pods get the newest settings at once then.
+    pub(crate) separates_templates: bool,
+}
+
+/// Adapts the objects that were built from the spec to the pods that exist, and to an earlier rollback. `wanted_id`
+/// identifies the setup in the spec.
+pub(crate) fn carry_over(
+    config: &mut ConfigMap,
+    set: &mut StatefulSet,
+    wanted_id: &str,
+    applied: &Applied<'_>,
+    now: Timestamp,
+) -> Result<(), EncodeError> {
+    let record = LastServed::of(applied.config);
+    let rollback = record.as_ref().filter(|record| record.replaces(wanted_id));
+    let Some(mut next) = Setup::of(config, set) else {
+        // The Etcd hibernates. It must not wake up with a setup that has failed.
+        LastServed::write(rollback, config);
+        return Ok(());
+    };
+    let current = applied.set.and_then(|set| Setup::of(applied.config, set));
+    if let Some(rollback) = rollback {
+        next = rollback.setup.clone();
+        next.restore_template(set);
+    } else if let Some(current) = &current
+        && current.template_hash == next.template_hash
+        && AppliedState::of(set).awaited_etcd_image.is_some()
+    {
+        // The options may be those of the version that the members are being prepared for.
+        next.settings.etcd.clone_from(&current.settings.etcd);
+    }
+
+    let existing = SettingsByTemplate::read(applied.config).filter(|_| applied.separates_templates);
+    distribute(existing, applied.set, template_id(set), next.settings.clone()).write(config)?;
+
+    let is_changed = current.as_ref().is_some_and(|current| !current.is_same_as(&next));
+    let record = match (rollback.cloned(), record) {
+        (Some(rollback), _) => Some(rollback),
+        (None, Some(record)) => Some(LastServed {
+            wanted_id: wanted_id.to_owned(),
+            changed_at: if is_changed { now } else { record.changed_at },
+            failure: None,
+            setup: record.setup,
+        }),
+        (None, None) => {
+            let has_served = applied.serves && applied.set.is_some_and(all_pods_have_template);
+            current
+                .filter(|_| is_changed && has_served)
+                .map(|setup| LastServed {
+                    setup,
+                    wanted_id: wanted_id.to_owned(),
+                    changed_at: now,
+                    failure: None,
+                })
+        }
+    };
+    LastServed::write(record.as_ref(), config);
+    Ok(())
+}
+
+/// Puts the setup of `record` back into the applied objects. Idempotent.
+pub(crate) fn roll_back(
+    config: &mut ConfigMap,
+    set: &mut StatefulSet,
+    record: &LastServed,
+) -> Result<(), EncodeError> {
+    let failed = set.clone();
+    record.setup.restore_template(set);
+    let (existing, settings) = (SettingsByTemplate::read(config), record.setup.settings.clone());
+    distribute(existing, Some(&failed), template_id(set), settings).write(config)?;
+    LastServed::write(Some(record), config);
+    Ok(())
+}
+
+/// Forgets earlier setups. To be called when all members serve with the one that is applied.
+pub(crate) fn forget_earlier(config: &mut ConfigMap, set: &StatefulSet) -> Result<(), EncodeError> {
+    if let Some(settings) = Settings::read(config, template_id(set)) {
+        SettingsByTemplate::all(settings).write(config)?;
+    }
+    LastServed::write(None, config);
+    Ok(())
+}
+
+/// Whether the ConfigMap has anything for [`forget_earlier`].
+pub(crate) fn has_earlier(config: &ConfigMap) -> bool {
+    config.annotations().contains_key(LAST_SERVED) || files::has_files_for_templates(config)
+}
+
+/// Gives `settings` to the pods of the template `id`, and leaves other pods theirs. `applied` is the StatefulSet before it
+/// gets that template.
+fn distribute(
+    existing: Option<SettingsByTemplate>,
+    applied: Option<&StatefulSet>,
+    id: Option<&str>,
+    settings: Settings,
+) -> SettingsByTemplate {
+    let has_no_others = |set: &StatefulSet| {
+        let has_pods = set.status.as_ref().is_some_and(|status| status.replicas > 0);
+        all_pods_have_template(set) && (template_id(set) == id || !has_pods)
+    };
+    // Without a StatefulSet, pods of any template may be left.
+    let Some(mut all) = existing.filter(|_| !applied.is_some_and(has_no_others)) else {
+        return SettingsByTemplate::all(settings);
+    };
+    if let Some(unused) = applied
+        .filter(|set| is_template_unused(set))
+        .and_then(template_id)
+    {
+        all.remove(unused);
+    }
+    all.set(id, settings);
+    all
+}
+
+/// The ID by which the pods of this StatefulSet's template find their files. Templates of earlier releases have none.
+pub(crate) fn template_id(set: &StatefulSet) -> Option<&str> {
+    let steward = container(set.spec.as_ref()?.template.spec.as_ref()?, STEWARD_CONTAINER)?;
+    let mut env = steward.env.iter().flatten();
+    env.find(|variable| variable.name == POD_TEMPLATE_ENV)?
+        .value
+        .as_deref()
+}
+
+/// Whether it is known that no pod has an earlier template, not even one that terminates.
+pub(crate) fn all_pods_have_template(set: &StatefulSet) -> bool {
+    let status = set.status.as_ref();
+    status.is_some_and(|status| status.observed_generation >= set.metadata.generation)
+        && !has_outdated_pods(set)
+}
+
+/// Whether there are pods, and none of them has the StatefulSet's template.
+pub(crate) fn is_template_unused(set: &StatefulSet) -> bool {
+    let updated = set.status.as_ref().and_then(|status| status.updated_replicas);
+    has_outdated_pods(set) && updated.unwrap_or(0) == 0
+}
