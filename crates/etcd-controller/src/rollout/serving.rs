@@ -146,14 +146,17 @@ async fn replace_serving(
     let why = hand_over(ctx.stewards, etcd, pods, member).await?;
     // A node may have been drained in the meantime, or a container may have crashed.
     let current = list_pods(ctx.client(), etcd).await?;
-    let is_unchanged = |pod: &&Pod| {
+    let is_unchanged = |pod: &Pod| {
         let is_terminating = pod.metadata.deletion_timestamp.is_some();
         !is_terminating
             && pods
                 .iter()
                 .any(|before| before.uid() == pod.uid() && is_ready(before) == is_ready(pod))
     };
-    if current.iter().filter(is_unchanged).count() == members.len() {
+    if members
+        .iter()
+        .all(|member| pod_of(etcd, &current, member.ordinal).is_some_and(is_unchanged))
+    {
         replace(ctx.operator, etcd, &current, member, &why).await?;
     }
     Ok(NEXT_STEP_AFTER)

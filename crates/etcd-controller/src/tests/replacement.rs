@@ -420,7 +420,6 @@ async fn the_status_has_the_role_of_each_member() {
             "Regular",
             "Regular Spare",
             "Leaving Spare",
-            "Regular Spare",
             "Regular Leaving",
             "Regular"
         ]

@@ -5,7 +5,7 @@ use api::{
     steward::{FILE, file_for_template},
 };
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 
 use super::{rollouts::container, *};
 use crate::setup::{LastServed, options_hash, template_id};
@@ -92,7 +92,7 @@ impl Cluster {
 
     /// Replaces the pod by one of the newest template.
     fn create_pod(&self, serves: bool, age: SignedDuration) {
-        let (set, created) = (json!(self.set()), Timestamp::now() - age);
+        let (set, created) = (json!(self.set()), Time(Timestamp::now() - age));
         let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "main", "uid": set["metadata"]["uid"], "controller": true});
         let ready =
             json!({"type": "Ready", "status": if serves { "True" } else { "False" }, "reason": "Serving"});
