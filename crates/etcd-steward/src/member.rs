@@ -22,8 +22,9 @@ pub mod status;
 mod status_client;
 pub mod stored_index;
 pub mod stored_voters;
+pub mod view;
 
 pub use self::{
     context::MemberContext,
-    status::{Status, is_ready, whole_seconds},
+    status::{Status, is_locked_out, is_ready, whole_seconds},
 };

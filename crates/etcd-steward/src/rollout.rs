@@ -26,9 +26,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::{
-    peers::{RolloutError, configured_hash, query_own, query_peers, read_config},
+    peers::{RolloutError, configured_hash, query_own, query_peers, read_config, view_of_peers},
     recorded_urls::{recorded_peer_urls, update_peer_urls},
-    restart_order::{Peer, RestartDecision, decide_drain, decide_restart},
+    restart_order::{RestartDecision, decide_drain, decide_restart},
 };
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
@@ -37,7 +37,7 @@ use crate::{
         peer_scheme::{check_peer_scheme, set_peer_scheme},
         scheme_of,
     },
-    member::{MemberContext, is_ready},
+    member::{MemberContext, is_ready, view::successor},
 };
 
 /// Pause before a waiting member checks the others again.
@@ -219,7 +219,7 @@ impl Rollout {
             RestartDecision::Wait(why) if cause == Cause::Drain => debug!(why, "a drain waits for its turn"),
             RestartDecision::Wait(why) => self.report_waiting(&why),
             // This member restarts when the successor leads.
-            RestartDecision::HandOver(successor) => self.hand_over(&successor).await?,
+            RestartDecision::HandOver => self.hand_over().await?,
         }
         Ok(false)
     }
@@ -273,13 +273,18 @@ impl Rollout {
         )
     }
 
-    async fn hand_over(&self, successor: &Peer) -> Result<(), RolloutError> {
+    async fn hand_over(&self) -> Result<(), RolloutError> {
+        let mut client = self.context.connector.local().await?;
+        let listed = list_members(&mut client, Consistency::Local).await?;
+        let view = view_of_peers(&self.context, &listed).await;
+        let Some(successor) = successor(view.serving()) else {
+            return Ok(());
+        };
         info!(
             to = successor.name,
             id = hex_id(successor.id),
             "handing over the leadership before the restart"
         );
-        let mut client = self.context.connector.local().await?;
         let moving = client.move_leader(successor.id);
         call("move the leadership", CALL_TIMEOUT, moving).await?;
         Ok(())

@@ -6,11 +6,10 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use steward_proto::v1::DefragmentResult;
 use tracing::{info, warn};
 
-use super::{
-    Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space, members::ConnectedMember,
-};
+use super::{Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space};
 use crate::{
     etcd::{CALL_TIMEOUT, call, hex_id},
+    member::view::ConnectedMember,
     operations::ProgressReporter,
 };
 

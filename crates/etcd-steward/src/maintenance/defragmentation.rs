@@ -14,12 +14,15 @@ use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{
-    Maintenance, MaintenanceError,
-    drain::drain,
-    members::{ConnectedMember, disk_time},
+use super::{Maintenance, MaintenanceError, drain::drain, members::disk_time};
+use crate::{
+    etcd::CALL_TIMEOUT,
+    member::{
+        defragmentation,
+        view::{ConnectedMember, successor},
+    },
+    operations::ProgressReporter,
 };
-use crate::{etcd::CALL_TIMEOUT, member::defragmentation, operations::ProgressReporter};
 
 /// The time that a member with a small database gets.
 const MIN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -99,11 +102,8 @@ impl Maintenance {
             // Sorted anew each time: another member may lead by now.
             members
                 .sort_by_key(|member| (done.contains(&member.id), member.is_leader(), member.name.clone()));
-            let successor = members
-                .iter()
-                .find(|other| !other.is_leader())
-                .map(|other| other.id);
-            let Some(next) = members.first_mut().filter(|member| !done.contains(&member.id)) else {
+            let successor = successor(&members).map(|other| other.id);
+            let Some(next) = members.first().filter(|member| !done.contains(&member.id)) else {
                 progress.report("done", total, total, "members");
                 return Ok(result);
             };

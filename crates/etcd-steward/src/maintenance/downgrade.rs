@@ -3,11 +3,13 @@
 
 use etcd_client::{DowngradeInfo, DowngradeOptions, StatusResponse};
 use etcd_storage::schema::MinorVersion;
-use futures::future::join_all;
 use tracing::info;
 
-use super::{Maintenance, MaintenanceError, members::ConnectedMember};
-use crate::etcd::{CALL_TIMEOUT, Consistency, call, downgrade::cancel_downgrade, list_members};
+use super::{Maintenance, MaintenanceError, members::require_serving};
+use crate::{
+    etcd::{CALL_TIMEOUT, Consistency, call, downgrade::cancel_downgrade, list_members},
+    member::view::ConnectedMember,
+};
 
 /// An error of etcd that is part of the normal course.
 const VERSION_NOT_RAISED_YET: &str = "etcdserver: invalid downgrade target version";
@@ -23,20 +25,17 @@ impl Maintenance {
             return Ok(Vec::new());
         }
         let listed = list_members(&mut local, Consistency::Quorum).await?;
-        let connecting = listed
-            .members()
-            .iter()
-            .map(|member| ConnectedMember::connect(&self.connector, member));
-        let members = join_all(connecting).await;
+        let view = self.view(&listed).await;
         // The cluster has no later version than any of its members, and neither has the data.
-        if members
-            .iter()
-            .flatten()
-            .any(|member| running(&member.status).is_some_and(|version| version <= target))
-        {
+        let mut statuses = view.members.iter().filter_map(|member| member.status.as_ref());
+        if statuses.any(|status| running(status).is_some_and(|version| version <= target)) {
             return Ok(Vec::new());
         }
-        let members: Vec<_> = members.into_iter().collect::<Result<_, _>>()?;
+        let members: Vec<_> = view
+            .members
+            .into_iter()
+            .map(require_serving)
+            .collect::<Result<_, _>>()?;
         if members.iter().any(|member| is_enabled(&member.status, target)) {
             let unconverted = members
                 .iter()

@@ -9,8 +9,8 @@ use etcd_client::ResponseHeader;
 use super::{
     Maintenance, MaintenanceError,
     compaction::{compact_physically, is_readable},
-    members::ConnectedMember,
 };
+use crate::member::view::ConnectedMember;
 
 /// NOSPACE is disarmed once this part of the quota is free: one in 20.
 const MIN_FREE_DIVISOR: u64 = 20;

@@ -4,7 +4,10 @@ use etcd_client::ResponseHeader;
 use tracing::info;
 
 use super::{Maintenance, MaintenanceError};
-use crate::etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members};
+use crate::{
+    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
+    member::view::successor,
+};
 
 /// The result of a request to move the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub struct LeaderMove {
 }
 
 impl Maintenance {
-    /// Transfers the leadership from this steward's member to the voter that has applied the most. Does
+    /// Transfers the leadership from this steward's member to its [`successor`]. Does
     /// nothing if this member doesn't lead.
     pub async fn move_leader(&self) -> Result<LeaderMove, MaintenanceError> {
         self.move_leader_among(|_| true).await
@@ -45,12 +48,11 @@ impl Maintenance {
                 moved: false,
             });
         }
-        let voters = self.serving_voters(listed.members()).await;
-        let successor = voters
-            .iter()
-            .filter(|member| member.id != own && accepts(&member.name))
-            .max_by_key(|member| member.status.raft_applied_index())
-            .ok_or_else(|| MaintenanceError::NoSuccessor(name(own)))?;
+        let view = self.view(&listed).await;
+        let accepted = view
+            .serving()
+            .filter(|member| member.id != own && accepts(&member.name));
+        let successor = successor(accepted).ok_or_else(|| MaintenanceError::NoSuccessor(name(own)))?;
         info!(to = successor.name, "moving the leadership");
         let moving = local.move_leader(successor.id);
         call("move the leadership", CALL_TIMEOUT, moving).await?;

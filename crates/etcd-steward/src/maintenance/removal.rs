@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use etcd_client::{Client, Member};
 use tracing::info;
 
-use super::{Maintenance, MaintenanceError, members::ConnectedMember};
+use super::{Maintenance, MaintenanceError};
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members},
-    member::quorum::Voters,
+    member::view::{MemberView, successor},
 };
 
 impl Maintenance {
@@ -28,27 +28,24 @@ impl Maintenance {
         let id = member.id();
         let mut leaving = None;
         if !member.is_learner() {
-            let mut serving = self.serving_voters(listed.members()).await;
-            let removed = serving.iter().position(|voter| voter.id == id);
-            let mut removed = removed.map(|index| serving.swap_remove(index));
-            require_quorum_without(name, listed.members(), &serving)?;
-            if let Some(leader) = removed.as_mut().filter(|voter| voter.is_leader())
-                && let Some(successor) = serving
-                    .iter()
-                    .max_by_key(|voter| voter.status.raft_applied_index())
+            let view = self.view(&listed).await;
+            require_quorum_without(&view, id, name)?;
+            let others = || view.serving().filter(|voter| voter.id != id);
+            let removed = view.serving().find(|voter| voter.id == id);
+            if let Some(leader) = removed.filter(|voter| voter.is_leader())
+                && let Some(successor) = successor(others())
             {
                 leader.move_leader(successor.id).await?;
             }
-            let leaders = serving
-                .iter()
-                .map(|voter| (voter.id, voter.status.leader()))
-                .collect();
-            leaving = removed.filter(|_| follow_one_of_them(&leaders));
+            let leaders = others().map(|voter| (voter.id, voter.status.leader())).collect();
+            leaving = removed
+                .filter(|_| follow_one_of_them(&leaders))
+                .map(|voter| voter.client.clone());
             // An etcd that removes itself may stop before it answers.
             if listed.header().is_some_and(|header| header.member_id() == id)
-                && let Some(other) = serving.pop()
+                && let Some(other) = others().last()
             {
-                client = other.client;
+                client = other.client.clone();
             }
         }
         info!(member = name, id = hex_id(id), "removing a member as requested");
@@ -56,7 +53,7 @@ impl Maintenance {
             // A message that fails late, as when members start together, makes etcd take a connected peer for inactive until
             // they connect again (etcd-io/etcd#14523). All that stay may be affected, so the member that leaves is asked too.
             (Err(refusal), Some(mut leaving)) if refusal.message().contains("unhealthy cluster") => {
-                if let Err(error) = remove(&mut leaving.client, id).await {
+                if let Err(error) = remove(&mut leaving, id).await {
                     let listed = list_members(&mut client, Consistency::Quorum).await?;
                     if listed.members().iter().any(|member| member.id() == id) {
                         return Err(error.into());
@@ -83,17 +80,13 @@ fn follow_one_of_them(leaders: &BTreeMap<u64, u64>) -> bool {
         .any(|voter| leaders.values().all(|leader| leader == voter))
 }
 
-/// `others` are the voters that serve, without the one that is to be removed.
-fn require_quorum_without(
+/// Fails unless the voter with this ID, which messages call `member`, can be removed.
+pub(super) fn require_quorum_without(
+    view: &MemberView,
+    id: u64,
     member: &str,
-    listed: &[Member],
-    others: &[ConnectedMember],
 ) -> Result<(), MaintenanceError> {
-    let voters = listed.iter().filter(|member| !member.is_learner()).count();
-    let others = Voters {
-        total: voters.saturating_sub(1),
-        serving: others.len(),
-    };
+    let others = view.without(id);
     if others.have_quorum() {
         return Ok(());
     }

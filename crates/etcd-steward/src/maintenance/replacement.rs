@@ -4,10 +4,12 @@
 use etcd_client::AlarmType;
 use tracing::warn;
 
-use super::{Maintenance, MaintenanceError, alarms::disarm, comparison::MemberId, members::ConnectedMember};
+use super::{
+    Maintenance, MaintenanceError, alarms::disarm, comparison::MemberId, removal::require_quorum_without,
+};
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
-    member::quorum::Voters,
+    member::view::{MemberView, successor},
 };
 
 /// What was done about a member whose data differs.
@@ -27,19 +29,19 @@ impl Maintenance {
         differing: &[MemberId],
     ) -> Result<Option<Replacement>, MaintenanceError> {
         let _lock = self.lock.lock().await;
-        let (mut members, total) = self.voters().await?;
-        require_one_version(&members)?;
+        let view = self.voters().await?;
+        require_one_version(&view)?;
         // Again under the lock: another task may have replaced a member since.
         let Some(current) = self.compare().await? else {
             return Ok(None);
         };
         let contains = |list: &[MemberId], id: u64| list.iter().any(|member| member.id == id);
-        let successor = members
-            .iter()
-            .find(|member| !contains(&current.differing, member.id))
-            .map(|member| member.id);
+        let agreeing = view
+            .serving()
+            .filter(|member| !contains(&current.differing, member.id));
+        let successor = successor(agreeing).map(|member| member.id);
         let still_differs = |id: u64| contains(differing, id) && contains(&current.differing, id);
-        let Some(member) = members.iter_mut().find(|member| still_differs(member.id)) else {
+        let Some(member) = view.serving().find(|member| still_differs(member.id)) else {
             return Ok(None);
         };
         if let (true, Some(successor)) = (member.is_leader(), successor) {
@@ -47,13 +49,7 @@ impl Maintenance {
             return Ok(Some(Replacement::LeaderMoved));
         }
         let (name, id) = (member.name.clone(), member.id);
-        let others = Voters {
-            total: total - 1,
-            serving: members.len() - 1,
-        };
-        if !others.have_quorum() {
-            return Err(MaintenanceError::NoQuorumWithout { member: name, others });
-        }
+        require_quorum_without(&view, id, &name)?;
         let mut client = self.connector.local().await?;
         warn!(
             member = name,
@@ -64,18 +60,14 @@ impl Maintenance {
         Ok(Some(Replacement::Removed(name)))
     }
 
-    /// The voters that serve and have caught up, and the number of all voters. An error if there is a
-    /// learner: it may become a voter at any moment, which would change the size of the quorum.
-    async fn voters(&self) -> Result<(Vec<ConnectedMember>, usize), MaintenanceError> {
+    /// Fails if there is a learner: it may become a voter at any moment, which would change the size of the quorum.
+    async fn voters(&self) -> Result<MemberView, MaintenanceError> {
         let mut local = self.connector.local().await?;
         let listed = list_members(&mut local, Consistency::Quorum).await?;
         if let Some(learner) = listed.members().iter().find(|member| member.is_learner()) {
             return Err(MaintenanceError::Learner(learner.name().to_owned()));
         }
-        Ok((
-            self.serving_voters(listed.members()).await,
-            listed.members().len(),
-        ))
+        Ok(self.view(&listed).await)
     }
 
     /// Disarms CORRUPT for all members. Returns whether it was raised. Call it only when all members have
@@ -92,9 +84,9 @@ impl Maintenance {
 }
 
 /// etcd guarantees the same hashes only among members of one version.
-fn require_one_version(members: &[ConnectedMember]) -> Result<(), MaintenanceError> {
-    let mut versions: Vec<_> = members
-        .iter()
+fn require_one_version(view: &MemberView) -> Result<(), MaintenanceError> {
+    let mut versions: Vec<_> = view
+        .serving()
         .map(|member| member.status.version().to_owned())
         .collect();
     versions.sort();

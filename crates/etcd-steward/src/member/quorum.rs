@@ -8,7 +8,7 @@ use api::quorum::majority;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voters {
     pub total: usize,
-    /// Voters that answer and know a leader.
+    /// Voters that [serve](super::view).
     pub serving: usize,
 }
 

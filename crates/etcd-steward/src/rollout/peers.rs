@@ -7,7 +7,7 @@ use api::{
     conditions::member as condition,
     v1alpha1::{Condition, EtcdMember, MemberState, find_condition},
 };
-use etcd_client::{Member, ResponseHeader};
+use etcd_client::{Member, MemberListResponse, ResponseHeader};
 use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
@@ -16,7 +16,10 @@ use super::restart_order::{OwnMember, Peer};
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, list_members},
     etcd_config::{self, ConfigError, ConfigHash},
-    member::MemberContext,
+    member::{
+        MemberContext,
+        view::{MemberView, cluster_of},
+    },
 };
 
 /// Why it can't be decided whether the member may restart.
@@ -62,10 +65,24 @@ pub(super) async fn query_peers(context: &MemberContext) -> Result<(Vec<Peer>, u
     let others = members.filter(|(_, member)| member.name != context.member.name);
     let queries =
         others.map(|(ordinal, member)| query_peer(context, ordinal, &member.name, listed.members()));
-    let peers = join_all(queries).await.into_iter().collect::<Result<_, _>>()?;
+    let mut peers: Vec<Peer> = join_all(queries).await.into_iter().collect::<Result<_, _>>()?;
+    let view = view_of_peers(context, &listed).await;
+    for peer in &mut peers {
+        if let Some(member) = view.serving().find(|member| member.id == peer.id) {
+            (peer.serves, peer.is_leader) = (true, member.is_leader());
+        }
+    }
     Ok((peers, listed.members().len()))
 }
 
+/// The other wanted members among the `listed` ones.
+pub(super) async fn view_of_peers(context: &MemberContext, listed: &MemberListResponse) -> MemberView {
+    let mut peers = listed.members().to_vec();
+    peers.retain(|member| context.other_members().any(|other| other.name == member.name()));
+    MemberView::query(&context.connector, cluster_of(listed), &peers).await
+}
+
+/// What the records say about a peer, which doesn't count as serving yet.
 async fn query_peer(
     context: &MemberContext,
     ordinal: usize,
@@ -89,28 +106,16 @@ async fn query_peer(
         || status.is_some_and(|status| {
             find_condition(&status.conditions, condition::RESTARTING).is_some_and(Condition::is_true)
         });
-    let mut peer = Peer {
+    let mut voters = listed.iter().filter(|member| !member.is_learner());
+    Ok(Peer {
         ordinal,
         name: name.to_owned(),
-        id: 0,
+        id: voters.find(|member| member.name() == name).map_or(0, Member::id),
         serves: false,
         is_leader: false,
         is_updated,
         is_restarting,
-    };
-    let mut voters = listed.iter().filter(|member| !member.is_learner());
-    let Some(member) = voters.find(|member| member.name() == name) else {
-        return Ok(peer);
-    };
-    peer.id = member.id();
-    let query = async {
-        let mut client = context.connector.member(member).await?;
-        call("status", CALL_TIMEOUT, client.status()).await
-    };
-    if let Ok(status) = query.await {
-        (peer.serves, peer.is_leader) = (status.leader() != 0, status.leader() == member.id());
-    }
-    Ok(peer)
+    })
 }
 
 /// Whether the etcd-controller has just begun to replace the member's pod, and the old one may still answer.

@@ -14,7 +14,7 @@ pub(super) struct Peer {
     pub(super) ordinal: usize,
     pub(super) name: String,
     pub(super) id: u64,
-    /// Whether it is a voter that answers and knows its leader.
+    /// See [`crate::member::view`].
     pub(super) serves: bool,
     pub(super) is_leader: bool,
     /// Whether it runs with its current configuration; `None` if that isn't known.
@@ -26,8 +26,8 @@ pub(super) struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RestartDecision {
     Restart,
-    /// Move the leadership to this member first.
-    HandOver(Peer),
+    /// Move the leadership to one of the peers first.
+    HandOver,
     /// Check again later. The text says why.
     Wait(String),
 }
@@ -49,9 +49,10 @@ pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision 
             None => return wait(peer, "doesn't report whether it runs with its new configuration"),
         }
     }
-    match peers.first() {
-        Some(successor) if own.is_leader => RestartDecision::HandOver(successor.clone()),
-        _ => RestartDecision::Restart,
+    if own.is_leader && !peers.is_empty() {
+        RestartDecision::HandOver
+    } else {
+        RestartDecision::Restart
     }
 }
 
@@ -102,7 +103,7 @@ mod tests {
     fn decide(ordinal: usize, is_leader: bool, peers: &[Peer]) -> String {
         match decide_restart(OwnMember { ordinal, is_leader }, peers) {
             RestartDecision::Restart => "restart".to_owned(),
-            RestartDecision::HandOver(to) => format!("hand over to {}", to.name),
+            RestartDecision::HandOver => "hand over".to_owned(),
             RestartDecision::Wait(why) => why,
         }
     }
@@ -120,7 +121,7 @@ mod tests {
             decide(0, true, &[updated(1), peer(2)]),
             "member t1-2 restarts first"
         );
-        assert_eq!(decide(0, true, &[updated(1), updated(2)]), "hand over to t1-1");
+        assert_eq!(decide(0, true, &[updated(1), updated(2)]), "hand over");
         assert_eq!(decide(0, false, &[leader(updated(1)), updated(2)]), "restart");
     }
 

@@ -14,11 +14,8 @@ use crate::{
         decision::input::ListedAs,
         facts::{ClusterView, OtherVoters},
     },
-    etcd::{
-        CALL_TIMEOUT, Connector, Consistency, EtcdError, call, hex_id, host_port, is_unstarted_learner,
-        list_members,
-    },
-    member::{MemberContext, quorum::Voters},
+    etcd::{Connector, Consistency, EtcdError, hex_id, host_port, is_unstarted_learner, list_members},
+    member::{MemberContext, view::MemberView},
 };
 
 /// What a new data directory needs in addition to the database, in bytes: two segments of the write-ahead
@@ -193,11 +190,16 @@ impl RunningCluster {
         if let Ok(listed) = &listed {
             self.members = listed.members().to_vec();
         }
-        let statuses = self.other_voter_statuses(context).await;
-        let others = Voters {
-            total: self.other_voters(context).count(),
-            serving: statuses.len(),
-        };
+        let own_id = self.own_entry(context).map_or(0, Member::id);
+        let mut asked = self.members.clone();
+        asked.retain(|member| member.id() != own_id);
+        let view = MemberView::query(&context.connector, self.id, &asked).await;
+        let others = view.without(own_id);
+        let statuses: Vec<_> = view
+            .members
+            .into_iter()
+            .filter_map(|member| member.status)
+            .collect();
         let is_leader = |status: &&StatusResponse| {
             status
                 .header()
@@ -216,25 +218,6 @@ impl RunningCluster {
             applied_index: statuses.iter().map(StatusResponse::raft_applied_index).max(),
             commit_index: statuses.iter().find(is_leader).map(StatusResponse::raft_index),
         }
-    }
-
-    /// The statuses of the other voters that answer and know a leader.
-    async fn other_voter_statuses(&self, context: &MemberContext) -> Vec<StatusResponse> {
-        let queries = self.other_voters(context).map(|voter| async {
-            let mut client = context.connector.member(voter).await.ok()?;
-            let status = call("status", CALL_TIMEOUT, client.status()).await.ok()?;
-            let is_same = status
-                .header()
-                .is_some_and(|header| header.cluster_id() == self.id);
-            (is_same && status.leader() != 0).then_some(status)
-        });
-        join_all(queries).await.into_iter().flatten().collect()
-    }
-
-    fn other_voters(&self, context: &MemberContext) -> impl Iterator<Item = &Member> {
-        let own_id = self.own_entry(context).map(Member::id);
-        let members = self.members.iter();
-        members.filter(move |member| Some(member.id()) != own_id && !member.is_learner())
     }
 }
 
