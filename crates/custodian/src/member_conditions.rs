@@ -3,7 +3,7 @@
 
 use api::{
     conditions::no_alarms,
-    v1alpha1::{Condition, ConditionStatus},
+    v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus},
 };
 
 use crate::member::{AssessedMember, backup_owner};
@@ -33,6 +33,12 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
     let mut alarms: Vec<_> = reported()
         .flat_map(|(name, status)| status.alarms.iter().map(move |alarm| (alarm.as_str(), name)))
         .collect();
+    let unreported = EtcdMemberStatus::unreported_alarms(reported().map(|(_, status)| status));
+    alarms.extend(
+        unreported
+            .into_iter()
+            .map(|alarm| (alarm.as_str(), "a former or unknown member")),
+    );
     // `CORRUPT` comes before `NOSPACE`, and matters more.
     alarms.sort_unstable();
     let Some((first, _)) = alarms.first() else {

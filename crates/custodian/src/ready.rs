@@ -139,10 +139,9 @@ fn why_no_quorum<'a>(
         return ready::QUORUM_LOST;
     }
     // With this alarm, all members fail their probes, although they vote.
-    if members
-        .iter()
-        .filter_map(|member| member.reported)
-        .any(|status| status.alarms.contains(&Alarm::Corrupt))
+    let reported = || members.iter().filter_map(|member| member.reported);
+    if reported().any(|status| status.alarms.contains(&Alarm::Corrupt))
+        || api::v1alpha1::EtcdMemberStatus::unreported_alarms(reported()).contains(&&Alarm::Corrupt)
     {
         return no_alarms::CORRUPT;
     }

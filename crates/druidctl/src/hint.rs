@@ -56,8 +56,8 @@ fn members_in(message: &str, etcd: &Etcd) -> Vec<Member> {
     let words: Vec<_> = message
         .split(|char: char| !char.is_alphanumeric() && char != '-')
         .collect();
-    let reported = u32::try_from(summaries(etcd).count()).unwrap_or(0);
-    let (named, others): (Vec<_>, Vec<_>) = (0..etcd.spec.replicas.unsigned_abs().max(reported).max(1))
+    let known = summaries(etcd).count().max(etcd.intended_members().len());
+    let (named, others): (Vec<_>, Vec<_>) = (0..u32::try_from(known).unwrap_or(0).max(1))
         .filter_map(|ordinal| Member::find(etcd, &names::pod(&etcd.name_any(), ordinal)))
         .partition(|member| {
             [&member.name, &member.pod, &member.claim]

@@ -168,7 +168,7 @@ impl Report {
             },
             members_ready: status
                 .members_ready
-                .unwrap_or_else(|| format!("?/{}", etcd.spec.replicas)),
+                .unwrap_or_else(|| format!("?/{}", etcd.intended_members().len())),
             leader: leader.map(|member| member.name.clone()),
             version: status.version,
             target_version: status.target_version,

@@ -4,6 +4,7 @@ mod actions;
 mod anonymous;
 mod api;
 mod authorization;
+mod checks;
 mod error;
 mod grpc;
 mod hold;
@@ -30,7 +31,7 @@ use tower::ServiceExt as _;
 use tracing::{info, warn};
 
 use self::tls::{Caller, Certificates};
-pub use self::{anonymous::AnonymousSnapshots, api::Api};
+pub use self::{anonymous::AnonymousSnapshots, api::Api, checks::Checks};
 
 /// How callers are authenticated.
 #[derive(Debug, Clone)]

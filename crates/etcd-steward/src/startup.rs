@@ -26,7 +26,7 @@ use crate::{
     config::{self, Args},
     etcd_config::running::RunningConfig,
     metrics::Metrics,
-    server::{AnonymousSnapshots, Api},
+    server::{AnonymousSnapshots, Api, Checks},
     users::Users,
 };
 
@@ -112,6 +112,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         maintenance,
         operations,
         source_checks: SourceChecks::new(setup.config.backup.restore_without_authentication == Some(true)),
+        checks: Checks::default(),
         running_config: setup.running_config.clone(),
         registry,
     };

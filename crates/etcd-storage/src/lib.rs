@@ -24,6 +24,7 @@ pub mod safe_path;
 pub mod schema;
 pub mod scratch;
 mod snap;
+pub mod v2_data;
 pub mod validate;
 mod varint;
 pub mod verify;

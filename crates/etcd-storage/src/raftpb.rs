@@ -47,6 +47,19 @@ pub(crate) struct Entry {
     pub(crate) data: Option<Vec<u8>>,
 }
 
+/// `raftpb.EntryNormal`
+pub(crate) const ENTRY_NORMAL: i32 = 0;
+
+/// `etcdserverpb.Request`, of the v2 API. An `InternalRaftRequest` decodes as this too: it has no `method`, or such a
+/// request in its place.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct V2Request {
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub(crate) method: Option<Vec<u8>>,
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub(crate) path: Option<Vec<u8>>,
+}
+
 /// `raftpb.EntryConfChange`
 pub(crate) const ENTRY_CONF_CHANGE: i32 = 1;
 

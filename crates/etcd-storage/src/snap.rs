@@ -2,6 +2,7 @@
 //! keys are in the database beside it.
 
 mod members;
+mod v2_nodes;
 
 use std::{
     collections::BTreeMap,
@@ -37,6 +38,8 @@ pub(crate) struct RaftSnapshot {
     pub(crate) position: LogPosition,
     /// By member. Empty if the file lists none.
     pub(crate) peer_urls: BTreeMap<Id, Vec<String>>,
+    /// The path of a node that a client of the v2 API has written.
+    pub(crate) v2_node: Option<String>,
 }
 
 /// Largest `.snap` file that is read, in bytes. They hold the members and the rest of etcd's v2 store: some
@@ -89,7 +92,11 @@ fn decode(bytes: &[u8], position: LogPosition) -> Result<RaftSnapshot, &'static 
         return Err("it is another one than its name says");
     }
     let peer_urls = members::peer_urls(snapshot.data()).unwrap_or_default();
-    Ok(RaftSnapshot { position, peer_urls })
+    Ok(RaftSnapshot {
+        position,
+        peer_urls,
+        v2_node: v2_nodes::first(snapshot.data()),
+    })
 }
 
 /// Writes the `.snap` file of a new cluster.

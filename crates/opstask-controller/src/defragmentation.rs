@@ -12,7 +12,7 @@ use api::{
     takeover::taken_over,
     v1alpha1::{
         Etcd, EtcdConfig, EtcdMember, EtcdMemberStatus, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec,
-        EtcdSpec, EtcdStatus, OnDemandMaintenanceConfig,
+        EtcdSpec, EtcdStatus, LastOperation, OnDemandMaintenanceConfig,
     },
 };
 use async_trait::async_trait;
@@ -37,7 +37,7 @@ use service::backoff::until;
 
 pub(crate) use self::decision::is_outdated;
 use self::decision::{Decision, NEEDED_CONDITIONS, decide};
-use crate::{status::etcd::set_defragmentation, work::watch::Trigger};
+use crate::{preconditions::has_one_member, status::etcd::set_defragmentation, work::watch::Trigger};
 
 /// The outcome of the task stays in the status of the Etcd.
 const TASK_TTL_SECONDS: i32 = 600;
@@ -145,16 +145,14 @@ impl DefragmentationController {
 }
 
 fn member_names(etcd: &Etcd) -> impl Iterator<Item = String> {
-    let prefix = etcd.spec.member_name_prefix.as_deref();
-    (0..etcd.spec.replicas.unsigned_abs())
-        .map(move |ordinal| names::member(&etcd.name_any(), prefix, ordinal))
+    etcd.intended_members().into_iter().map(|member| member.name)
 }
 
 fn task(etcd: &Etcd, reason: String, min_reclaimable: u64) -> EtcdOpsTask {
     let config = OnDemandMaintenanceConfig {
         etcd_defragmentation: Some(true),
         min_reclaimable: Some(quantity::from_bytes(min_reclaimable)),
-        force: Some(etcd.spec.replicas == 1),
+        force: Some(has_one_member(etcd)),
         ..OnDemandMaintenanceConfig::default()
     };
     let spec = EtcdOpsTaskSpec {
@@ -204,6 +202,11 @@ fn trim(etcd: &mut Etcd) {
         });
         EtcdStatus {
             conditions: status.conditions,
+            intended_members: status.intended_members,
+            last_operation: status.last_operation.map(|last| LastOperation {
+                description: String::new(),
+                ..last
+            }),
             recovery: status.recovery,
             selector: status.selector,
             defragmentation: status.defragmentation,

@@ -12,7 +12,7 @@ mod snapshot;
 use std::{collections::HashMap, sync::Arc};
 
 use api::v1alpha1::{EtcdOpsTask, TaskType};
-use steward_client::{StewardApi, StewardClient};
+use steward_client::{StewardApi, TaskCalls};
 
 use self::{
     compaction::OnDemandSnapshotCompaction, copy::EtcdCopyBackups, maintenance::OnDemandMaintenance,
@@ -32,23 +32,23 @@ pub(crate) struct Handlers {
 
 impl Handlers {
     /// Registers all handlers: a new type of task is one file with its [`Handler`], and one line here.
-    pub(crate) fn new(stewards: StewardClient, jobs: TaskJobs) -> Self {
+    pub(crate) fn new(stewards: Arc<dyn TaskCalls>, jobs: TaskJobs) -> Self {
         let client = jobs.client.clone();
-        let snapshots: Arc<dyn StewardApi> = Arc::new(stewards.clone());
+        let snapshots: Arc<dyn StewardApi> = Arc::<dyn TaskCalls>::clone(&stewards);
         let mut handlers = Self::default();
         handlers.add(TaskType::OnDemandSnapshot, OnDemandSnapshot::new(&snapshots));
         handlers.add(
             TaskType::OnDemandMaintenance,
-            OnDemandMaintenance(stewards.clone()),
+            OnDemandMaintenance(Arc::clone(&stewards)),
         );
         handlers.add(
             TaskType::VerifyBackups,
             VerifyBackups {
-                stewards: stewards.clone(),
+                stewards: Arc::clone(&stewards),
                 jobs: jobs.clone(),
             },
         );
-        handlers.add(TaskType::RestoreKeys, RestoreKeys(stewards.clone()));
+        handlers.add(TaskType::RestoreKeys, RestoreKeys(Arc::clone(&stewards)));
         let recovery = QuorumLossRecovery { client, stewards };
         handlers.add(TaskType::Rewind, Rewind(recovery.clone()));
         handlers.add(TaskType::QuorumLossRecovery, recovery);

@@ -49,7 +49,7 @@ use operator::{
     keyed_mutex::KeyedMutex,
     reconcile::{self, Guarded},
 };
-use steward_client::{StewardClient, locator};
+use steward_client::{StewardClient, TaskCalls, locator};
 
 pub use crate::config::{Config, Images};
 use crate::{
@@ -72,6 +72,11 @@ type CopyTrigger = Trigger<ObjectRef<Guarded<EtcdCopyBackupsTask>>>;
 pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let certificate = names::controller_client_secret("opstask-controller");
     let stewards = StewardClient::new(context.watch_client.clone(), &context.namespace, &certificate);
+    run_with(context, config, Arc::new(stewards)).await
+}
+
+/// Like [`run`], with the given client for the stewards: for tests without pods.
+pub async fn run_with(context: Context, config: Config, stewards: Arc<dyn TaskCalls>) -> anyhow::Result<()> {
     let jobs = TaskJobs {
         client: context.client.clone(),
         operator: context.clone(),
@@ -89,10 +94,10 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         members: members.clone(),
     };
     let reconciler = TaskController {
-        handlers: Handlers::new(stewards.clone(), jobs),
+        handlers: Handlers::new(Arc::clone(&stewards), jobs),
         tasks: task_cache,
         members,
-        operations: OperationWatcher::new(Arc::new(stewards), trigger),
+        operations: OperationWatcher::new(stewards, trigger),
         metrics: TaskMetrics::new(&context.metrics.registry),
         admission: KeyedMutex::default(),
         intents: KeyedMutex::default(),

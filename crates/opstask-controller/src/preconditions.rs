@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::{
     capability::Capability,
     conditions::{ready, task as condition},
-    v1alpha1::{Etcd, StoreSpec},
+    v1alpha1::{Etcd, IntendedRole, MembershipChange, StoreSpec},
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -90,6 +90,21 @@ pub(crate) fn has_only_own_members(context: &TaskContext, etcd: &Etcd) -> Result
         Some(message) => Err(TaskError::permanent(NOT_READY_CODE, "InExistingCluster", message)),
         None => Ok(()),
     }
+}
+
+/// Why members join or leave now, for users.
+pub(crate) fn membership_change(etcd: &Etcd) -> Option<&'static str> {
+    Some(match etcd.membership_change()? {
+        MembershipChange::Volumes => "a change of volumes",
+        MembershipChange::Scaling => "scaling",
+    })
+}
+
+/// Whether clients depend on one member. A spare or leaving one beside it gives it no quorum to do without.
+pub(crate) fn has_one_member(etcd: &Etcd) -> bool {
+    let members = etcd.intended_members();
+    members.len() == 1
+        || (members.len() == 2 && members.iter().any(|member| member.role != IntendedRole::Regular))
 }
 
 /// A quorum of the members is ready.

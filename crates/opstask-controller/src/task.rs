@@ -122,14 +122,53 @@ impl TaskProgress {
         Execution::Waiting(Duration::ZERO)
     }
 
+    /// How many attempts at the current step have failed.
+    pub(crate) fn failures(&self) -> usize {
+        let failures = self.steps.last().and_then(|step| step.failures);
+        failures.unwrap_or(0).unsigned_abs() as usize
+    }
+
+    /// Counts a failed attempt at the current step, and returns [`Self::failures`].
+    pub(crate) fn count_failure(&mut self) -> usize {
+        if let Some(step) = self.steps.last_mut() {
+            *step.failures.get_or_insert(0) += 1;
+        }
+        self.failures()
+    }
+
+    /// Whose turn it is among the members that can do the current step. Each failure passes it on.
+    pub(crate) fn in_turn<'a, T>(&self, candidates: &'a [T]) -> Option<&'a T> {
+        candidates.get(self.failures().checked_rem(candidates.len())?)
+    }
+
+    /// Passes the current step on to the next of so many candidates. `error` counts only when all have had their turn.
+    pub(crate) fn pass_on(&mut self, candidates: usize, error: TaskError) -> Result<Execution, TaskError> {
+        self.operation_id = None;
+        if self.count_failure().is_multiple_of(candidates.max(1)) {
+            return Err(error);
+        }
+        if let Some(step) = self.steps.last_mut() {
+            step.message = Some(format!("another member tries after: {error}"));
+        }
+        Ok(Execution::Waiting(Duration::ZERO))
+    }
+
+    pub(crate) fn started_at(&self, step: &str) -> Option<Timestamp> {
+        let step = self.steps.iter().find(|started| started.name == step)?;
+        Some(step.started_at.as_ref()?.0)
+    }
+
+    pub(crate) fn completed_at(&self, step: &str) -> Option<Timestamp> {
+        let step = self.steps.iter().find(|started| started.name == step)?;
+        Some(step.completed_at.as_ref()?.0)
+    }
+
     fn has_started(&self, step: &str) -> bool {
         self.steps.iter().any(|started| started.name == step)
     }
 
     pub(crate) fn has_completed(&self, step: &str) -> bool {
-        self.steps
-            .iter()
-            .any(|started| started.name == step && started.completed_at.is_some())
+        self.completed_at(step).is_some()
     }
 }
 

@@ -28,6 +28,7 @@ pub mod manifest;
 pub mod name;
 mod open;
 mod pages;
+mod probe;
 mod rate;
 mod reading_thread;
 mod reload;

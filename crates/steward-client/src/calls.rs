@@ -5,7 +5,8 @@ use std::fmt::Debug;
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::BoxStream};
 use steward_proto::v1::{
-    CancelOperationRequest, CreateSnapshotRequest, GetOperationRequest, Operation, WatchOperationRequest,
+    CancelOperationRequest, CheckStoreRequest, CheckStoreResponse, CreateSnapshotRequest,
+    GetOperationRequest, Operation, WatchOperationRequest,
 };
 use tonic::Status;
 
@@ -20,6 +21,13 @@ pub trait StewardApi: Debug + Send + Sync {
         target: &Target,
         request: CreateSnapshotRequest,
     ) -> Result<Operation, StewardError>;
+
+    /// Has the steward show that it could store this snapshot, whether it owns the backups or not.
+    async fn check_store(
+        &self,
+        target: &Target,
+        snapshot: CreateSnapshotRequest,
+    ) -> Result<CheckStoreResponse, StewardError>;
 
     /// An operation as it stands.
     async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError>;
@@ -44,6 +52,17 @@ impl StewardApi for StewardClient {
     ) -> Result<Operation, StewardError> {
         let response = self.snapshots(target)?.create_snapshot(request).await;
         carried(target, StewardError::answer(target, response)?.operation)
+    }
+
+    async fn check_store(
+        &self,
+        target: &Target,
+        snapshot: CreateSnapshotRequest,
+    ) -> Result<CheckStoreResponse, StewardError> {
+        let request = CheckStoreRequest {
+            snapshot: Some(snapshot),
+        };
+        StewardError::answer(target, self.snapshots(target)?.check_store(request).await)
     }
 
     async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {

@@ -8,15 +8,22 @@ mod error;
 pub mod locator;
 mod maintenance;
 pub mod members;
+pub mod store_check;
 mod traced;
 
 pub use calls::StewardApi;
 pub use client::StewardClient;
 pub use error::StewardError;
 pub use locator::{Location, Target};
+pub use maintenance::MaintenanceApi;
 pub use members::MembersApi;
 
-/// All calls to stewards.
+/// The calls of the etcd-controller.
 pub trait StewardCalls: StewardApi + MembersApi {}
 
 impl<T: StewardApi + MembersApi> StewardCalls for T {}
+
+/// The calls of the opstask-controller.
+pub trait TaskCalls: StewardApi + MaintenanceApi {}
+
+impl<T: StewardApi + MaintenanceApi> TaskCalls for T {}

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use steward_proto::v1::{
     ApplyUsersRequest, ApplyUsersResponse, CancelDowngradeRequest, DrainRequest, DrainState,
-    EnableDowngradeRequest, HoldAction, HoldEtcdRequest, HoldEtcdResponse, ListMembersRequest, Member,
-    MoveLeaderRequest, MoveLeaderResponse, RemoveMemberRequest,
+    EnableDowngradeRequest, GetV2DataRequest, GetV2DataResponse, HoldAction, HoldEtcdRequest,
+    HoldEtcdResponse, ListMembersRequest, Member, MoveLeaderRequest, MoveLeaderResponse, RemoveMemberRequest,
 };
 
 use crate::{
@@ -42,6 +42,9 @@ pub trait MembersApi: Debug + Send + Sync {
 
     /// Cancels a downgrade, if one is enabled.
     async fn cancel_downgrade(&self, target: &Target) -> Result<(), StewardError>;
+
+    /// Whether the steward's member has data of etcd's v2 API.
+    async fn v2_data(&self, target: &Target) -> Result<GetV2DataResponse, StewardError>;
 
     /// Makes these the only users of EtcdUsers, as far as the time of one call allows.
     async fn apply_users(
@@ -101,16 +104,16 @@ pub async fn cancel_downgrade(client: &dyn MembersApi, stewards: &[Location]) ->
     first_success(stewards, |target| client.cancel_downgrade(target)).await
 }
 
-/// Has `stewards` apply users until that is complete. Returns whether etcd's authentication is on.
+/// Has `stewards` apply users until that is complete. Returns the last answer.
 pub async fn apply_users(
     client: &dyn MembersApi,
     stewards: &[Location],
     request: &ApplyUsersRequest,
-) -> Result<bool, StewardError> {
+) -> Result<ApplyUsersResponse, StewardError> {
     loop {
         let applied = first_success(stewards, |target| client.apply_users(target, request.clone())).await?;
         if applied.complete {
-            return Ok(applied.authentication_enabled);
+            return Ok(applied);
         }
     }
 }
@@ -179,6 +182,13 @@ impl MembersApi for StewardClient {
         };
         let response = self.maintenance(target)?.enable_downgrade(request).await;
         Ok(StewardError::answer(target, response)?.unconverted_members)
+    }
+
+    async fn v2_data(&self, target: &Target) -> Result<GetV2DataResponse, StewardError> {
+        StewardError::answer(
+            target,
+            self.maintenance(target)?.get_v2_data(GetV2DataRequest {}).await,
+        )
     }
 
     async fn cancel_downgrade(&self, target: &Target) -> Result<(), StewardError> {

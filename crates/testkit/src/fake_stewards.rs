@@ -14,8 +14,9 @@ use steward_client::{MembersApi, StewardApi, StewardError, Target};
 use steward_proto::{
     error_info,
     v1::{
-        ApplyUsersRequest, ApplyUsersResponse, ClosedDatabase, CreateSnapshotRequest, DrainState, HoldAction,
-        HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse, Operation, OperationState,
+        ApplyUsersRequest, ApplyUsersResponse, CheckStoreResponse, ClosedDatabase, CreateSnapshotRequest,
+        DrainState, GetV2DataResponse, HoldAction, HoldEtcdResponse, Member, MemberRole, MoveLeaderResponse,
+        Operation, OperationState,
     },
 };
 use tonic::{Code, Status};
@@ -50,6 +51,8 @@ pub struct FakeStewards {
     pub downgrades: Mutex<Vec<String>>,
     /// Members whose data isn't converted yet.
     pub unconverted: Mutex<Vec<String>>,
+    /// The pods whose members have data of etcd's v2 API.
+    pub with_v2_data: Mutex<Vec<&'static str>>,
     /// Requests to apply users.
     pub users: Mutex<Vec<ApplyUsersRequest>>,
     /// For each pod, the responses to its next calls about operations.
@@ -147,6 +150,7 @@ impl MembersApi for FakeStewards {
         Ok(ApplyUsersResponse {
             complete: true,
             authentication_enabled: true,
+            deferred_users: Vec::new(),
         })
     }
 
@@ -212,6 +216,19 @@ impl MembersApi for FakeStewards {
         Ok(self.unconverted.lock().unwrap().clone())
     }
 
+    async fn v2_data(&self, target: &Target) -> Result<GetV2DataResponse, StewardError> {
+        let has_some = self.with_v2_data.lock().unwrap().contains(&pod(target));
+        let found = if has_some {
+            "its Raft snapshot has /1/key"
+        } else {
+            ""
+        };
+        Ok(GetV2DataResponse {
+            done: true,
+            found: found.to_owned(),
+        })
+    }
+
     async fn cancel_downgrade(&self, _: &Target) -> Result<(), StewardError> {
         self.downgrades.lock().unwrap().push("cancel".to_owned());
         Ok(())
@@ -240,6 +257,17 @@ impl StewardApi for FakeStewards {
         Ok(started)
     }
 
+    async fn check_store(
+        &self,
+        target: &Target,
+        _: CreateSnapshotRequest,
+    ) -> Result<CheckStoreResponse, StewardError> {
+        Ok(CheckStoreResponse {
+            obstacle: self.holds.store_obstacle(target),
+            db_size_bytes: 0,
+        })
+    }
+
     async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {
         self.call(target, &format!("get {id}"), UNKNOWN_OPERATION)
     }
@@ -265,15 +293,24 @@ impl StewardApi for FakeStewards {
     }
 }
 
-/// The etcds that fake stewards hold. Member 1 has the newest database.
+/// The etcds that fake stewards hold. Member 1 has the newest database, unless it lacks the store.
 #[derive(Debug, Default)]
 pub struct Holds {
     pub held: Mutex<HashSet<String>>,
     /// Whether the steward of member 1 is too old to hold its etcd.
     pub has_old_steward: bool,
+    /// The pods that can't write to the store.
+    pub without_store: Mutex<Vec<&'static str>>,
+    /// How long those that are held have been.
+    pub held_seconds: Mutex<u64>,
 }
 
 impl Holds {
+    fn store_obstacle(&self, target: &Target) -> String {
+        let is_cut_off = self.without_store.lock().unwrap().contains(&pod(target));
+        if is_cut_off { "connection refused" } else { "" }.to_owned()
+    }
+
     fn change(&self, target: &Target, action: HoldAction) -> Result<HoldEtcdResponse, StewardError> {
         let is_second = pod(target).ends_with("-1");
         if is_second && self.has_old_steward {
@@ -286,11 +323,22 @@ impl Holds {
             HoldAction::Unspecified => false,
         };
         let stopped = held.contains(&target.address);
+        let store_obstacle = self.store_obstacle(target);
         let database = stopped.then_some(ClosedDatabase {
             cluster_id: 1,
-            applied_index: 8 + u64::from(is_second),
+            applied_index: 8 + u64::from(is_second && store_obstacle.is_empty()),
             voters: 3,
         });
-        Ok(HoldEtcdResponse { stopped, database })
+        Ok(HoldEtcdResponse {
+            stopped,
+            database,
+            held_seconds: if stopped {
+                *self.held_seconds.lock().unwrap()
+            } else {
+                0
+            },
+            store_obstacle,
+            db_size_bytes: 0,
+        })
     }
 }

@@ -32,7 +32,7 @@ pub use config::{
     ClientServiceConfig, EtcdConfig, FreelistType, IpFamilyPolicy, MetricsLevel, ServiceType,
     TrafficDistribution,
 };
-pub use intended_members::{IntendedMember, IntendedRole};
+pub use intended_members::{IntendedMember, IntendedRole, MembershipChange};
 pub use jobs::JobsSpec;
 use k8s_openapi::{
     api::core::v1::{Affinity, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume},

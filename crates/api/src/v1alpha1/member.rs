@@ -162,6 +162,10 @@ pub struct EtcdMemberStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub alarms: Vec<Alarm>,
+    /// Only for the leader: alarms that etcd has raised for other members, which may have been removed, or for none.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub other_alarms: Vec<Alarm>,
     /// Hash of the configuration that etcd runs with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
@@ -181,6 +185,10 @@ pub struct EtcdMemberStatus {
     #[serde(rename = "observedStewardTLSHash", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_steward_tls_hash: Option<String>,
+    /// Hash of the stewards' Secret, as the pod has it. When it changes, the etcd-controller checks that Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 128))]
+    pub observed_secret_hash: Option<String>,
     /// Whether this member's steward takes the cluster's backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_owner: Option<bool>,
@@ -236,6 +244,23 @@ const MAX_TRANSITIONS: usize = 50;
 const MAX_VOLUME_MISMATCHES: usize = 10;
 
 impl EtcdMemberStatus {
+    /// The alarms that the leader knows, and that no member reports as its own. They stop the writes of all the same.
+    pub fn unreported_alarms<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Vec<&'a Alarm> {
+        let statuses: Vec<_> = statuses.into_iter().collect();
+        let leaders = statuses
+            .iter()
+            .filter(|status| status.role == Some(MemberRole::Leader));
+        let Some(&leader) = leaders.max_by_key(|status| status.raft_term) else {
+            return Vec::new();
+        };
+        let is_reported = |alarm: &Alarm| statuses.iter().any(|status| status.alarms.contains(alarm));
+        leader
+            .other_alarms
+            .iter()
+            .filter(|alarm| !is_reported(alarm))
+            .collect()
+    }
+
     /// The snapshot that the backups should reach. Only the last backup owner counts: former ones may have records of a
     /// cluster that has been replaced since.
     pub fn last_stored<'a>(statuses: impl IntoIterator<Item = &'a Self>) -> Option<&'a SnapshotInfo> {

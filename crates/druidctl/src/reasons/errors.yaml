@@ -57,6 +57,12 @@ sections:
   - reasons: [MemberCannotFollow]
     meaning: All objects are applied, but a member reports that it can't run with its newest configuration.
     next: See the message.
+  - reasons: [LockedOut]
+    meaning: etcd answers, but accepts no login of Druid with the role `root`.
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
+  - reasons: [LoginRefused]
+    meaning: etcd refuses the login that the spec gives. The stewards go on with an earlier one.
+    next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
   - reasons: [AuthenticationUnset]
     meaning: Druid has switched authentication on in this data, and the Etcd was created again without the field.
     next: Set `spec.etcd.authentication` to true or false.
@@ -111,6 +117,9 @@ sections:
   - reasons: [SnapshotBeforeUpdateFailed]
     meaning: The members don't change to another minor version of etcd yet, because the snapshot before the change failed. All other changes are applied.
     next: Repair the backups, as the message says. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
+  - reasons: [V2DataFound]
+    meaning: The members stay on etcd 3.5, because they have data of etcd's v2 API, on which 3.6 doesn't start. All other changes are applied.
+    next: "[Drop the v2 data](../usage/upgrades.md#drop-v2-data), or set the image back."
   - reasons: [UnknownStoreProvider]
     meaning: The provider in the spec is unknown.
     next: Correct the spec.
@@ -284,12 +293,24 @@ sections:
     meaning: The restored data has an earlier password.
     next: Put that password into the Secret of `spec.etcd.authSecretRef`.
   - reasons: [MembersNotStopped]
+    with: ERR_RECOVERY
+    meaning: A member hasn't stopped within five minutes.
+    next: Check that its volume can be written, and that the etcd-controller runs. Then create another task.
+  - reasons: [MembersNotStopped]
     with: ERR_REWIND
     meaning: A member hasn't stopped cleanly within five minutes.
     next: See its log, and whether the etcd-controller runs.
-  - reasons: [NotAllMembersReady, StewardOutdated, RecoverySourceUnchecked]
+  - reasons: [DeadlineExceeded]
     with: ERR_REWIND
-    meaning: A member can't take part, or can't read the store.
+    meaning: The members were stopped for longer than `maxOutageSeconds` in the task's result, and serve again.
+    next: Find out why the step in the message was slow, and run the rewind again.
+  - reasons: [NotAllMembersReady]
+    with: ERR_REWIND
+    meaning: A member doesn't serve, or members join or leave for scaling or a change of volumes.
+    next: Run the rewind again when `druidctl status NAME` shows that all members serve, and nothing is under way.
+  - reasons: [StewardOutdated, RecoverySourceUnchecked]
+    with: ERR_REWIND
+    meaning: A steward is too old, or the members can't use the store.
     next: See the message.
   - reasons: [Unsupported]
     with: ERR_UNSUPPORTED
@@ -318,7 +339,7 @@ sections:
     meaning: The steward doesn't answer.
     next: Check the pod, network policies and `spec.backup.port`.
   - reasons: [InExistingCluster]
-    meaning: The cluster has voters that are no members of this Etcd. A task would split it, or a hibernation or deletion could cost it the quorum.
+    meaning: The cluster has voters that are no members of this Etcd. A task would split it, or a hibernation or deletion could cost it the quorum. Or an EtcdUser would take something from an existing user.
     next: "[Complete the move](../usage/adoption.md#join-a-cluster-elsewhere). If those voters are gone or don't matter, annotate the Etcd with `druid.gardener.cloud/ignore-foreign-voters=true`."
   - reasons: [StewardOutdated]
     meaning: The [pinned steward](../usage/upgrades.md#older-stewards) is too old for the change.

@@ -8,7 +8,7 @@ use api::{
     takeover::taken_over,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastOperationState, MemberStatus,
-        TaskState, find_condition,
+        MembershipChange, TaskState, find_condition,
     },
 };
 use jiff::SignedDuration;
@@ -125,6 +125,10 @@ impl PlannedChange {
             .filter(|summary| summary.status != MemberStatus::Ready)
             .map(|summary| Self::of_member(summary, members).or_else(|| Self::of_latecomer(summary, etcd)))
             .collect::<Option<_>>()?;
+        // Members join and leave for their new volumes too, and an only one gets a spare member.
+        if etcd.membership_change() == Some(MembershipChange::Volumes) {
+            return Some(Self::Updating);
+        }
         let is_resized = is_processing && status.replicas.is_some_and(|pods| pods != etcd.spec.replicas);
         let is_outdated = (is_observed || is_processing)
             && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;

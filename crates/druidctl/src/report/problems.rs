@@ -10,8 +10,8 @@ use api::{
     },
     takeover::{sole_operator, taken_over},
     v1alpha1::{
-        Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberSummary, EtcdUser, MemberStatus,
-        find_condition,
+        Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberStatus, EtcdMemberSummary, EtcdUser,
+        MemberStatus, find_condition,
     },
 };
 use kube::ResourceExt as _;
@@ -189,16 +189,29 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         .flat_map(|status| &status.conditions)
         .filter_map(problem)
         .collect();
-    for member in members {
-        for alarm in member.status.iter().flat_map(|status| &status.alarms) {
-            let message = format!("etcd has raised alarm {alarm} for member {}", member.name_any());
-            problems.push(Problem::new(
-                ALARM,
-                alarm.as_str(),
-                &message,
-                next_step(Subject::Alarm, None, alarm.as_str(), etcd, &message),
-            ));
-        }
+    let statuses = || {
+        members
+            .iter()
+            .filter_map(|member| Some((member, member.status.as_ref()?)))
+    };
+    let own = statuses().flat_map(|(member, status)| {
+        status
+            .alarms
+            .iter()
+            .map(move |alarm| (alarm, format!("member {}", member.name_any())))
+    });
+    let unreported = EtcdMemberStatus::unreported_alarms(statuses().map(|(_, status)| status));
+    let unreported = unreported
+        .into_iter()
+        .map(|alarm| (alarm, "a former or unknown member".to_owned()));
+    for (alarm, member) in own.chain(unreported) {
+        let message = format!("etcd has raised alarm {alarm} for {member}");
+        problems.push(Problem::new(
+            ALARM,
+            alarm.as_str(),
+            &message,
+            next_step(Subject::Alarm, None, alarm.as_str(), etcd, &message),
+        ));
     }
     let proof = etcd
         .status

@@ -178,6 +178,11 @@ fn a_planned_change_is_no_fault() {
     });
     let down = |reason| with_members_down(&[reason]);
     let ordered = |reason, key: &str| with(down(reason), "/members/2/metadata/annotations", json!({key: ""}));
+    let with_roles = |roles: [&str; 3]| {
+        let members = [0, 1, 2].map(|n| json!({"name": format!("main-{n}"), "role": roles[n]}));
+        let joining = ordered("LearnerCatchingUp", annotation::CREATE_AS_LEARNER);
+        with(joining, "/etcd/status/intendedMembers", json!(members))
+    };
     let restarting = json!([{"type": "Restarting", "status": "True"}]);
     let single = with(
         rollout(),
@@ -209,6 +214,8 @@ fn a_planned_change_is_no_fault() {
             ordered("LearnerCatchingUp", annotation::CREATE_AS_LEARNER),
         ),
         ("Scaling", ordered("ScaledIn", annotation::LEAVES_CLUSTER)),
+        ("Updating", with_roles(["Regular", "Regular", "Leaving"])),
+        ("Updating", with_roles(["Regular", "Spare", "Regular"])),
         ("Starting", with_false(down("NotReported"), "Ready", "Starting")),
         ("Starting", late),
         (

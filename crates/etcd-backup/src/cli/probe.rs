@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use service::error_chain;
-use snapstore::{Body, StoreRole};
+use snapstore::StoreRole;
 
 use super::{error::CliError, exit::Exit, output::Report, store::CommonArgs};
 
@@ -44,17 +44,12 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         Some(newest) => store.metadata(newest).await.ok().flatten(),
         None => None,
     };
-    // The object lies beside `v2/`, so no listing of snapshots shows it if it has to stay.
-    let path = format!("probe-{:016x}", rand::random::<u64>());
-    let written = store.objects().put(&path, Body::from_bytes("probe")).await?;
-    let read = store.digest(&written).await;
-    let deleted = store.delete(&written).await;
-    read?;
+    let not_deleted = store.probe(&format!("{:016x}", rand::random::<u64>())).await?;
     args.common.output.print(&ProbeReport {
         store: store.location().to_owned(),
         snapshots: snapshots.len(),
         cluster_id: metadata.and_then(|metadata| metadata.cluster_id),
-        not_deleted: deleted.err().map(|error| error_chain(&error)),
+        not_deleted: not_deleted.map(|error| error_chain(&error)),
     })?;
     Ok(Exit::Done)
 }

@@ -1,28 +1,35 @@
 //! Hibernates an Etcd so that its final snapshot has every acknowledged write.
 //!
-//! 1. A snapshot shows that the backups work. Clients are served until then.
+//! 1. A snapshot shows that the backups work, and each steward whether it can write to the store. Clients are served until then.
 //! 2. The client Service leads to no pod any more. Its selector records that this step is reached.
-//! 3. All stewards stop their etcd: nothing else ends open connections, and the expiry of leases.
+//! 3. All stewards stop their etcd: nothing else ends open connections, and the expiry of leases. Those that can't write
+//!    to the store go first, so that none of them ends with the newest database.
 //! 4. The member with the newest database stores it as the final snapshot, and the pods are deleted.
 //!
-//! After a failure, the members serve again, and it begins anew.
+//! After a failure, or when the stop has lasted too long, the members serve again, and it begins anew.
 
 mod hold;
 
 use std::time::Duration;
 
 use api::{capability::Capability, v1alpha1::Etcd};
+use futures::future::join_all;
 use kube::ResourceExt as _;
-use operator::RequestError;
+use operator::{RequestError, cache::decoded};
 use service::error_chain;
-use steward_client::backup_owner::SnapshotProgress;
-use steward_proto::v1::HoldAction;
+use steward_client::{
+    backup_owner::SnapshotProgress,
+    locator,
+    store_check::{StoreCheck, check_store},
+};
+use steward_proto::v1::{CreateSnapshotRequest, HoldAction};
 
-use self::hold::{Hold, change_hold};
+use self::hold::{Hold, change_hold, stop_members};
 use crate::{
     actions::foreign_voters::blocks_hibernation,
     cluster::{ClientEndpoints, Layout},
     context::StepContext,
+    observe::backup_secrets::read_backup_secrets,
     pending_update::has_outdated_pods,
     progress::Progress,
     snapshot::{Purpose, require_snapshot, required_store, while_snapshot_runs},
@@ -109,8 +116,36 @@ async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, Re
         }
         (Err(error), _) if !error.is_unsupported() => Progress::blocked_by(NOT_HIBERNATED, &error),
         (Ok(Some(SnapshotProgress::Failed(cause))), _) | (_, Hold::Failed(cause)) => failed(&cause),
-        _ => Progress::Done,
+        _ => check_stores(ctx, etcd).await,
     })
+}
+
+/// Done unless no member can write to the store: the snapshot before was skipped if nothing had changed. Each steward
+/// remembers its result, for [`stop_members`].
+async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let snapshot = match read_backup_secrets(ctx.client(), etcd).await {
+        Ok(secrets) => CreateSnapshotRequest {
+            store: required_store(etcd).unwrap_or_default(),
+            secrets: secrets.fingerprint(),
+            ..CreateSnapshotRequest::default()
+        },
+        Err(error) => return failed(&error_chain(&error)),
+    };
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    let checks = stewards
+        .iter()
+        .map(|steward| check_store(ctx.stewards, &steward.target, &snapshot));
+    let causes = stewards
+        .iter()
+        .zip(join_all(checks).await)
+        .map(|(steward, check)| match check {
+            StoreCheck::Failed(cause) => Some(format!("{}: {cause}", steward.pod)),
+            StoreCheck::Passed { .. } | StoreCheck::Unsupported => None,
+        });
+    match causes.collect::<Option<Vec<_>>>().as_deref() {
+        Some([first, ..]) => failed(&format!("no member can write to the store. {first}")),
+        _ => Progress::Done,
+    }
 }
 
 /// Stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
@@ -118,12 +153,7 @@ async fn take_final_snapshot(
     ctx: StepContext<'_>,
     etcd: &Etcd,
 ) -> Result<Result<Progress, String>, RequestError> {
-    // No member stops unless all can.
-    let hold = match change_hold(ctx, etcd, HoldAction::Unspecified).await? {
-        Hold::Running | Hold::Stopped { .. } => change_hold(ctx, etcd, HoldAction::Hold).await?,
-        impossible => impossible,
-    };
-    let purpose = match hold {
+    let purpose = match stop_members(ctx, etcd).await? {
         Hold::Failed(cause) => return Ok(Err(cause)),
         Hold::Running => {
             return Ok(Ok(Progress::Preparing(

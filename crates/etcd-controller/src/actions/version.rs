@@ -1,6 +1,12 @@
 //! Has the stewards prepare the cluster for another minor version of etcd.
 
-use api::{capability::Capability, v1alpha1::Etcd};
+use api::{
+    Namespaced,
+    capability::Capability,
+    names,
+    v1alpha1::{Etcd, MemberStatus},
+};
+use futures::future::join_all;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
 use steward_client::{
@@ -29,6 +35,13 @@ const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
     patch: None,
 };
 
+/// The first version that doesn't start on data of the v2 API. Members that have run it have none.
+const WITHOUT_V2: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 6,
+    patch: None,
+};
+
 /// Takes the planned step, and gives `layout` the new image once the cluster is prepared for it.
 pub(crate) async fn change_version(
     ctx: StepContext<'_>,
@@ -51,7 +64,10 @@ pub(crate) async fn change_version(
         VersionStep::AwaitData => Progress::Preparing(format!(
             "before the members change to etcd {wanted}, the last update of etcd has to end"
         )),
-        VersionStep::Update => take_snapshot_before(ctx, etcd, wanted).await,
+        VersionStep::Update => match require_no_v2_data(ctx, etcd, wanted).await {
+            Progress::Done => take_snapshot_before(ctx, etcd, wanted).await,
+            unfinished => unfinished,
+        },
         VersionStep::StoreRaftSnapshots => store_raft_snapshots(ctx, raft_snapshots, etcd, wanted).await,
         VersionStep::TakeBack => convert_data(ctx, etcd, wanted).await,
         VersionStep::Downgrade => match take_snapshot_before(ctx, etcd, wanted).await {
@@ -68,6 +84,57 @@ pub(crate) async fn change_version(
         }
     }
     progress
+}
+
+/// Done unless a member has data on which `wanted` wouldn't start. Only the answers of members that serve are waited for:
+/// stewards of earlier releases can't search, and the new version may be the repair for a member that is down.
+async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    if wanted.release() != WITHOUT_V2 {
+        return Progress::Done;
+    }
+    let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
+    let serves = |pod: &str| {
+        let summaries = etcd.status.iter().flat_map(|status| &status.members);
+        let mut ready = summaries.filter(|summary| summary.status == MemberStatus::Ready);
+        ready.any(|summary| names::ordinal(&name, prefix, &summary.name) == names::ordinal(&name, None, pod))
+    };
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    let answers = join_all(
+        stewards
+            .iter()
+            .map(|steward| ctx.stewards.v2_data(&steward.target)),
+    )
+    .await;
+    let mut progress = Progress::Done;
+    for (steward, answer) in stewards.iter().zip(answers) {
+        let pod = &steward.pod;
+        progress = progress.and(match answer {
+            Ok(answer) if !answer.found.is_empty() => {
+                return refused_for_v2_data(etcd, wanted, pod, &answer.found);
+            }
+            Ok(answer) if !answer.done => Progress::Preparing(format!(
+                "{pod} is searched for v2 data before the members change to etcd {wanted}"
+            )),
+            Err(error) if !error.is_unsupported() && serves(pod) => Progress::blocked_by(
+                &format!("the members don't change to etcd {wanted} until {pod} was searched for v2 data"),
+                &error,
+            ),
+            _ => Progress::Done,
+        });
+    }
+    progress
+}
+
+fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str) -> Progress {
+    let path = format!("{}/{}", etcd.namespace_any(), etcd.name_any());
+    Progress::Blocked {
+        code: "V2DataFound",
+        description: format!(
+            "the members keep their version, because etcd {wanted} doesn't start on the v2 data of {pod}: {found}. Backups \
+             have no v2 data. To drop it, stop the clients, run `druidctl snapshot {path}`, and go back to that snapshot with \
+             `druidctl rewind {path} --snapshot NAME`"
+        ),
+    }
 }
 
 /// Starts or polls the full snapshot before a change of version. Done if it is stored, or none is required.

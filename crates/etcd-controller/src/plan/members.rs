@@ -2,7 +2,7 @@
 
 use api::{
     names,
-    v1alpha1::{Etcd, IntendedMember, IntendedRole},
+    v1alpha1::{Etcd, IntendedMember, IntendedRole, MemberStatus},
 };
 use kube::ResourceExt as _;
 
@@ -11,7 +11,18 @@ use crate::{cluster::Layout, observation::Observed, observe::stateful_set::repli
 /// The members of a layout that was applied.
 pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {
     let wanted = etcd.spec.replicas.unsigned_abs();
+    let before = etcd.intended_members();
+    let had = |ordinal: u32, role| before.get(ordinal as usize).filter(|member| member.role == role);
+    let is_down = |member: &IntendedMember| {
+        let mut summaries = etcd.status.iter().flat_map(|status| &status.members);
+        summaries.any(|summary| summary.name == member.name && summary.status != MemberStatus::Ready)
+    };
     with_roles(etcd, layout.replicas, |ordinal| match ordinal {
+        // Roles last until the end of a change of volumes, whose last steps would otherwise look like scaling.
+        _ if ordinal >= wanted && had(ordinal, IntendedRole::Spare).is_some() => IntendedRole::Spare,
+        _ if ordinal < wanted && had(ordinal, IntendedRole::Leaving).is_some_and(is_down) => {
+            IntendedRole::Leaving
+        }
         _ if layout.leaving == Some(ordinal) => IntendedRole::Leaving,
         _ if layout.spare == Some(ordinal) => IntendedRole::Spare,
         // A hibernation removes no member from the cluster.

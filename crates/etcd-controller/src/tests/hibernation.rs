@@ -77,6 +77,41 @@ async fn an_etcd_hibernates_after_a_final_snapshot_and_wakes_up_with_all_members
 }
 
 #[tokio::test]
+async fn a_member_without_the_store_stops_first_and_another_one_stores_the_final_snapshot() {
+    let (server, stewards) = (hibernating("new").await, Arc::<FakeStewards>::default());
+    for (without_store, expected) in [
+        (vec!["main-0", "main-1", "main-2"], (true, 0, 3)),
+        (vec!["main-1", "main-2"], (false, 0, 3)),
+        (vec!["main-1", "main-2"], (false, 2, 3)),
+        (vec!["main-1", "main-2"], (false, 3, 0)),
+    ] {
+        *stewards.holds.without_store.lock().unwrap() = without_store;
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await,
+            expected
+        );
+    }
+    let last = stewards.calls.lock().unwrap().pop().unwrap();
+    assert!(last.starts_with("main-0: create hibernation-0-8-"), "{last}");
+}
+
+/// Each reconcile has a controller of its own, as after a restart.
+#[tokio::test]
+async fn members_serve_again_if_the_final_snapshot_takes_too_long() {
+    let (server, stewards) = (hibernating("new").await, Arc::<FakeStewards>::default());
+    advance(&server, &stewards, OperationState::Succeeded).await;
+    for (seconds, expected) in [(0, (false, 3, 3)), (300, (false, 3, 3)), (301, (true, 0, 3))] {
+        *stewards.holds.held_seconds.lock().unwrap() = seconds;
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Running).await,
+            expected
+        );
+    }
+    let (_, description) = last_operation(&server);
+    assert!(description.contains("within 300 seconds"), "{description}");
+}
+
+#[tokio::test]
 async fn a_hibernation_is_taken_back_during_the_final_snapshot() {
     let (server, stewards) = (hibernating("new").await, Arc::default());
     advance(&server, &stewards, OperationState::Succeeded).await;

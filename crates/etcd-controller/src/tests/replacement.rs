@@ -420,7 +420,7 @@ async fn the_status_has_the_role_of_each_member() {
             "Regular",
             "Regular Spare",
             "Leaving Spare",
-            "Regular Leaving",
+            "Regular Spare",
             "Regular"
         ]
     );

@@ -124,6 +124,24 @@ async fn a_snapshot_is_stored_before_the_members_change() {
 }
 
 #[tokio::test]
+async fn members_with_v2_data_stay_on_3_5_until_it_is_gone() {
+    let (server, stewards) = (running("3.5.30").await, Arc::<FakeStewards>::default());
+    *stewards.snapshot_state.lock().unwrap() = OperationState::Succeeded;
+    stewards.with_v2_data.lock().unwrap().push("main-2");
+    want(&server, "3.6.16");
+    assert_eq!(roll(&server, &stewards).await, [""; 0]);
+    assert_eq!(image(&server), "etcd:3.5.30");
+    let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+    let error = &status.last_errors[0];
+    assert_eq!(error.code, "V2DataFound");
+    assert!(error.description.contains("v2 data of main-2"), "{error:?}");
+
+    stewards.with_v2_data.lock().unwrap().clear();
+    roll(&server, &stewards).await;
+    assert_eq!(image(&server), "etcd:3.6.16");
+}
+
+#[tokio::test]
 async fn no_snapshot_is_taken_without_a_store_or_if_the_user_skips_it() {
     let changes: [fn(&mut Value); 2] = [
         |etcd| etcd["spec"]["backup"] = json!({}),

@@ -28,6 +28,8 @@ pub struct EtcdProcess {
     version: watch::Sender<String>,
     restart_requests: watch::Sender<u64>,
     held_until: watch::Sender<Option<Instant>>,
+    /// When the latest hold began.
+    held_since: watch::Sender<Option<Instant>>,
 }
 
 impl EtcdProcess {
@@ -69,6 +71,9 @@ impl EtcdProcess {
 
     /// Has etcd shut down cleanly, and keeps it from starting for `duration`.
     pub fn hold(&self, duration: Duration) {
+        if !self.is_held() {
+            self.held_since.send_replace(Some(Instant::now()));
+        }
         self.held_until.send_replace(Some(Instant::now() + duration));
         self.request_restart();
     }
@@ -79,6 +84,12 @@ impl EtcdProcess {
 
     pub fn is_held(&self) -> bool {
         self.held_until.borrow().is_some_and(|end| Instant::now() < end)
+    }
+
+    /// How long etcd has been held, however often that was renewed. Zero if it isn't.
+    pub fn held_for(&self) -> Duration {
+        let since = self.held_since.borrow().filter(|_| self.is_held());
+        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Waits until etcd is held.
@@ -117,7 +128,9 @@ mod tests {
         tokio::join!(etcd.released(), async {
             tokio::time::sleep(minute).await;
             etcd.hold(2 * minute);
+            assert_eq!(etcd.held_for(), minute);
         });
+        assert_eq!(etcd.held_for(), Duration::ZERO);
         assert_eq!((start.elapsed(), etcd.is_held()), (3 * minute, false));
     }
 }

@@ -7,7 +7,7 @@ use service::metrics::Registry;
 use steward_proto::v1::{CreateSnapshotRequest, Operation};
 use tokio::sync::watch;
 
-use super::{AnonymousSnapshots, error::ApiError};
+use super::{AnonymousSnapshots, Checks, error::ApiError};
 use crate::{
     backup::{Mounts, OfflineSnapshots},
     backup_handle::BackupHandle,
@@ -34,6 +34,7 @@ pub struct Api {
     pub operations: Operations,
     pub users: Users,
     pub source_checks: SourceChecks,
+    pub checks: Checks,
     pub running_config: RunningConfig,
     pub registry: Registry,
 }

@@ -83,10 +83,12 @@ fn calls_of(controller: &str) -> &'static [&'static str] {
         "etcd-controller" => &[
             "ApplyUsers",
             "CancelDowngrade",
+            "CheckStore",
             "CreateSnapshot",
             "Drain",
             "EnableDowngrade",
             "GetOperation",
+            "GetV2Data",
             "HoldEtcd",
             "ListMembers",
             "MoveLeader",
@@ -94,6 +96,7 @@ fn calls_of(controller: &str) -> &'static [&'static str] {
         ],
         "opstask-controller" => &[
             "CancelOperation",
+            "CheckStore",
             "Compact",
             "CreateSnapshot",
             "Defragment",
@@ -166,6 +169,7 @@ mod tests {
                 "ApplyUsers",
                 "CancelDowngrade",
                 "CancelOperation",
+                "CheckStore",
                 "Compact",
                 "CreateSnapshot",
                 "Defragment",

@@ -17,8 +17,14 @@ impl Api {
             HoldAction::Release => etcd.release(),
             HoldAction::Unspecified => {}
         }
+        let running = HoldEtcdResponse {
+            held_seconds: etcd.held_for().as_secs(),
+            store_obstacle: self.store_obstacle(),
+            db_size_bytes: self.db_size_bytes(),
+            ..HoldEtcdResponse::default()
+        };
         if !etcd.is_held() || etcd.running().borrow().is_some() {
-            return Ok(HoldEtcdResponse::default());
+            return Ok(running);
         }
         let database = self.closed_database().map_err(|error| ApiError::Failed {
             reason: "DatabaseUnreadable".to_owned(),
@@ -28,6 +34,7 @@ impl Api {
         Ok(HoldEtcdResponse {
             stopped: true,
             database,
+            ..running
         })
     }
 

@@ -70,6 +70,7 @@ mod tests {
                 ..DataDir::default()
             };
             let snapshot = RaftSnapshot {
+                v2_node: None,
                 position: LogPosition { term: 1, index: 5 },
                 peer_urls: [(1, "in-snapshot"), (3, "of-removed")]
                     .map(|(id, url)| (Id(id), vec![url.to_owned()]))

@@ -11,8 +11,8 @@ use super::{FIRST_TERM, LogPosition, error::Error, record_type};
 use crate::{
     cluster::Id,
     raftpb::{
-        CONF_CHANGE_UPDATE_NODE, ConfChange, ENTRY_CONF_CHANGE, Entry, HardState, Metadata, Record,
-        WalSnapshot,
+        CONF_CHANGE_UPDATE_NODE, ConfChange, ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry, HardState, Metadata,
+        Record, V2Request, WalSnapshot,
     },
     safe_path::SafePath,
     schema::StoredMember,
@@ -45,6 +45,8 @@ pub(crate) struct WalInfo {
     pub(crate) snapshots: Vec<LogPosition>,
     /// The entries that change the peer URLs of a member, by index, committed or not.
     pub(crate) member_updates: BTreeMap<u64, StoredMember>,
+    /// Index of the last request that a client of the v2 API has caused, committed or not.
+    pub(crate) last_v2_request: Option<u64>,
     /// The last record is only partly written, as after a crash. etcd repairs that.
     pub(crate) torn_tail: bool,
 }
@@ -259,6 +261,9 @@ impl Reader {
                 if let Some(member) = updated_member(&entry) {
                     info.member_updates.insert(entry.index, member);
                 }
+                if is_v2_request(&entry) {
+                    info.last_v2_request = Some(entry.index);
+                }
                 (info.last_index, info.last_term) = (entry.index, entry.term);
             }
             record_type::STATE => {
@@ -287,6 +292,23 @@ fn updated_member(entry: &Entry) -> Option<StoredMember> {
     let change = ConfChange::decode(entry.data()).ok();
     let update = change.filter(|change| change.kind == CONF_CHANGE_UPDATE_NODE)?;
     serde_json::from_slice(update.context()).ok()
+}
+
+/// etcd 3.5 itself publishes the attributes of members and the cluster's version with v2 requests, which don't count.
+fn is_v2_request(entry: &Entry) -> bool {
+    let decoded = V2Request::decode(entry.data()).ok();
+    let Some(outer) = decoded.filter(|request| entry.kind == ENTRY_NORMAL && request.method.is_some()) else {
+        return false;
+    };
+    let request = if outer.method().iter().all(u8::is_ascii_uppercase) {
+        outer
+    } else {
+        V2Request::decode(outer.method()).unwrap_or_default()
+    };
+    let path = request.path();
+    let is_of_cluster =
+        path == b"/0/version" || (path.starts_with(b"/0/members/") && path.ends_with(b"/attributes"));
+    request.method() != b"PUT" || !is_of_cluster
 }
 
 /// Whether a damaged record, which begins at offset `at`, was torn by a crash: then one of its sectors is

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use operator::children::is_controlled_by;
 
-use crate::status::lifecycle;
+use crate::{preconditions::membership_change, status::lifecycle};
 
 /// The conditions of the Etcd without which a task would be rejected.
 pub(super) const NEEDED_CONDITIONS: [&str; 2] = [ready::TYPE, all_members_ready::TYPE];
@@ -111,6 +111,9 @@ fn due_time(etcd: &Etcd, now: Timestamp) -> Option<Timestamp> {
 fn obstacle(etcd: &Etcd) -> Option<String> {
     if etcd.recovery().is_some() {
         return Some("a recovery was under way".to_owned());
+    }
+    if let Some(change) = membership_change(etcd) {
+        return Some(format!("{change} was under way"));
     }
     NEEDED_CONDITIONS
         .into_iter()

@@ -1,6 +1,6 @@
 //! Task type `onDemandMaintenance`: a steward compacts etcd's history, and defragments one member after the other.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
     conditions::{all_members_ready, no_alarms, task::CANCELLED},
@@ -11,7 +11,7 @@ use api::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
-use steward_client::{Location, StewardClient, StewardError, locator};
+use steward_client::{Location, StewardError, TaskCalls, locator};
 use steward_proto::v1::{
     CompactRequest, DefragmentRequest, DefragmentResult, MemberDefragmentation, Operation, operation,
 };
@@ -24,11 +24,11 @@ use crate::{
     work::{self, operation::steward_error},
 };
 
-const MAX_FAILURES: i32 = 3;
+const MAX_FAILURES: usize = 3;
 const ERROR_CODE: &str = "ERR_MAINTENANCE";
 
 #[derive(Debug)]
-pub(crate) struct OnDemandMaintenance(pub(crate) StewardClient);
+pub(crate) struct OnDemandMaintenance(pub(crate) Arc<dyn TaskCalls>);
 
 enum Request {
     Compact(CompactRequest),
@@ -96,7 +96,7 @@ impl Handler for OnDemandMaintenance {
     }
 
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
-        work::operation::cancel(&self.0, context, progress).await
+        work::operation::cancel(&*self.0, context, progress).await
     }
 }
 
@@ -171,7 +171,7 @@ impl OnDemandMaintenance {
         progress: &TaskProgress,
     ) -> Result<Option<Operation>, StewardError> {
         if work::operation::locate(etcd, progress).is_some_and(|(_, id)| !id.is_empty()) {
-            let found = work::operation::find(&self.0, etcd, progress).await?;
+            let found = work::operation::find(&*self.0, etcd, progress).await?;
             return Ok(found.map(|(_, operation)| operation));
         }
         Ok(Some(match request {
@@ -208,11 +208,7 @@ fn has_begun(operation: &Operation) -> bool {
 /// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]: each attempt takes a member out
 /// of service, and may move the leadership.
 fn count_failure(mut error: TaskError, progress: &mut TaskProgress) -> TaskError {
-    if let Some(step) = progress.steps.last_mut() {
-        let failures = step.failures.get_or_insert(0);
-        *failures += 1;
-        error.retryable &= *failures < MAX_FAILURES;
-    }
+    error.retryable &= progress.count_failure() < MAX_FAILURES;
     error
 }
 
@@ -247,7 +243,7 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
 }
 
 fn no_outage(etcd: &Etcd, config: &OnDemandMaintenanceConfig) -> Result<(), TaskError> {
-    if etcd.spec.replicas == 1 && config.defragments() && config.force != Some(true) {
+    if preconditions::has_one_member(etcd) && config.defragments() && config.force != Some(true) {
         let message = "the only member doesn't serve while it is defragmented: set force to accept that";
         return Err(TaskError::permanent(
             ERROR_CODE,

@@ -5,7 +5,7 @@
 
 mod verdict;
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
@@ -23,7 +23,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Api, ResourceExt as _};
 use operator::{children::is_controlled_by, job::Command, request_error};
 use service::job_report::{self, JobReport};
-use steward_client::{StewardClient, StewardError, locator};
+use steward_client::{StewardError, TaskCalls, locator};
 use steward_proto::v1::{CreateSnapshotRequest, HashKeyspaceRequest, SnapshotType, operation};
 
 use self::verdict::{ERROR_CODE, REFUSALS, REMEDY};
@@ -49,7 +49,7 @@ const STATUS_LAG: SignedDuration = SignedDuration::from_mins(1);
 const MAX_CAUSE_BYTES: usize = 2000;
 
 pub(crate) struct VerifyBackups {
-    pub(crate) stewards: StewardClient,
+    pub(crate) stewards: Arc<dyn TaskCalls>,
     pub(crate) jobs: TaskJobs,
 }
 
@@ -119,7 +119,7 @@ impl Handler for VerifyBackups {
             }
         }
         self.jobs.cancel(&context.task).await?;
-        work::operation::cancel(&self.stewards, context, progress).await
+        work::operation::cancel(&*self.stewards, context, progress).await
     }
 }
 
@@ -141,13 +141,13 @@ impl VerifyBackups {
             return Ok(skip_comparison(cause, progress));
         }
         let (steward, running) =
-            if let Ok(Some(found)) = work::operation::find(&self.stewards, etcd, progress).await {
+            if let Ok(Some(found)) = work::operation::find(&*self.stewards, etcd, progress).await {
                 found
             } else {
                 // The leader comes last, to spare it the reads. Each failure moves on to the next member.
-                let failures = progress.steps.last().and_then(|step| step.failures).unwrap_or(0);
-                let mut stewards = locator::by_rank(etcd, &context.members).into_iter().rev().cycle();
-                let steward = stewards.nth(failures.try_into().unwrap_or(0));
+                let mut stewards = locator::by_rank(etcd, &context.members);
+                stewards.reverse();
+                let steward = progress.in_turn(&stewards).cloned();
                 let steward = steward.ok_or_else(|| steward_error(ERROR_CODE, &StewardError::NoMembers))?;
                 let request = HashKeyspaceRequest {
                     revision,
@@ -201,7 +201,7 @@ impl VerifyBackups {
         };
         let stewards = locator::by_rank(etcd, &context.members);
         let taken =
-            work::operation::take_snapshot(&self.stewards, etcd, &stewards, &request, progress).await?;
+            work::operation::take_snapshot(&*self.stewards, etcd, &stewards, &request, progress).await?;
         Ok(match taken {
             ControlFlow::Break(running) => running,
             ControlFlow::Continue(_) => progress.complete("the hashed revision is stored".to_owned()),
@@ -327,7 +327,7 @@ fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError
         .filter(|transition| transition.sub_state == Some(MemberSubState::Leader))
         .filter_map(|transition| transition.transition_time.as_ref())
         .any(|time| started.duration_since(time.0) < STATUS_LAG);
-    if is_local && etcd.spec.replicas > 1 && has_new_leader {
+    if is_local && etcd.intended_members().len() > 1 && has_new_leader {
         return Err(disturbed(
             "the Local store of the Job's node looks damaged, but the leader has just changed",
         ));
@@ -371,8 +371,6 @@ fn skip_comparison(cause: &str, progress: &mut TaskProgress) -> Execution {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::{from_value, json};
 
     use super::*;

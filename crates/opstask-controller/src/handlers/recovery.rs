@@ -4,10 +4,11 @@
 //! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
 
 pub(super) mod offer;
+pub(super) mod outage;
 pub(super) mod plan;
 pub(super) mod survey;
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
     capability::Capability,
@@ -22,13 +23,12 @@ use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt as _};
-use steward_client::{StewardClient, locator};
+use steward_client::{TaskCalls, locator};
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
 use self::{
-    offer::ERROR_CODE,
     plan::{QUORUM_NOT_LOST, Remains},
-    survey::{Member, describe},
+    survey::{ERROR_CODE, Member, describe},
 };
 use super::snapshot;
 use crate::{
@@ -60,7 +60,7 @@ pub(super) const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from
 #[derive(Clone)]
 pub(crate) struct QuorumLossRecovery {
     pub(crate) client: Client,
-    pub(crate) stewards: StewardClient,
+    pub(crate) stewards: Arc<dyn TaskCalls>,
 }
 
 #[async_trait]
@@ -91,7 +91,7 @@ impl Handler for QuorumLossRecovery {
         if let Some(etcd) = &context.etcd
             && let Some(index) = unmet.iter().position(|error| error.reason == QUORUM_NOT_LOST)
         {
-            let members = survey::members(&self.stewards, etcd, "").await;
+            let members = survey::members(&*self.stewards, etcd, "").await;
             if !members.iter().any(|member| member.is(Availability::Serving)) {
                 unmet.remove(index);
             }
@@ -120,11 +120,13 @@ impl Handler for QuorumLossRecovery {
             return Ok(Execution::Done(format!("{}: {advice}", progress.message)));
         }
         if progress.enter(STOP) {
-            return self.stop(context, etcd, progress).await;
+            let execution = self.stop(context, etcd, progress).await;
+            return outage::limit_recovery(execution, INSPECT, progress, Timestamp::now());
         }
         if progress.enter(RESTORE) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
-            return wait_for_restore(&recovery, remains(context, &members), progress);
+            let execution = wait_for_restore(&recovery, remains(context, &members), progress);
+            return outage::limit_recovery(execution, INSPECT, progress, Timestamp::now());
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
@@ -186,7 +188,13 @@ impl QuorumLossRecovery {
             progress.message = format!("waits for the lock of task {} to be removed", other.task);
             return Ok(WAIT_FOR_MEMBERS);
         }
-        let members = survey::sources(&self.stewards, etcd, &task.uid().unwrap_or_default()).await;
+        let members = survey::sources(&*self.stewards, etcd, &task.uid().unwrap_or_default(), progress).await;
+        // A member that lists the backups may still fail to download them. If all do, the options say why.
+        if let Some(failure) = survey::failed_check_of_backups(&members)
+            && let Ok(next) = progress.pass_on(survey::readers_of_backups(&members).len(), failure)
+        {
+            return Ok(next);
+        }
         let remains = remains(context, &members);
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
         let known = match config.source {
@@ -238,7 +246,7 @@ impl QuorumLossRecovery {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let recovery = held_lock(&context.task, etcd)?;
-        let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
+        let members = survey::members(&*self.stewards, etcd, &recovery.uid).await;
         let remains = remains(context, &members);
         remains.check_unchanged(recovery)?;
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
@@ -264,7 +272,7 @@ impl QuorumLossRecovery {
             ..held_lock(task, etcd)?.clone()
         };
         set_recovery(&self.client, etcd, Some(&recovery)).await?;
-        let members = survey::members(&self.stewards, etcd, &recovery.uid).await;
+        let members = survey::members(&*self.stewards, etcd, &recovery.uid).await;
         Ok((recovery, members))
     }
 
@@ -289,7 +297,8 @@ impl QuorumLossRecovery {
         };
         let stewards = locator::by_rank(etcd, &context.members);
         Ok(
-            match work::operation::take_snapshot(&self.stewards, etcd, &stewards, &request, progress).await? {
+            match work::operation::take_snapshot(&*self.stewards, etcd, &stewards, &request, progress).await?
+            {
                 ControlFlow::Break(running) => running,
                 ControlFlow::Continue(result) => progress.complete(snapshot::snapshot_result(result).message),
             },

@@ -5,16 +5,20 @@
 
 use std::{
     ops::ControlFlow::{Break, Continue},
+    sync::Arc,
     time::Duration,
 };
 
 use api::{
     capability::Capability,
-    v1alpha1::{Etcd, EtcdOpsTask, KeyGroup, KeysPreview, RestoreKeysConfig, RestoreKeysResult},
+    v1alpha1::{
+        Etcd, EtcdOpsTask, KeyGroup, KeysPreview, RestoreKeysConfig, RestoreKeysResult, StoreProvider,
+    },
 };
 use async_trait::async_trait;
+use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use steward_client::{Location, StewardClient, StewardError, locator};
+use steward_client::{Location, StewardError, TaskCalls, locator};
 use steward_proto::v1::{self as proto, RestoreKeysRequest, SnapshotType, operation};
 
 use super::{rewind::point_request, snapshot::snapshot_result};
@@ -34,8 +38,13 @@ const SAVE: &str = "Save";
 const COMPARE: &str = "Compare";
 const WRITE: &str = "Write";
 
+/// A preview that fails for so long ends, so that the tasks behind it get their turn.
+const PREVIEW_RETRY_TIME: SignedDuration = SignedDuration::from_mins(5);
+/// An attempt may take longer than that.
+const MIN_PREVIEW_ATTEMPTS: usize = 3;
+
 #[derive(Debug)]
-pub(crate) struct RestoreKeys(pub(crate) StewardClient);
+pub(crate) struct RestoreKeys(pub(crate) Arc<dyn TaskCalls>);
 
 #[async_trait]
 impl Handler for RestoreKeys {
@@ -47,7 +56,8 @@ impl Handler for RestoreKeys {
         preconditions::of_etcd(context, |etcd| {
             [
                 preconditions::backups_enabled(etcd),
-                preconditions::etcd_ready(etcd).and_then(|()| capable_steward(context, etcd).map(drop)),
+                preconditions::etcd_ready(etcd)
+                    .and_then(|()| capable_steward(context, etcd, &TaskProgress::default()).map(drop)),
             ]
         })
     }
@@ -60,15 +70,31 @@ impl Handler for RestoreKeys {
         let config = own_config(context.task.spec.config.restore_keys.as_ref())?;
         let etcd = preconditions::etcd_exists(context)?;
         preconditions::awake(etcd)?;
-        if progress.enter(SAVE) {
-            return self.save(context, etcd, config, progress).await;
-        }
-        progress.enter(if config.consent.is_some() { WRITE } else { COMPARE });
-        self.restore(context, etcd, config, progress).await
+        let step = if !progress.has_completed(SAVE) {
+            SAVE
+        } else if config.consent.is_some() {
+            WRITE
+        } else {
+            COMPARE
+        };
+        progress.enter(step);
+        let execution = if step == SAVE {
+            self.save(context, etcd, config, progress).await
+        } else {
+            self.restore(context, etcd, config, progress).await
+        };
+        execution.map_err(|mut error| {
+            let is_late = progress
+                .started_at(step)
+                .is_some_and(|start| Timestamp::now().duration_since(start) > PREVIEW_RETRY_TIME);
+            let is_hopeless = progress.count_failure() >= MIN_PREVIEW_ATTEMPTS && is_late;
+            error.retryable &= config.consent.is_some() || !is_hopeless;
+            error
+        })
     }
 
     async fn cancel(&self, context: &TaskContext, progress: &TaskProgress) -> Result<(), TaskError> {
-        work::operation::cancel(&self.0, context, progress).await
+        work::operation::cancel(&*self.0, context, progress).await
     }
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
@@ -94,14 +120,17 @@ impl RestoreKeys {
         }
         let stewards = locator::by_rank(etcd, &context.members);
         let request = step_snapshot_request(&context.task, etcd, SAVE, SnapshotType::Delta);
-        let stored = match take_snapshot(&self.0, etcd, &stewards, &request, progress).await? {
+        let stored = match take_snapshot(&*self.0, etcd, &stewards, &request, progress).await? {
             Break(running) => return Ok(running),
             Continue(stored) => snapshot_result(stored),
         };
         if config.consent.is_some() {
             let (name, revision) = match stored.snapshot {
                 Some(snapshot) => (snapshot.name, snapshot.end_revision),
-                None => self.newest_snapshot(&capable_steward(context, etcd)?).await?,
+                None => {
+                    self.newest_snapshot(&capable_steward(context, etcd, progress)?)
+                        .await?
+                }
             };
             let result = progress.result.restore_keys.get_or_insert_default();
             (result.undo_snapshot, result.undo_revision) = (Some(name), Some(revision));
@@ -131,10 +160,10 @@ impl RestoreKeys {
     ) -> Result<Execution, TaskError> {
         let saved = progress.result.restore_keys.clone().unwrap_or_default();
         let (steward, operation) =
-            if let Ok(Some(found)) = work::operation::find(&self.0, etcd, progress).await {
+            if let Ok(Some(found)) = work::operation::find(&*self.0, etcd, progress).await {
                 found
             } else {
-                let steward = capable_steward(context, etcd)?;
+                let steward = capable_steward(context, etcd, progress)?;
                 // The task can cancel the operation even if the answer is lost.
                 progress.operation_id = Some(work::operation::id(&steward, ""));
                 let request = request(&context.task, config, saved.undo_revision);
@@ -164,8 +193,13 @@ impl RestoreKeys {
     }
 }
 
-/// The backup owner, unless its steward is of an earlier release than another one.
-fn capable_steward(context: &TaskContext, etcd: &Etcd) -> Result<Location, TaskError> {
+/// The backup owner, unless its steward is of an earlier release than another one. After a failure, the next member: the
+/// owner may be the only one without the store.
+fn capable_steward(
+    context: &TaskContext,
+    etcd: &Etcd,
+    progress: &TaskProgress,
+) -> Result<Location, TaskError> {
     let lacks = |steward: &Location| {
         let member = context
             .members
@@ -175,8 +209,13 @@ fn capable_steward(context: &TaskContext, etcd: &Etcd) -> Result<Location, TaskE
         status.is_some_and(|status| status.lacks(Capability::RestoreKeys))
     };
     let stewards = locator::by_rank(etcd, &context.members);
-    match (stewards.iter().find(|steward| !lacks(steward)), stewards.first()) {
-        (Some(capable), _) => Ok(capable.clone()),
+    let mut capable: Vec<_> = stewards.iter().filter(|steward| !lacks(steward)).collect();
+    if matches!(etcd.spec.backup_store(), Ok(Some((StoreProvider::Local, _)))) {
+        // The other nodes have other folders.
+        capable.truncate(1);
+    }
+    match (progress.in_turn(&capable), stewards.first()) {
+        (Some(&capable), _) => Ok(capable.clone()),
         (None, Some(owner)) => Err(preconditions::outdated(ERROR_CODE, &owner.pod)),
         (None, None) => Err(steward_error(ERROR_CODE, &StewardError::NoMembers)),
     }
@@ -252,8 +291,6 @@ fn summary(result: &RestoreKeysResult, has_written: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::{from_value, json};
 
     use super::*;
@@ -277,17 +314,23 @@ mod tests {
             from_value(json!({"metadata": {"name": "main", "namespace": "ns"}, "spec": {"replicas": 2}}))
                 .unwrap();
         let task: EtcdOpsTask = from_value(json!({"metadata": {}, "spec": {"config": {}}})).unwrap();
-        let chosen = |capabilities: [&str; 2]| {
+        let chosen = |capabilities: [&str; 2], failures| {
+            let mut progress = TaskProgress::default();
+            progress.enter(COMPARE);
+            progress.steps[0].failures = Some(failures);
             let mut context = TaskContext::without_etcd(task.clone());
             for (ordinal, capability) in capabilities.into_iter().enumerate() {
                 let status = json!({"capabilities": [capability], "backupOwner": ordinal == 0});
                 let member = json!({"metadata": {"name": format!("main-{ordinal}")}, "status": status});
                 context.members.push(Arc::new(from_value(member).unwrap()));
             }
-            capable_steward(&context, &etcd).map_or_else(|error| error.reason, |steward| steward.pod)
+            capable_steward(&context, &etcd, &progress)
+                .map_or_else(|error| error.reason, |steward| steward.pod)
         };
-        assert_eq!(chosen(["RestoreKeys", "RestoreKeys"]), "main-0");
-        assert_eq!(chosen(["Encrypt", "RestoreKeys"]), "main-1");
-        assert_eq!(chosen(["Encrypt", "Encrypt"]), "StewardOutdated");
+        assert_eq!(chosen(["RestoreKeys", "RestoreKeys"], 0), "main-0");
+        assert_eq!(chosen(["RestoreKeys", "RestoreKeys"], 1), "main-1");
+        assert_eq!(chosen(["Encrypt", "RestoreKeys"], 0), "main-1");
+        assert_eq!(chosen(["Encrypt", "RestoreKeys"], 1), "main-1");
+        assert_eq!(chosen(["Encrypt", "Encrypt"], 0), "StewardOutdated");
     }
 }

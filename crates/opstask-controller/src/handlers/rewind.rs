@@ -2,8 +2,16 @@
 //!
 //! It is a recovery from the backups that begins with a cluster that serves, and saves that first. See
 //! docs/design/0032-rewind.md.
+//!
+//! Invariants:
+//! - No member stops before one has restored the state on trial, and the members that may save the last writes have written
+//!   to the store. Only those do that work.
+//! - Nothing is restored before a snapshot has every acknowledged write.
+//! - Each step that fails ends the task within minutes, and so does a stop that outlasts its limit (`limits`).
 
+mod limits;
 mod plan;
+mod prepare;
 
 use std::{
     ops::ControlFlow::{Break, Continue},
@@ -12,23 +20,20 @@ use std::{
 
 use api::{
     conditions::all_members_ready,
-    v1alpha1::{
-        Etcd, EtcdOpsTask, Recovery, RecoveryPhase, RecoverySource, RewindConfig, RewindLoss, RewindResult,
-    },
+    v1alpha1::{Etcd, EtcdOpsTask, RecoveryPhase, RewindConfig, RewindResult},
 };
 use async_trait::async_trait;
-use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 use steward_client::locator;
-use steward_proto::v1::{Availability, CreateSnapshotRequest, GetRecoveryStateRequest, SnapshotType};
+use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
 pub(super) use self::plan::point_request;
 use self::plan::{ERROR_CODE, NOT_ALL_MEMBERS_READY};
 use super::{
     recovery::{
         self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS, held_lock,
-        offer::checked_plan,
+        outage::MEMBERS_NOT_STOPPED,
         own_recovery,
         survey::{self, Member, describe},
     },
@@ -40,7 +45,7 @@ use crate::{
     task::{Execution, Handler, TaskContext, TaskError, TaskProgress, own_config},
     work::{
         backup_access::{await_secrets, step_snapshot_request},
-        operation::{locate, steward_error, take_snapshot},
+        operation::{locate, take_snapshot},
     },
 };
 
@@ -48,11 +53,6 @@ const FLUSH: &str = "Flush";
 const REHEARSE: &str = "Rehearse";
 const LOCK: &str = "Lock";
 const SAVE: &str = "Save";
-
-/// The member that restores, as after the loss of all data.
-const RESTORING_ORDINAL: u32 = 0;
-/// For how long a step is tried again while clients aren't served. Then the cluster gets back what it had.
-const OUTAGE_RETRY_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 pub(crate) struct Rewind(pub(crate) QuorumLossRecovery);
 
@@ -66,9 +66,11 @@ impl Handler for Rewind {
         preconditions::of_etcd(context, |etcd| {
             [
                 preconditions::backups_enabled(etcd),
-                preconditions::awake(etcd).and_then(|()| {
-                    preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
-                }),
+                preconditions::awake(etcd)
+                    .and_then(|()| plan::check_settled(etcd))
+                    .and_then(|()| {
+                        preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
+                    }),
                 config(&context.task).and_then(|config| plan::check_past(&config.to, Timestamp::now())),
                 preconditions::has_only_own_members(context, etcd),
             ]
@@ -77,11 +79,12 @@ impl Handler for Rewind {
 
     async fn confirm_unmet(&self, context: &TaskContext, mut unmet: Vec<TaskError>) -> Vec<TaskError> {
         if let Some(etcd) = &context.etcd
+            && plan::check_settled(etcd).is_ok()
             && let Some(index) = unmet
                 .iter()
                 .position(|error| error.reason == NOT_ALL_MEMBERS_READY)
             && plan::all_are(
-                &survey::members(&self.0.stewards, etcd, "").await,
+                &survey::members(&*self.0.stewards, etcd, "").await,
                 Availability::Serving,
             )
         {
@@ -103,7 +106,7 @@ impl Handler for Rewind {
             config: config(&context.task)?,
         };
         let execution = Box::pin(run.next_step(progress)).await;
-        limit_outage(execution, progress, Timestamp::now())
+        limits::apply(execution, progress, Timestamp::now())
     }
 
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
@@ -141,6 +144,10 @@ impl Run<'_> {
         if Timestamp::now() >= self.deadline() && !has_ordered && !progress.has_completed(RESTORE) {
             // The consent has run out, maybe while no controller ran. The driver ends the task.
             return Ok(WAIT_FOR_MEMBERS);
+        }
+        if !has_ordered {
+            // No restore begins after the limit. One that has begun may be complete by now.
+            limits::check_outage(progress, None, Timestamp::now())?;
         }
         if progress.enter(FLUSH) {
             if let Some(waiting) = await_secrets(self.context, etcd, self.config.consent.is_some(), progress)
@@ -193,6 +200,11 @@ impl Run<'_> {
             };
             return self.snapshot(request, progress).await;
         }
+        self.conclude(progress)
+    }
+
+    /// The end of a rewind whose steps are complete.
+    fn conclude(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let revision = result(progress)
             .loss
             .as_ref()
@@ -219,74 +231,8 @@ impl Run<'_> {
         )))
     }
 
-    /// Has the point restored on trial, and records what going back to it would lose.
-    async fn rehearse(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
-        let request = GetRecoveryStateRequest {
-            recovery_uid: self.uid(),
-            rehearse: Some(point_request(&self.config.to)),
-            plan: plan::plan_request(self.config),
-            ..GetRecoveryStateRequest::default()
-        };
-        let steward = locator::location(self.etcd, RESTORING_ORDINAL);
-        let state = self
-            .recovery
-            .stewards
-            .recovery_state(&steward.target, request)
-            .await;
-        let state = state.map_err(|error| steward_error(ERROR_CODE, &error))?;
-        let Some(check) = plan::rehearsal(state)? else {
-            progress.message = format!("{} restores the state on trial", steward.pod);
-            return Ok(WAIT_FOR_MEMBERS);
-        };
-        let loss = RewindLoss {
-            plan: checked_plan(&check),
-            ..plan::loss(self.etcd, &self.members().await, check.revision)?
-        };
-        progress.message = plan::describe_loss(&loss, &check);
-        *result(progress) = RewindResult {
-            loss: Some(loss),
-            keys: check.keys,
-            warnings: check.warnings,
-            ..RewindResult::default()
-        };
-        Ok(progress.complete(progress.message.clone()))
-    }
-
-    /// Orders the members to stop, if the consent covers what they have now.
-    async fn lock(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
-        if own_recovery(self.task, self.etcd).is_none() {
-            preconditions::unlocked(self.etcd)?;
-            // Another Etcd may have joined during the rehearsal.
-            preconditions::has_only_own_members(self.context, self.etcd)?;
-            let members = self.members().await;
-            let loss = result(progress).loss.get_or_insert_default();
-            *loss = RewindLoss {
-                plan: loss.plan.clone(),
-                ..plan::loss(self.etcd, &members, loss.after_revision)?
-            };
-            plan::check_consent(self.config, loss)?;
-            let lock = Recovery {
-                task: self.task.name_any(),
-                uid: self.uid(),
-                phase: RecoveryPhase::Stopping,
-                restoring_member: members[RESTORING_ORDINAL as usize].name.clone(),
-                members: members.into_iter().map(|member| member.name).collect(),
-                source: RecoverySource::Backup,
-                source_cluster_id: String::new(),
-                min_revision: loss.after_revision,
-                highest_revision: loss.last_revision,
-                etcd_uid: self.etcd.uid(),
-                deadline: Some(Time(self.deadline())),
-                plan: loss.plan.clone(),
-                rewind_to: Some(plan::in_whole_seconds(&self.config.to)),
-            };
-            set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
-        }
-        Ok(progress.complete("the consent covers what is lost".to_owned()))
-    }
-
     /// Waits until every etcd has closed its database. One that was killed may have acknowledged writes that are only in
-    /// the logs, so the cluster has to run once more.
+    /// the logs, so the cluster has to run once more. So it does if only members without the store have the last writes.
     async fn stop(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let mut lock = held_lock(self.task, self.etcd)?.clone();
         let members = self.members().await;
@@ -300,21 +246,19 @@ impl Run<'_> {
             loss.auth_revision = plan::auth_revision(&members);
             plan::check_consent(self.config, loss)?;
             lock.highest_revision = newest.revision;
+            if plan::savers(&members, &result(progress).saving_members)?.is_empty() {
+                lock.phase = RecoveryPhase::Resuming;
+            }
             set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
-            return Ok(progress.complete(format!(
-                "all members have stopped, at revision {}",
-                newest.revision
-            )));
-        }
-        let started = progress.steps.last().and_then(|step| step.started_at.as_ref());
-        if started.is_some_and(|started| Timestamp::now().duration_since(started.0) > OUTAGE_RETRY_TIME) {
-            return Err(TaskError {
-                retryable: false,
-                ..plan::not_stopped(&members)
-            });
+            if lock.phase == RecoveryPhase::Stopping {
+                let message = format!("all members have stopped, at revision {}", newest.revision);
+                return Ok(progress.complete(message));
+            }
         }
         progress.message = match lock.phase {
-            RecoveryPhase::Resuming => "an etcd was killed, so the members start once more".to_owned(),
+            RecoveryPhase::Resuming => {
+                "no member can save the last writes yet, so all start once more".to_owned()
+            }
             _ => "the members stop".to_owned(),
         };
         if let Some(step) = progress.steps.last_mut() {
@@ -323,38 +267,45 @@ impl Run<'_> {
         Ok(WAIT_FOR_MEMBERS)
     }
 
-    /// Stores the newest database of the stopped members.
+    /// Stores a database of the stopped members that has every write.
     async fn save(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let last = held_lock(self.task, self.etcd)?.highest_revision;
-        let steward = match locate(self.etcd, progress) {
-            Some((steward, _)) => [steward],
-            None => [locator::location(
-                self.etcd,
-                plan::newest(&self.members().await)?.0,
-            )],
+        let steward = if let Some((steward, _)) = locate(self.etcd, progress) {
+            [steward]
+        } else {
+            let members = self.members().await;
+            let savers = plan::savers(&members, &result(progress).saving_members)?;
+            let ordinal = progress
+                .in_turn(&savers)
+                .ok_or_else(|| plan::not_stopped(&members))?;
+            [locator::location(self.etcd, *ordinal)]
         };
         let request = self.request(SAVE, SnapshotType::Full);
         let stored =
-            match take_snapshot(&self.recovery.stewards, self.etcd, &steward, &request, progress).await? {
-                Break(running) => return Ok(running),
-                Continue(stored) => snapshot_result(stored),
+            match take_snapshot(&*self.recovery.stewards, self.etcd, &steward, &request, progress).await {
+                Ok(Break(running)) => return Ok(running),
+                Ok(Continue(stored)) => snapshot_result(stored),
+                Err(error) => {
+                    let savers = plan::savers(&self.members().await, &result(progress).saving_members);
+                    return progress.pass_on(savers.map_or(1, |savers| savers.len()), error);
+                }
             };
         let Some(snapshot) = stored.snapshot.filter(|snapshot| snapshot.end_revision == last) else {
             let message = format!(
                 "{}, but the members had stopped at revision {last}",
                 stored.message
             );
-            return Err(TaskError::permanent(
-                ERROR_CODE,
-                plan::MEMBERS_NOT_STOPPED,
-                message,
-            ));
+            return Err(TaskError::permanent(ERROR_CODE, MEMBERS_NOT_STOPPED, message));
         };
         result(progress).undo_snapshot = Some(snapshot.name);
         Ok(progress.complete(stored.message))
     }
 
     async fn restore(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let lock = held_lock(self.task, self.etcd)?;
+        if lock.phase == RecoveryPhase::Stopping {
+            self.confirm_store(&lock.restoring_member).await?;
+        }
         let (lock, members) = self
             .recovery
             .advance(self.task, self.etcd, RecoveryPhase::Restoring)
@@ -384,7 +335,7 @@ impl Run<'_> {
     ) -> Result<Execution, TaskError> {
         let stewards = locator::by_rank(self.etcd, &self.context.members);
         Ok(
-            match take_snapshot(&self.recovery.stewards, self.etcd, &stewards, &request, progress).await? {
+            match take_snapshot(&*self.recovery.stewards, self.etcd, &stewards, &request, progress).await? {
                 Break(running) => running,
                 Continue(stored) => progress.complete(snapshot_result(stored).message),
             },
@@ -405,7 +356,7 @@ impl Run<'_> {
     }
 
     async fn members(&self) -> Vec<Member> {
-        survey::members(&self.recovery.stewards, self.etcd, &self.uid()).await
+        survey::members(&*self.recovery.stewards, self.etcd, &self.uid()).await
     }
 
     fn uid(&self) -> String {
@@ -423,25 +374,6 @@ fn config(task: &EtcdOpsTask) -> Result<&RewindConfig, TaskError> {
 
 fn result(progress: &mut TaskProgress) -> &mut RewindResult {
     progress.result.rewind.get_or_insert_default()
-}
-
-/// Makes an error permanent once clients have waited too long for its end.
-fn limit_outage(
-    mut execution: Result<Execution, TaskError>,
-    progress: &mut TaskProgress,
-    now: Timestamp,
-) -> Result<Execution, TaskError> {
-    let is_stopped = progress.has_completed(LOCK) && !progress.has_completed(RESTORE);
-    if let Some(result) = &mut progress.result.rewind {
-        match &mut execution {
-            Err(error) if is_stopped => {
-                let since = result.failing_since.get_or_insert(Time(now));
-                error.retryable &= now.duration_since(since.0) <= OUTAGE_RETRY_TIME;
-            }
-            _ => result.failing_since = None,
-        }
-    }
-    execution
 }
 
 #[cfg(test)]

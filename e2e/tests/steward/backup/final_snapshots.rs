@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
 use serde_json::json;
-use steward_proto::v1::{CreateSnapshotRequest, HoldAction, SnapshotType};
+use steward_proto::v1::{CheckStoreRequest, CreateSnapshotRequest, HoldAction, SnapshotType};
 use testkit::{
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
     writer::Writer,
@@ -62,6 +62,31 @@ async fn the_snapshot_of_a_held_cluster_has_the_writes_of_open_connections() -> 
         })
         .await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_steward_shows_whether_it_can_write_to_the_store_before_it_is_held() -> anyhow::Result<()> {
+    let rig = start(1, "3.6").await?;
+    let member = &rig.members[0];
+    let can_write = async || {
+        let mut steward = member.snapshots_client().await?;
+        let checked = steward
+            .check_store(CheckStoreRequest::default())
+            .await?
+            .into_inner();
+        let remembered = member.hold_etcd(HoldAction::Unspecified).await?.store_obstacle;
+        ensure!(
+            remembered == checked.obstacle && checked.db_size_bytes > 0,
+            "{checked:?}, {remembered}"
+        );
+        Ok(checked.obstacle.is_empty())
+    };
+    rig.block_store()?;
+    ensure!(!can_write().await?);
+    rig.unblock_store()?;
+    ensure!(can_write().await?);
+    ensure!(!rig.store().join("probe-t1-0").exists(), "the object stays");
     Ok(())
 }
 

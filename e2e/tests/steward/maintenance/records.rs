@@ -1,9 +1,10 @@
-//! What members record about their defragmentation.
+//! What members record about their defragmentation, and about alarms.
 
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::{Defragmentation, DefragmentationStatus, EtcdMember};
+use api::v1alpha1::{Alarm, Defragmentation, DefragmentationStatus, EtcdMember};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 use serde_json::Value;
 use testkit::{
     defragmentation::DEFRAGMENT,
@@ -73,4 +74,32 @@ async fn each_member_records_its_own_defragmentation_and_its_failure() -> anyhow
         ensure!(last.final_db_size.is_some(), "{last:?}");
     }
     Ok(())
+}
+
+/// An only member has nobody to compare its data with, so it doesn't clear this alarm.
+#[tokio::test]
+async fn the_leader_records_the_alarm_of_a_member_that_is_gone() -> anyhow::Result<()> {
+    let api = KubeApi::start().await?;
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
+    api.connect(&mut rig)?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    let mut of_removed = AlarmOptions::new();
+    of_removed.with_member(7);
+    let mut client = rig.client().await?;
+    client
+        .alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(of_removed))
+        .await?;
+    rig.wait_until("the alarm is recorded", async || {
+        let status = api
+            .member("t1-0")
+            .and_then(|member| member.status)
+            .context("no record")?;
+        ensure!(
+            status.alarms.is_empty() && status.other_alarms == [Alarm::Corrupt],
+            "{status:?}"
+        );
+        Ok(())
+    })
+    .await
 }

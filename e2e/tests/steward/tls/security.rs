@@ -11,13 +11,14 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
 };
 use steward_proto::v1::{
-    CancelDowngradeRequest, CancelOperationRequest, CompactRequest, CreateSnapshotRequest, DefragmentRequest,
-    DrainRequest, EnableDowngradeRequest, GetBackupStatusRequest, GetLatestSnapshotsRequest,
-    GetMemberRequest, GetOperationRequest, HashKeyspaceRequest, HoldEtcdRequest, ListMembersRequest,
-    ListOperationsRequest, ListSnapshotsRequest, MoveLeaderRequest, RemoveMemberRequest, RestoreKeysRequest,
-    SnapshotType, WaitOperationRequest, WatchOperationRequest, keys_service_client::KeysServiceClient,
-    maintenance_service_client::MaintenanceServiceClient, members_service_client::MembersServiceClient,
-    operations_service_client::OperationsServiceClient, snapshots_service_client::SnapshotsServiceClient,
+    CancelDowngradeRequest, CancelOperationRequest, CheckStoreRequest, CompactRequest, CreateSnapshotRequest,
+    DefragmentRequest, DrainRequest, EnableDowngradeRequest, GetBackupStatusRequest,
+    GetLatestSnapshotsRequest, GetMemberRequest, GetOperationRequest, GetV2DataRequest, HashKeyspaceRequest,
+    HoldEtcdRequest, ListMembersRequest, ListOperationsRequest, ListSnapshotsRequest, MoveLeaderRequest,
+    RemoveMemberRequest, RestoreKeysRequest, SnapshotType, WaitOperationRequest, WatchOperationRequest,
+    keys_service_client::KeysServiceClient, maintenance_service_client::MaintenanceServiceClient,
+    members_service_client::MembersServiceClient, operations_service_client::OperationsServiceClient,
+    snapshots_service_client::SnapshotsServiceClient,
 };
 use testkit::{
     member::Member,
@@ -130,11 +131,13 @@ async fn all_calls(channel: &Channel) -> Vec<CallResult> {
     let latest = snapshots.get_latest_snapshots(GetLatestSnapshotsRequest {}).await;
     let listed = snapshots.list_snapshots(ListSnapshotsRequest {}).await;
     let status = snapshots.get_backup_status(GetBackupStatusRequest {}).await;
+    let checked = snapshots.check_store(CheckStoreRequest::default()).await;
     let mut answers = vec![
         result_of("CreateSnapshot", created),
         result_of("GetLatestSnapshots", latest),
         result_of("ListSnapshots", listed),
         result_of("GetBackupStatus", status),
+        result_of("CheckStore", checked),
     ];
     let mut members = MembersServiceClient::new(channel.clone());
     let own = members.get_member(GetMemberRequest {}).await;
@@ -172,6 +175,10 @@ async fn all_calls(channel: &Channel) -> Vec<CallResult> {
     answers.push(result_of("EnableDowngrade", enabled));
     let cancelled = maintenance.cancel_downgrade(CancelDowngradeRequest {}).await;
     answers.push(result_of("CancelDowngrade", cancelled));
+    answers.push(result_of(
+        "GetV2Data",
+        maintenance.get_v2_data(GetV2DataRequest {}).await,
+    ));
     let mut preview = RestoreKeysRequest::default();
     (preview.point.get_or_insert_default().revision, preview.r#async) = (Some(1), true);
     let restored = KeysServiceClient::new(channel.clone())
@@ -311,19 +318,19 @@ async fn controllers_have_the_rights_that_they_need() -> anyhow::Result<()> {
         ),
         (
             controller("opstask-controller")?,
-            "CreateSnapshot GetLatestSnapshots Defragment Compact HashKeyspace RestoreKeys GetOperation \
+            "CreateSnapshot GetLatestSnapshots CheckStore Defragment Compact HashKeyspace RestoreKeys GetOperation \
              WatchOperation CancelOperation",
         ),
         (
             controller("etcd-controller")?,
-            "CreateSnapshot ListMembers MoveLeader RemoveMember HoldEtcd Drain EnableDowngrade CancelDowngrade \
-             GetOperation",
+            "CreateSnapshot CheckStore ListMembers MoveLeader RemoveMember HoldEtcd Drain EnableDowngrade \
+             CancelDowngrade GetV2Data GetOperation",
         ),
         (controller("custodian")?, ""),
         (
             authority.member()?,
-            "GetLatestSnapshots ListSnapshots GetBackupStatus GetMember ListMembers Drain ListOperations GetOperation \
-             WaitOperation WatchOperation",
+            "GetLatestSnapshots ListSnapshots GetBackupStatus GetMember ListMembers Drain GetV2Data ListOperations \
+             GetOperation WaitOperation WatchOperation",
         ),
     ] {
         let caller = Caller::new(&authority, Some(certificate));

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Etcd;
-use crate::{names, open_enum::open_enum};
+use crate::{names, open_enum::open_enum, v1alpha1::LastOperationState};
 
 /// A member that the etcd-controller runs now.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -29,7 +29,35 @@ open_enum! {
     }
 }
 
+/// Why members join or leave.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MembershipChange {
+    /// The members get volumes of another class or size.
+    Volumes,
+    Scaling,
+}
+
 impl Etcd {
+    /// The change for which members join or leave now. A spec that waits, or that is refused, changes no members.
+    pub fn membership_change(&self) -> Option<MembershipChange> {
+        let (members, wanted) = (
+            self.intended_members(),
+            self.spec.replicas.unsigned_abs() as usize,
+        );
+        let is_leaving = |member: &IntendedMember| member.role == IntendedRole::Leaving;
+        let last = self.status.as_ref()?.last_operation.as_ref();
+        let is_processing = last.is_some_and(|last| last.state == LastOperationState::Processing);
+        if members.iter().any(|member| member.role == IntendedRole::Spare)
+            || members.iter().take(wanted).any(is_leaving)
+        {
+            Some(MembershipChange::Volumes)
+        } else if members.iter().any(is_leaving) || (is_processing && members.len() < wanted) {
+            Some(MembershipChange::Scaling)
+        } else {
+            None
+        }
+    }
+
     /// The members that are meant to run now, by ordinal. While the status names none, as under etcd-druid or an earlier
     /// release, they are those of `spec.replicas`.
     pub fn intended_members(&self) -> Vec<IntendedMember> {

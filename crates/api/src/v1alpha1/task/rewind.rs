@@ -88,7 +88,18 @@ pub struct RewindResult {
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
-    /// Since when the current step has failed without a break, while the members are stopped.
+    /// The member that restores the state, on trial and then for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub restoring_member: Option<String>,
+    /// The members that have shown that they can write to the store. One of them stores `undoSnapshot`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 253)))]
+    pub saving_members: Vec<String>,
+    /// The longest time for which the members are stopped. After it, they start on what they had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_outage_seconds: Option<i64>,
+    /// When the current step failed for the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Time>,
 }

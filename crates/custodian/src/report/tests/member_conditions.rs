@@ -46,6 +46,28 @@ fn an_alarm_of_any_member_is_shown() {
 }
 
 #[test]
+fn the_alarm_of_a_removed_member_is_shown() {
+    let message = |cluster: &TestCluster| {
+        let status = cluster.status();
+        assert_condition(&status, no_alarms::TYPE, ("False", "NoSpace"));
+        find_condition(&status.conditions, no_alarms::TYPE)
+            .unwrap()
+            .message
+            .clone()
+    };
+    let removed = TestCluster::new(3)
+        .set(0, "/etcdMember/status/role", json!("Leader"))
+        .set(0, "/etcdMember/status/raftTerm", json!(99))
+        .set(0, "/etcdMember/status/otherAlarms", json!(["NOSPACE"]));
+    assert_eq!(
+        message(&removed),
+        "etcd has raised NOSPACE for a former or unknown member"
+    );
+    let present = removed.set(1, "/etcdMember/status/alarms", json!(["NOSPACE"]));
+    assert_eq!(message(&present), "etcd has raised NOSPACE for main-1");
+}
+
+#[test]
 fn full_and_delta_snapshots_are_judged_apart() {
     let cluster = with_backup(TestCluster::new(1));
     for (covered, expected) in [

@@ -1,12 +1,14 @@
 //! Has all stewards stop their etcd, and finds the database that has every acknowledged write.
 
+use std::time::Duration;
+
 use api::{names, quorum::majority, v1alpha1::Etcd};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use operator::{RequestError, pod::is_node_reporting};
 use service::error_chain;
-use steward_client::{StewardError, locator};
+use steward_client::{StewardError, locator, store_check::stop_limit};
 use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use crate::{
@@ -42,11 +44,70 @@ pub(super) async fn change_hold(
     etcd: &Etcd,
     action: HoldAction,
 ) -> Result<Hold, RequestError> {
+    Ok(assess(&ask(ctx, etcd, |_| action).await?))
+}
+
+/// Takes the next step towards [`Hold::Stopped`], or renews the holds. No member stops unless all can.
+pub(super) async fn stop_members(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Hold, RequestError> {
+    let answers = ask(ctx, etcd, |_| HoldAction::Unspecified).await?;
+    if let impossible @ (Hold::Unsupported | Hold::Failed(_)) = assess(&answers) {
+        return Ok(impossible);
+    }
+    if let Some(limit) = exceeded_limit(&answers) {
+        return Ok(Hold::Failed(format!(
+            "it wasn't done within {} seconds after etcd was stopped",
+            limit.as_secs()
+        )));
+    }
+    let first = first_to_stop(&answers);
+    let action = |ordinal| {
+        if first.is_empty() || first.contains(&ordinal) {
+            HoldAction::Hold
+        } else {
+            HoldAction::Unspecified
+        }
+    };
+    Ok(assess(&ask(ctx, etcd, action).await?))
+}
+
+fn responses(answers: &[Answer]) -> impl Iterator<Item = (u32, &HoldEtcdResponse)> {
+    answers
+        .iter()
+        .filter_map(|answer| Some((answer.ordinal, answer.response.as_ref().ok()?)))
+}
+
+/// The stewards count the time, so that it outlasts a restart of this controller.
+fn exceeded_limit(answers: &[Answer]) -> Option<Duration> {
+    let size = responses(answers)
+        .map(|(_, response)| response.db_size_bytes)
+        .max()?;
+    let held = responses(answers)
+        .map(|(_, response)| response.held_seconds)
+        .max()?;
+    Some(stop_limit(size)).filter(|limit| Duration::from_secs(held) > *limit)
+}
+
+/// The members that can't write to the store, until all of them have stopped.
+fn first_to_stop(answers: &[Answer]) -> Vec<u32> {
+    let without_store = || responses(answers).filter(|(_, response)| !response.store_obstacle.is_empty());
+    if without_store().all(|(_, response)| response.stopped) {
+        return Vec::new();
+    }
+    without_store().map(|(ordinal, _)| ordinal).collect()
+}
+
+/// Sends the action for its ordinal to the steward of each pod.
+async fn ask(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    action: impl Fn(u32) -> HoldAction,
+) -> Result<Vec<Answer>, RequestError> {
     let mut calls = Vec::new();
     for pod in list_pods(ctx.client(), etcd).await? {
         let Some(ordinal) = names::ordinal(&etcd.name_any(), None, &pod.name_any()) else {
             continue;
         };
+        let action = action(ordinal);
         calls.push(async move {
             let steward = locator::location(etcd, ordinal);
             Answer {
@@ -57,7 +118,7 @@ pub(super) async fn change_hold(
             }
         });
     }
-    Ok(assess(&join_all(calls).await))
+    Ok(join_all(calls).await)
 }
 
 fn may_serve(pod: &Pod) -> bool {
@@ -89,22 +150,23 @@ fn assess(answers: &[Answer]) -> Hold {
     if answers.iter().any(was_killed) {
         return Hold::Failed("an etcd that has just served didn't stop cleanly: see its log".to_owned());
     }
-    let responses = || {
-        answers
-            .iter()
-            .filter_map(|answer| Some((answer.ordinal, answer.response.as_ref().ok()?)))
-    };
-    if responses().any(|(_, response)| !response.stopped) {
+    if responses(answers).any(|(_, response)| !response.stopped) {
         return Hold::Running;
     }
-    let databases = || responses().filter_map(|(ordinal, response)| Some((ordinal, response.database?)));
+    let databases =
+        || responses(answers).filter_map(|(ordinal, response)| Some((ordinal, response.database?)));
+    let has_store = |ordinal| {
+        responses(answers).any(|(other, response)| other == ordinal && response.store_obstacle.is_empty())
+    };
     // A member that is down may have the data of another cluster.
     let has_majority = |database: &ClosedDatabase| {
         let of_cluster = databases().filter(|(_, other)| other.cluster_id == database.cluster_id);
         2 * of_cluster.count() > databases().count()
     };
     let of_cluster = || databases().filter(|(_, database)| has_majority(database));
-    match of_cluster().max_by_key(|(ordinal, database)| (database.applied_index, *ordinal)) {
+    match of_cluster()
+        .max_by_key(|(ordinal, database)| (database.applied_index, has_store(*ordinal), *ordinal))
+    {
         Some((ordinal, newest)) if of_cluster().count() >= majority(newest.voters as usize) => {
             Hold::Stopped {
                 ordinal,
@@ -136,6 +198,7 @@ mod tests {
             response: Ok(HoldEtcdResponse {
                 stopped: true,
                 database,
+                ..HoldEtcdResponse::default()
             }),
         }
     }

@@ -59,7 +59,8 @@ impl Monitor {
                 status.peer_tls_enabled = Some(tls.peers);
                 status.client_tls_enabled = Some(tls.clients);
             }
-            status.alarms = alarms_of(answer, own_id);
+            status.alarms = alarms_of(answer, |id| id == own_id);
+            status.other_alarms = alarms_of(answer, |id| id != own_id && role == Some(MemberRole::Leader));
             status.observed_config_hash = Some(config.options.clone());
             status.crash_loop = None;
             status.observed_tls_hash = Some(config.trusted_cas.clone()).filter(|hash| !hash.is_empty());
@@ -145,8 +146,11 @@ fn role_of(answer: &StatusResponse, own_id: u64) -> Option<MemberRole> {
     }
 }
 
-/// This member's alarms.
-fn alarms_of(answer: &StatusResponse, own_id: u64) -> Vec<Alarm> {
-    let own = alarms(answer).filter(|(id, _)| *id == own_id);
-    own.map(|(_, alarm)| alarm).collect()
+/// The kinds of alarms that are raised for the members with the selected IDs. An alarm outlasts the removal of its member.
+fn alarms_of(answer: &StatusResponse, selects: impl Fn(u64) -> bool) -> Vec<Alarm> {
+    let selected = alarms(answer).filter(|(id, _)| selects(*id));
+    let mut kinds: Vec<_> = selected.map(|(_, alarm)| alarm).collect();
+    kinds.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+    kinds.dedup();
+    kinds
 }

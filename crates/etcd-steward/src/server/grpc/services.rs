@@ -7,17 +7,18 @@ use futures::{Stream, StreamExt as _};
 use snapstore::SnapshotKind;
 use steward_proto::v1::{
     CancelDowngradeRequest, CancelDowngradeResponse, CancelOperationRequest, CancelOperationResponse,
-    CompactRequest, CompactResponse, CreateSnapshotRequest, CreateSnapshotResponse, DefragmentRequest,
-    DefragmentResponse, DrainRequest, DrainResponse, EnableDowngradeRequest, EnableDowngradeResponse,
-    GetBackupStatusRequest, GetBackupStatusResponse, GetLatestSnapshotsRequest, GetLatestSnapshotsResponse,
-    GetMemberRequest, GetMemberResponse, GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest,
-    GetRecoveryStateResponse, GetVolumeRequest, GetVolumeResponse, HashKeyspaceRequest, HashKeyspaceResponse,
-    HoldEtcdRequest, HoldEtcdResponse, ListMembersRequest, ListMembersResponse, ListOperationsRequest,
-    ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse, MoveLeaderRequest,
-    MoveLeaderResponse, OperationError, RecordDefragmentationRequest, RecordDefragmentationResponse,
-    RemoveMemberRequest, RemoveMemberResponse, RestoreKeysRequest, RestoreKeysResponse, SnapshotType,
-    WaitOperationRequest, WaitOperationResponse, WatchOperationRequest, WatchOperationResponse,
-    keys_service_server::KeysService, maintenance_service_server::MaintenanceService,
+    CheckStoreRequest, CheckStoreResponse, CompactRequest, CompactResponse, CreateSnapshotRequest,
+    CreateSnapshotResponse, DefragmentRequest, DefragmentResponse, DrainRequest, DrainResponse,
+    EnableDowngradeRequest, EnableDowngradeResponse, GetBackupStatusRequest, GetBackupStatusResponse,
+    GetLatestSnapshotsRequest, GetLatestSnapshotsResponse, GetMemberRequest, GetMemberResponse,
+    GetOperationRequest, GetOperationResponse, GetRecoveryStateRequest, GetRecoveryStateResponse,
+    GetV2DataRequest, GetV2DataResponse, GetVolumeRequest, GetVolumeResponse, HashKeyspaceRequest,
+    HashKeyspaceResponse, HoldEtcdRequest, HoldEtcdResponse, ListMembersRequest, ListMembersResponse,
+    ListOperationsRequest, ListOperationsResponse, ListSnapshotsRequest, ListSnapshotsResponse,
+    MoveLeaderRequest, MoveLeaderResponse, OperationError, RecordDefragmentationRequest,
+    RecordDefragmentationResponse, RemoveMemberRequest, RemoveMemberResponse, RestoreKeysRequest,
+    RestoreKeysResponse, SnapshotType, WaitOperationRequest, WaitOperationResponse, WatchOperationRequest,
+    WatchOperationResponse, keys_service_server::KeysService, maintenance_service_server::MaintenanceService,
     members_service_server::MembersService, operations_service_server::OperationsService,
     snapshots_service_server::SnapshotsService,
 };
@@ -63,6 +64,14 @@ impl SnapshotsService for Api {
         let operation = self.start_snapshot(&request, kind, marks).await?;
         let operation = Some(self.finish(operation, &options).await?);
         Ok(Response::new(CreateSnapshotResponse { operation }))
+    }
+
+    async fn check_store(
+        &self,
+        request: Request<CheckStoreRequest>,
+    ) -> Result<Response<CheckStoreResponse>, Status> {
+        let snapshot = request.into_inner().snapshot.unwrap_or_default();
+        Ok(Response::new(self.probe_store(&snapshot).await))
     }
 
     async fn get_latest_snapshots(
@@ -180,6 +189,10 @@ impl MaintenanceService for Api {
         Ok(Response::new(EnableDowngradeResponse {
             unconverted_members: unconverted.map_err(ApiError::from)?,
         }))
+    }
+
+    async fn get_v2_data(&self, _: Request<GetV2DataRequest>) -> Result<Response<GetV2DataResponse>, Status> {
+        Ok(Response::new(self.search_v2_data().await?))
     }
 
     async fn cancel_downgrade(

@@ -7,10 +7,9 @@ use api::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use steward_proto::v1::{Database, SourceCheck};
 
-use super::survey::{Member, reader_of_backups};
+use super::survey::{ERROR_CODE, Member, SOURCE_UNCHECKED, reader_of_backups};
 use crate::{task::TaskError, work::operation::time};
 
-pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
 pub(crate) const SOURCE_MISSING: &str = "RecoverySourceMissing";
 const UNCHECKED: &str = "which a steward of this version can't check";
 
@@ -56,7 +55,7 @@ impl<'a> Offer<'a> {
     }
 
     pub(crate) fn of_backups(members: &'a [Member]) -> Result<Self, TaskError> {
-        let reader = reader_of_backups(members).and_then(|(_, member)| Some((member, member.chain()?)));
+        let reader = reader_of_backups(members).and_then(|member| Some((member, member.chain()?)));
         let (member, (full, last)) = reader.ok_or_else(|| no_backups(members))?;
         if let Some(check) = &member.state.backups_check {
             let full = if check.revision > 0 {
@@ -99,11 +98,7 @@ impl<'a> Offer<'a> {
                 "it is still being read"
             };
             let message = format!("{name} isn't checked: {why:.1000}");
-            return Err(TaskError::transient(
-                ERROR_CODE,
-                "RecoverySourceUnchecked",
-                message,
-            ));
+            return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
         }
         if check.authentication_lost {
             return Err(TaskError::permanent(

@@ -14,8 +14,8 @@ use kube::ResourceExt as _;
 use steward_proto::v1::{Availability, Database};
 
 use super::{
-    offer::{ERROR_CODE, Offer, SOURCE_MISSING, checked_plan},
-    survey::{Member, describe},
+    offer::{Offer, SOURCE_MISSING, checked_plan},
+    survey::{ERROR_CODE, Member, describe},
 };
 use crate::{compat, task::TaskError};
 

@@ -5,24 +5,28 @@ use std::cmp::Reverse;
 use api::{
     conditions::member::{RECOVERING, VALIDATING},
     names,
-    v1alpha1::Etcd,
+    v1alpha1::{Etcd, IntendedRole},
 };
 use futures::future::join_all;
 use kube::ResourceExt as _;
 use service::error_chain;
-use steward_client::{Location, StewardClient, locator};
+use steward_client::{Location, TaskCalls, locator};
 use steward_proto::v1::{
     Availability, Database, GetLatestSnapshotsResponse, GetRecoveryStateRequest, GetRecoveryStateResponse,
     Snapshot, SourceCheck,
 };
 
+use crate::task::{TaskError, TaskProgress};
+
+pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
+pub(crate) const SOURCE_UNCHECKED: &str = "RecoverySourceUnchecked";
 /// With the backups, so many options fit into the result of a task.
 const MAX_MEMBERS: u32 = 31;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// Whether the spec keeps the member. False if scaling in is about to remove it.
+    /// Whether the member is to stay in the cluster: it is neither a spare one nor leaving.
     pub(crate) is_wanted: bool,
     /// The answer of the member's steward. Empty without an answer.
     pub(crate) state: GetRecoveryStateResponse,
@@ -98,30 +102,58 @@ pub(crate) fn describe<'a>(members: impl IntoIterator<Item = &'a Member>) -> Str
         .join(", ")
 }
 
-/// The member that finds the newest backups, with its ordinal. One without data has more room for them, and leaves the
-/// survivors as they are until the new cluster serves.
-pub(crate) fn reader_of_backups(members: &[Member]) -> Option<(u32, &Member)> {
-    let readers = (0..).zip(members).filter(|(_, member)| member.chain().is_some());
-    readers.min_by_key(|(_, member)| {
-        let revision = member.chain().map(|(_, last)| last.end_revision);
-        Reverse((revision, member.is_wanted, member.database().is_none()))
-    })
+/// The members that find the newest backups, with their ordinals, the best first. One without data has more room for them, and
+/// leaves the survivors as they are until the new cluster serves.
+pub(crate) fn readers_of_backups(members: &[Member]) -> Vec<(u32, &Member)> {
+    let end = |member: &Member| member.chain().map(|(_, last)| last.end_revision);
+    let newest = members.iter().filter_map(end).max();
+    let mut readers: Vec<_> = (0..).zip(members).collect();
+    readers.retain(|(_, member)| newest.is_some() && end(member) == newest);
+    readers.sort_by_key(|(_, member)| Reverse((member.is_wanted, member.database().is_none())));
+    readers
+}
+
+/// The member that restores the backups: the one that has checked them, or else the best.
+pub(crate) fn reader_of_backups(members: &[Member]) -> Option<&Member> {
+    let readers = readers_of_backups(members).into_iter().map(|(_, member)| member);
+    readers.min_by_key(|member| member.state.backups_check.is_none())
+}
+
+/// Why the member that was to check the backups couldn't read them.
+pub(crate) fn failed_check_of_backups(members: &[Member]) -> Option<TaskError> {
+    let reader = reader_of_backups(members)?;
+    let check = reader
+        .state
+        .backups_check
+        .as_ref()
+        .filter(|check| !check.error.is_empty())?;
+    let message = format!("{} can't read the backups: {}", reader.name, check.error);
+    Some(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message))
 }
 
 /// How far the members are with the recovery of this UID.
-pub(crate) async fn members(stewards: &StewardClient, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
+pub(crate) async fn members(stewards: &dyn TaskCalls, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
     ask_all(stewards, etcd, &request(recovery_uid)).await
 }
 
-/// The members with their databases and backups. The stewards check these sources in the background.
-pub(crate) async fn sources(stewards: &StewardClient, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
+/// The members with their databases and backups. The stewards check these sources in the background: the backups
+/// the reader whose turn it is in `progress`.
+pub(crate) async fn sources(
+    stewards: &dyn TaskCalls,
+    etcd: &Etcd,
+    recovery_uid: &str,
+    progress: &TaskProgress,
+) -> Vec<Member> {
     let inspect = GetRecoveryStateRequest {
         inspect: true,
         ..request(recovery_uid)
     };
     let mut members = ask_all(stewards, etcd, &inspect).await;
     add_backups(stewards, etcd, &mut members).await;
-    if let Some((ordinal, _)) = reader_of_backups(&members) {
+    let reader = progress
+        .in_turn(&readers_of_backups(&members))
+        .map(|(ordinal, _)| *ordinal);
+    if let Some(ordinal) = reader {
         let check = GetRecoveryStateRequest {
             check_backups: true,
             ..request(recovery_uid)
@@ -148,19 +180,26 @@ fn request(recovery_uid: &str) -> GetRecoveryStateRequest {
     }
 }
 
-/// All members that the Etcd wants or still has, by ordinal.
-async fn ask_all(stewards: &StewardClient, etcd: &Etcd, request: &GetRecoveryStateRequest) -> Vec<Member> {
+/// All members that are meant to run, or still do, by ordinal.
+async fn ask_all(stewards: &dyn TaskCalls, etcd: &Etcd, request: &GetRecoveryStateRequest) -> Vec<Member> {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
-    let wanted = etcd.spec.replicas.unsigned_abs();
+    let intended = etcd.intended_members();
     let reported = etcd.status.iter().flat_map(|status| &status.members);
     let known = reported
         .filter_map(|member| Some(names::ordinal(&name, prefix, &member.name)? + 1))
-        .fold(wanted.max(1), u32::max);
+        .fold(
+            u32::try_from(intended.len()).unwrap_or(MAX_MEMBERS).max(1),
+            u32::max,
+        );
     let ask = |ordinal| {
         let member = Member {
             name: names::member(&name, prefix, ordinal),
             // To hibernate, the cluster needs a quorum for its final snapshot.
-            is_wanted: ordinal < wanted || wanted == 0,
+            is_wanted: intended
+                .get(ordinal as usize)
+                .map_or(etcd.spec.replicas == 0, |member| {
+                    member.role == IntendedRole::Regular
+                }),
             ..Member::default()
         };
         with_state(stewards, locator::location(etcd, ordinal), member, request)
@@ -176,7 +215,7 @@ async fn ask_all(stewards: &StewardClient, etcd: &Etcd, request: &GetRecoverySta
 }
 
 async fn with_state(
-    stewards: &StewardClient,
+    stewards: &dyn TaskCalls,
     steward: Location,
     mut member: Member,
     request: &GetRecoveryStateRequest,
@@ -191,7 +230,7 @@ async fn with_state(
 }
 
 /// Asks the [`members`] that have answered for the backups, if the Etcd has any.
-async fn add_backups(stewards: &StewardClient, etcd: &Etcd, members: &mut [Member]) {
+async fn add_backups(stewards: &dyn TaskCalls, etcd: &Etcd, members: &mut [Member]) {
     let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
     let mut queries = Vec::new();
     for (ordinal, member) in (0..).zip(members) {

@@ -1,5 +1,7 @@
 //! What a rewind loses, whether the consent covers that, and which member has every write. Pure.
 
+use std::cmp::Reverse;
+
 use api::v1alpha1::{Etcd, RecoveryPhase, RestorePoint, RewindConfig, RewindLoss};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -8,16 +10,16 @@ use steward_proto::v1::{self as proto, Availability, Database, GetRecoveryStateR
 
 use crate::{
     handlers::recovery::{
+        outage::MEMBERS_NOT_STOPPED,
         plan::{CONSENT_MISMATCH, NEWER_DATA_FOUND},
-        survey::{Member, describe},
+        survey::{Member, SOURCE_UNCHECKED, describe},
     },
-    preconditions::outdated,
+    preconditions::{membership_change, outdated},
     task::TaskError,
 };
 
 pub(super) const ERROR_CODE: &str = "ERR_REWIND";
 pub(super) const NOT_ALL_MEMBERS_READY: &str = "NotAllMembersReady";
-pub(super) const MEMBERS_NOT_STOPPED: &str = "MembersNotStopped";
 const POINT_NOT_RESTORABLE: &str = "PointNotRestorable";
 
 pub(super) fn check_past(point: &RestorePoint, now: Timestamp) -> Result<(), TaskError> {
@@ -68,11 +70,7 @@ pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<Source
     let check = state.backups_check.ok_or_else(|| outdated(ERROR_CODE, member))?;
     if !check.error.is_empty() {
         let message = format!("{member} can't read the backups: {}", check.error);
-        return Err(TaskError::transient(
-            ERROR_CODE,
-            "RecoverySourceUnchecked",
-            message,
-        ));
+        return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
     }
     if !check.damage.is_empty() {
         let message = format!("{member} can't restore that state: {}", check.damage);
@@ -90,19 +88,28 @@ pub(super) fn all_are(members: &[Member], availability: Availability) -> bool {
     members.iter().all(|member| member.is(availability))
 }
 
+/// Fails while members join or leave: the lock would hold that change up halfway, and a new cluster can't wait for them.
+pub(super) fn check_settled(etcd: &Etcd) -> Result<(), TaskError> {
+    let message = match membership_change(etcd) {
+        Some(change) => format!(
+            "{change} is under way, so members join or leave: create the task again when that has ended, or take the change back"
+        ),
+        None if etcd.spec.replicas == 0 => "the Etcd hibernates: wake it up first".to_owned(),
+        None => return Ok(()),
+    };
+    Err(TaskError::permanent(ERROR_CODE, NOT_ALL_MEMBERS_READY, message))
+}
+
 /// What going back to `after_revision` loses now, by whichever plan. Fails unless all members can take part.
 pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Result<RewindLoss, TaskError> {
+    check_settled(etcd)?;
     let is_outdated = |member: &&Member| member.is(Availability::Serving) && member.state.revision == 0;
     if let Some(member) = members.iter().find(is_outdated) {
         return Err(outdated(ERROR_CODE, &member.name));
     }
     let cluster = members.first().map_or("", |first| &first.state.cluster_id);
     let stays = |member: &Member| member.is_wanted && member.state.cluster_id == cluster;
-    if etcd.spec.replicas == 0
-        || cluster.is_empty()
-        || !all_are(members, Availability::Serving)
-        || !members.iter().all(stays)
-    {
+    if cluster.is_empty() || !all_are(members, Availability::Serving) || !members.iter().all(stays) {
         let message = format!(
             "all members have to serve one cluster, and to stay in it: {}",
             describe(members)
@@ -203,6 +210,25 @@ pub(super) fn newest(members: &[Member]) -> Result<(u32, &Database), TaskError> 
     newest
         .map(|(_, newest)| newest)
         .ok_or_else(|| not_stopped(members))
+}
+
+/// Those of `able` whose database has every acknowledged write, with their ordinals, the newest first. The election during
+/// a stop adds entries without content, so a lower index will do with the same revisions of keys and of users.
+pub(super) fn savers(members: &[Member], able: &[String]) -> Result<Vec<u32>, TaskError> {
+    let index = |member: &Member| member.state.closed.map(|closed| closed.applied_index);
+    let content = |member: &Member| {
+        let data = member.database().filter(|_| member.state.auth_revision > 0)?;
+        Some((data.cluster_id.clone(), data.revision, member.state.auth_revision))
+    };
+    let newest = &members[newest(members)?.0 as usize];
+    let has_all = |member: &Member| {
+        index(member) == index(newest) || (content(member).is_some() && content(member) == content(newest))
+    };
+    let mut savers: Vec<_> = (0..).zip(members).collect();
+    // A task that an earlier release has begun names no members.
+    savers.retain(|(_, member)| has_all(member) && (able.is_empty() || able.contains(&member.name)));
+    savers.sort_by_key(|(_, member)| Reverse(index(member)));
+    Ok(savers.into_iter().map(|(ordinal, _)| ordinal).collect())
 }
 
 pub(super) fn not_stopped(members: &[Member]) -> TaskError {

@@ -1,3 +1,6 @@
+mod runs;
+
+use api::v1alpha1::RewindLoss;
 use serde_json::{from_value, json};
 use steward_proto::v1::{ClosedDatabase, Database};
 
@@ -129,30 +132,25 @@ fn a_database_is_saved_only_after_all_voters_have_stopped_cleanly() {
 }
 
 #[test]
-fn retries_end_early_only_after_unbroken_failures_while_clients_wait() {
-    let mut progress = TaskProgress::default();
-    result(&mut progress);
-    for (completed, minute, fails, gives_up) in [
-        (REHEARSE, 0, true, false),
-        (REHEARSE, 10, true, false),
-        (LOCK, 20, true, false),
-        (LOCK, 21, false, false),
-        (LOCK, 30, true, false),
-        (LOCK, 36, true, true),
-        (RESTORE, 40, true, false),
+fn an_older_database_is_saved_only_if_it_has_the_same_keys_and_users() {
+    let member = |name: &str, index, revision, auth_revision| {
+        let mut member = stopped(Some(index));
+        member.state.database.get_or_insert_default().revision = revision;
+        (member.name, member.state.auth_revision) = (name.to_owned(), auth_revision);
+        member
+    };
+    for (index, revision, auth_revision, expected) in [
+        (8, 5, 2, true),
+        (7, 5, 2, true),
+        (7, 4, 2, false),
+        (7, 5, 1, false),
+        (7, 5, 0, false),
     ] {
-        progress.enter(completed);
-        let waiting = progress.complete(String::new());
-        let execution = if fails {
-            Err(plan::not_stopped(&[]))
-        } else {
-            Ok(waiting)
-        };
-        let limited = limit_outage(
-            execution,
-            &mut progress,
-            Timestamp::from_second(minute * 60).unwrap(),
-        );
-        assert_eq!(limited.is_err_and(|error| !error.retryable), gives_up, "{minute}");
+        let members = [
+            member("able", index, revision, auth_revision),
+            member("cut-off", 8, 5, 2),
+        ];
+        let savers = plan::savers(&members, &["able".to_owned()]).unwrap();
+        assert_eq!(savers == [0], expected, "{members:?}");
     }
 }

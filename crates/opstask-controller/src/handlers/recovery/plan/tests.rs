@@ -114,6 +114,14 @@ fn the_member_with_the_best_data_of_the_chosen_source_restores() {
 }
 
 #[test]
+fn the_member_that_has_checked_the_backups_restores_them() {
+    let mut members = members("120/3 - -");
+    members[0].state.backups_check = Some(checked(100, ""));
+    let recovery = plan(&members, &json!({"source": "Backup"})).unwrap();
+    assert_eq!(recovery.restoring_member, "m0");
+}
+
+#[test]
 fn a_store_that_cannot_be_read_is_not_empty() {
     let mut members = members("!120/1");
     members[0].backups = Some(Err("down".to_owned()));

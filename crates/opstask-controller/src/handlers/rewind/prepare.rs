@@ -1,0 +1,207 @@
+//! The steps of a rewind while the cluster serves: the members show what they can do, and the consent is checked.
+
+use api::{
+    names,
+    v1alpha1::{Recovery, RecoveryPhase, RecoverySource, RewindLoss},
+};
+use futures::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use service::error_chain;
+use steward_client::{
+    Location, StewardError, locator,
+    store_check::{StoreCheck, check_store, stop_limit},
+};
+use steward_proto::v1::{GetRecoveryStateRequest, SnapshotType, SourceCheck};
+
+use super::{
+    REHEARSE, Run, SAVE,
+    plan::{self, ERROR_CODE, point_request},
+    result,
+};
+use crate::{
+    handlers::recovery::{
+        WAIT_FOR_MEMBERS,
+        offer::checked_plan,
+        outage::restore_time,
+        own_recovery,
+        survey::{Member, SOURCE_UNCHECKED},
+    },
+    preconditions,
+    status::etcd::set_recovery,
+    task::{Execution, TaskError, TaskProgress},
+    work::operation::steward_error,
+};
+
+/// The members that can write to the store.
+struct Able {
+    /// Not empty.
+    names: Vec<String>,
+    /// Of their largest database. 0 if it is unknown.
+    db_size_bytes: u64,
+}
+
+impl Run<'_> {
+    /// Has the point restored on trial, and records what going back to it would lose. What one member can't do, another one
+    /// may: it can have a larger volume, or another folder of a Local store.
+    pub(super) async fn rehearse(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        let member = match result(progress).restoring_member.clone() {
+            Some(member) => member,
+            None => self.choose_member(progress).await?,
+        };
+        let check = match self.rehearsal_at(&member).await {
+            Ok(Some(check)) => check,
+            Ok(None) => {
+                progress.message = format!("{member} restores the state on trial");
+                return Ok(WAIT_FOR_MEMBERS);
+            }
+            Err(error) => {
+                result(progress).restoring_member = None;
+                let candidates = result(progress).saving_members.len();
+                return progress.pass_on(candidates, error);
+            }
+        };
+        let loss = RewindLoss {
+            plan: checked_plan(&check),
+            ..plan::loss(self.etcd, &self.members().await, check.revision)?
+        };
+        progress.message = plan::describe_loss(&loss, &check);
+        let now = Timestamp::now();
+        let rehearsed_in = now.duration_since(progress.started_at(REHEARSE).unwrap_or(now));
+        let result = result(progress);
+        (result.loss, result.keys, result.warnings) = (Some(loss), check.keys, check.warnings);
+        if let Some(limit) = &mut result.max_outage_seconds {
+            *limit += restore_time(rehearsed_in).as_secs();
+        }
+        Ok(progress.complete(progress.message.clone()))
+    }
+
+    /// Records the members that can write to the store, and the one of them whose turn it is to rehearse.
+    async fn choose_member(&self, progress: &mut TaskProgress) -> Result<String, TaskError> {
+        let members = self.members().await;
+        plan::loss(self.etcd, &members, 0)?;
+        let Able { names, db_size_bytes } = self.able(&members).await?;
+        let chosen = progress.in_turn(&names).cloned().unwrap_or_default();
+        let size = match db_size_bytes {
+            0 => self.etcd.spec.etcd.quota().unwrap_or(0),
+            known => known,
+        };
+        let result = result(progress);
+        (result.restoring_member, result.saving_members) = (Some(chosen.clone()), names);
+        result.max_outage_seconds = stop_limit(size).as_secs().try_into().ok();
+        Ok(chosen)
+    }
+
+    /// `None` while the rehearsal runs.
+    async fn rehearsal_at(&self, member: &str) -> Result<Option<SourceCheck>, TaskError> {
+        let request = GetRecoveryStateRequest {
+            recovery_uid: self.uid(),
+            rehearse: Some(point_request(&self.config.to)),
+            plan: plan::plan_request(self.config),
+            ..GetRecoveryStateRequest::default()
+        };
+        let steward = self.steward_of(member)?;
+        let state = self
+            .recovery
+            .stewards
+            .recovery_state(&steward.target, request)
+            .await;
+        plan::rehearsal(state.map_err(|error| steward_error(ERROR_CODE, &error))?)
+    }
+
+    /// Orders the members to stop, if the consent covers what they have now.
+    pub(super) async fn lock(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
+        if own_recovery(self.task, self.etcd).is_none() {
+            preconditions::unlocked(self.etcd)?;
+            // Another Etcd may have joined during the rehearsal, and a member may have lost the store.
+            preconditions::has_only_own_members(self.context, self.etcd)?;
+            let members = self.members().await;
+            let result = result(progress);
+            let loss = result.loss.get_or_insert_default();
+            *loss = RewindLoss {
+                plan: loss.plan.clone(),
+                ..plan::loss(self.etcd, &members, loss.after_revision)?
+            };
+            plan::check_consent(self.config, loss)?;
+            // Under an earlier release, the first member has rehearsed.
+            let restoring_member = result
+                .restoring_member
+                .get_or_insert_with(|| members[0].name.clone())
+                .clone();
+            result.saving_members = self.able(&members).await?.names;
+            if !result.saving_members.contains(&restoring_member) {
+                self.confirm_store(&restoring_member).await?;
+            }
+            let lock = Recovery {
+                task: self.task.name_any(),
+                uid: self.uid(),
+                phase: RecoveryPhase::Stopping,
+                restoring_member,
+                members: members.into_iter().map(|member| member.name).collect(),
+                source: RecoverySource::Backup,
+                source_cluster_id: String::new(),
+                min_revision: loss.after_revision,
+                highest_revision: loss.last_revision,
+                etcd_uid: self.etcd.uid(),
+                deadline: Some(Time(self.deadline())),
+                plan: loss.plan.clone(),
+                rewind_to: Some(plan::in_whole_seconds(&self.config.to)),
+            };
+            set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
+        }
+        Ok(progress.complete("the consent covers what is lost".to_owned()))
+    }
+
+    /// Ends the task if the member that has rehearsed has lost the store since. No other one has shown that it can restore.
+    pub(super) async fn confirm_store(&self, member: &str) -> Result<(), TaskError> {
+        self.check_store_of(member).await.map(drop).map_err(|cause| {
+            let message = format!(
+                "the member that has restored the state on trial has lost the store. Create the task again, and another one \
+                 will do it: {cause}"
+            );
+            TaskError::permanent(ERROR_CODE, SOURCE_UNCHECKED, message)
+        })
+    }
+
+    async fn able(&self, members: &[Member]) -> Result<Able, TaskError> {
+        let checks = join_all(members.iter().map(|member| self.check_store_of(&member.name))).await;
+        let passed = members.iter().zip(&checks).filter(|(_, check)| check.is_ok());
+        let names: Vec<_> = passed.map(|(member, _)| member.name.clone()).collect();
+        if names.is_empty() {
+            let causes: Vec<_> = checks.into_iter().filter_map(Result::err).collect();
+            let message = format!("no member can write to the store: {}", causes.join("; "));
+            return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
+        }
+        Ok(Able {
+            names,
+            db_size_bytes: checks.into_iter().flatten().max().unwrap_or(0),
+        })
+    }
+
+    /// The size of the member's database if it can write to the store, or else why it can't.
+    async fn check_store_of(&self, member: &str) -> Result<u64, String> {
+        let stewards = &*self.recovery.stewards;
+        let target = self.steward_of(member).map_err(|error| error.message)?.target;
+        let checked = match check_store(stewards, &target, &self.request(SAVE, SnapshotType::Full)).await {
+            StoreCheck::Passed { db_size_bytes } => Ok(db_size_bytes),
+            StoreCheck::Failed(cause) => Err(cause),
+            // Stewards of earlier releases can at least show that they reach the store.
+            StoreCheck::Unsupported => {
+                let listed = stewards.latest_snapshots(&target).await;
+                listed.map(|_| 0).map_err(|error| error_chain(&error))
+            }
+        };
+        checked.map_err(|cause| format!("{member}: {cause}"))
+    }
+
+    fn steward_of(&self, member: &str) -> Result<Location, TaskError> {
+        let ordinal = names::ordinal(
+            &self.etcd.name_any(),
+            self.etcd.spec.member_name_prefix.as_deref(),
+            member,
+        );
+        let ordinal = ordinal.ok_or_else(|| steward_error(ERROR_CODE, &StewardError::NoMembers))?;
+        Ok(locator::location(self.etcd, ordinal))
+    }
+}

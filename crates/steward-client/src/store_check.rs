@@ -1,0 +1,45 @@
+//! What comes before all members stop for a snapshot, as in a hibernation or a rewind: who can store it, and how long clients
+//! may have to wait for that. Working backups show only that the backup owner reaches the store.
+
+use std::time::Duration;
+
+use service::error_chain;
+use steward_proto::v1::CreateSnapshotRequest;
+
+use crate::{StewardApi, Target};
+
+/// How long members with a small database may be stopped.
+pub const MIN_STOP_LIMIT: Duration = Duration::from_mins(5);
+/// What a slow member reads, compresses, uploads and reads back.
+const MIN_BYTES_PER_SECOND: u64 = 2 << 20;
+
+/// How long members may be stopped for a snapshot of a database of this size.
+pub fn stop_limit(db_size_bytes: u64) -> Duration {
+    MIN_STOP_LIMIT + Duration::from_secs(db_size_bytes / MIN_BYTES_PER_SECOND)
+}
+
+/// Whether a steward can store a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StoreCheck {
+    /// `db_size_bytes` is 0 if it is unknown.
+    Passed { db_size_bytes: u64 },
+    /// Holds the cause.
+    Failed(String),
+    /// The steward is too old for the check.
+    Unsupported,
+}
+
+pub async fn check_store(
+    client: &dyn StewardApi,
+    target: &Target,
+    snapshot: &CreateSnapshotRequest,
+) -> StoreCheck {
+    match client.check_store(target, snapshot.clone()).await {
+        Ok(answer) if answer.obstacle.is_empty() => StoreCheck::Passed {
+            db_size_bytes: answer.db_size_bytes,
+        },
+        Ok(answer) => StoreCheck::Failed(answer.obstacle),
+        Err(error) if error.is_unsupported() => StoreCheck::Unsupported,
+        Err(error) => StoreCheck::Failed(error_chain(&error)),
+    }
+}
