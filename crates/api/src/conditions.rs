@@ -267,6 +267,13 @@ pub mod member {
     /// members, which the message explains. Absent otherwise.
     pub const RESTARTING: &str = "Restarting";
 
+    /// False: the member's database has authentication on, and doesn't accept the login that the spec gives. Absent otherwise.
+    pub const LOGIN_ACCEPTED: &str = "LoginAccepted";
+    /// Of `LoginAccepted`: the steward still gets in with an earlier login.
+    pub const LOGIN_REFUSED: &str = "LoginRefused";
+    /// Of `LoginAccepted`: no login of the steward works. The Etcd's `BackupReady` repeats it.
+    pub const LOCKED_OUT: &str = "LockedOut";
+
     /// True: at the last comparison all members that answered had the same data. Only on the leader.
     pub const DATA_CONSISTENT: &str = "DataConsistent";
 

@@ -1,6 +1,7 @@
 //! Connections to etcd, and calls with a deadline.
 
 mod channel;
+mod login;
 mod tls;
 
 use std::{
@@ -12,7 +13,10 @@ use etcd_client::{Channel, Client, ConnectOptions};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
-pub use self::tls::Tls;
+pub use self::{
+    login::{Login, LoginFault},
+    tls::Tls,
+};
 
 /// Deadline of a short call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +31,7 @@ pub enum EtcdError {
     /// A certificate or the password can't be read.
     #[error("read {path}")]
     Credentials { path: PathBuf, source: std::io::Error },
-    #[error("{call}{}: {source}", if self.is_unauthenticated() { LOGIN_HINT } else { "" })]
+    #[error("{call}{}: {source}", if self.is_login_refused() { LOGIN_HINT } else { "" })]
     Call {
         call: &'static str,
         #[source]
@@ -79,6 +83,12 @@ impl EtcdError {
         ["user name is empty", "authentication failed"]
             .iter()
             .any(|text| self.message().contains(text))
+    }
+
+    /// Whether etcd has refused the login, or the user lacks a right.
+    pub fn is_login_refused(&self) -> bool {
+        let refusals = ["etcdserver: permission denied", "etcdserver: user name not found"];
+        self.is_unauthenticated() || refusals.contains(&self.message())
     }
 
     /// Whether the client has refused an answer for its size.

@@ -29,6 +29,7 @@ use service::health::Readiness;
 
 use crate::{
     children::mounts::refresh_mounts,
+    config::Config,
     error::ReconcileError,
     observe::backup_secrets::{missing_store_secrets, read_backup_secrets},
 };
@@ -42,7 +43,7 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(20);
 const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Runs until the process shuts down.
-pub(crate) async fn run(context: &Context) {
+pub(crate) async fn run(context: &Context, config: Config) {
     // The other controllers don't wait for these caches.
     let readiness = Readiness::default();
     let (etcds, etcd_changes) = watch_news::<Etcd, Store<_>, _>(
@@ -63,6 +64,7 @@ pub(crate) async fn run(context: &Context) {
         Controller::for_stream(etcd_changes, etcds).watches_stream(task_changes, |task| relies_on(&task));
     let reconciler = SecretsReader {
         client: context.client.clone(),
+        config,
         tasks,
     };
     reconcile::run("backup-secrets", controller, reconciler, context).await;
@@ -70,6 +72,7 @@ pub(crate) async fn run(context: &Context) {
 
 struct SecretsReader {
     client: Client,
+    config: Config,
     tasks: Store<Guarded<EtcdOpsTask>>,
 }
 
@@ -109,7 +112,7 @@ impl Reconciler for SecretsReader {
         } else if etcd.spec.backup.has_keys() || !secrets.missing.is_empty() {
             Action::requeue(KEYS_INTERVAL)
         } else {
-            Action::requeue(ADDRESS_INTERVAL)
+            Action::requeue(self.config.reread_secrets_after(ADDRESS_INTERVAL))
         })
     }
 }

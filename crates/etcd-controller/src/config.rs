@@ -1,8 +1,12 @@
 //! The configuration of this controller.
 
+use std::time::Duration;
+
 use api::takeover::Operator;
 use k8s_openapi::api::{core::v1::LocalObjectReference, networking::v1::NetworkPolicyPeer};
 use serde::{Deserialize, Serialize};
+
+const MIN_SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Configuration of this controller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,6 +29,9 @@ pub struct Config {
     pub max_concurrent_rollouts: usize,
     /// Puts a finalizer on the Secrets that Etcds name.
     pub protect_secrets: bool,
+    /// How often all Secrets of each Etcd and its EtcdUsers are read again, such as `45s`. Each time costs a request for each
+    /// Secret. At least ten seconds. Default: every 30 minutes, and when members report a change.
+    pub secret_check_interval: Option<kube::core::Duration>,
     /// The default of `spec.backup.startEmptyIfDataLost` for Etcds without a store.
     pub start_empty_without_store: bool,
     /// Stewards take a full snapshot for anybody who reaches them, within a rate limit. Gardener calls without a certificate.
@@ -49,12 +56,21 @@ impl Default for Config {
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,
+            secret_check_interval: None,
             remove_old_members: false,
             start_empty_without_store: false,
             anonymous_snapshots: false,
             snapshot_leases: false,
             network_policy: None,
         }
+    }
+}
+
+impl Config {
+    /// The time until Secrets are read again that are otherwise read after the `usual` time.
+    pub(crate) fn reread_secrets_after(&self, usual: Duration) -> Duration {
+        let wanted = self.secret_check_interval.map_or(usual, Duration::from);
+        wanted.max(MIN_SECRET_CHECK_INTERVAL).min(usual)
     }
 }
 

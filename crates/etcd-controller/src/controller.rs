@@ -55,8 +55,10 @@ impl Reconciler for EtcdController {
         let Some(etcd) = retain(ctx, etcd).await? else {
             return Ok(Action::requeue(CACHE_DELAY));
         };
-        if requested_operation(&etcd).is_some() {
-            // Whoever asks for a reconcile may just have changed a Secret.
+        let members = self.caches.formed_members(&etcd);
+        let has_news = self.caches.secret_reports.has_news(&etcd, &members);
+        // Whoever asks for a reconcile may just have changed a Secret.
+        if has_news || requested_operation(&etcd).is_some() || self.config.secret_check_interval.is_some() {
             self.caches.recent_secrets.forget(&*etcd);
             self.executor.druid_ca.forget(&*etcd);
         }
@@ -71,6 +73,7 @@ impl Reconciler for EtcdController {
 
     fn forget(&self, etcd: &impl Resource) {
         self.caches.recent_secrets.forget(etcd);
+        self.caches.secret_reports.forget(etcd);
         self.metrics.forget(etcd);
         self.executor.forget(etcd);
     }

@@ -102,7 +102,8 @@ pub async fn run_with(
         background.spawn(takeover::move_all(context.clone(), caches.clone(), to, limit));
     }
     let copy_grants = grants::copies::run(context.clone(), caches.clone());
-    let (users, run_users) = users::start(context.clone(), caches.clone(), Arc::clone(&stewards));
+    let (users, run_users) = users::start(context.clone(), &config, caches.clone(), Arc::clone(&stewards));
+    let read_backup_secrets = backup_secrets::run(&context, config.clone());
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
         context: context.clone(),
@@ -116,7 +117,7 @@ pub async fn run_with(
         reconcile::run("etcd", controller, reconciler, &context),
         Box::pin(copy_grants),
         Box::pin(run_users),
-        Box::pin(backup_secrets::run(&context))
+        Box::pin(read_backup_secrets)
     );
     Ok(())
 }

@@ -30,7 +30,7 @@ use crate::{
     operation::{clear, is_observed, observed_generation},
     policy,
     progress::{Blockage, Progress},
-    requeue::{no_later_than, requeue_after},
+    requeue::{no_later_than, requeue_after, secrets_due_after},
     rollout::{may_roll_out, stage},
     takeover::held_image,
     tls::{condition, metrics::CertificateMetrics, renewal::reread_after},
@@ -95,7 +95,12 @@ pub(crate) async fn report(
         let delay = |progress: Progress| requeue_after(etcd, &progress, has_tls_fault, next_step);
         no_later_than(done.result.map(delay), diagnosis.recheck_after)
     };
-    let limits = [regrant, reread, seen.takeover.recheck_after()];
+    let limits = [
+        regrant,
+        reread,
+        secrets_due_after(ctx.config, etcd),
+        seen.takeover.recheck_after(),
+    ];
     no_later_than(delay.await, limits.into_iter().flatten().min()).map(Action::requeue)
 }
 

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use api::v1alpha1::Etcd;
+use api::{
+    conditions::{backup_ready, member::LOCKED_OUT},
+    v1alpha1::Etcd,
+};
 use jiff::Timestamp;
 use service::{Reason as _, Retry, backoff};
 
 use crate::{
+    config::Config,
     error::ReconcileError,
     operation::requested_operation,
     pending_update::{Due, next_window},
@@ -34,6 +38,19 @@ pub(crate) fn requeue_after(
         .into_iter()
         .flatten()
         .fold(RESYNC_INTERVAL, Duration::min)
+}
+
+/// When the Secrets have to be read again, if that is sooner than usual. A lock-out may end with a corrected Secret, also
+/// while the spec isn't applied.
+pub(crate) fn secrets_due_after(config: &Config, etcd: &Etcd) -> Option<Duration> {
+    let backups = etcd.condition(backup_ready::TYPE);
+    let is_locked_out = backups.is_some_and(|backups| backups.reason == LOCKED_OUT);
+    let usual = if is_locked_out {
+        RETRY_AFTER
+    } else {
+        RESYNC_INTERVAL
+    };
+    Some(config.reread_secrets_after(usual)).filter(|after| *after < RESYNC_INTERVAL)
 }
 
 /// Brings the next reconcile forward to `limit`, whether this one has succeeded or failed.

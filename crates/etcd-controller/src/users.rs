@@ -39,13 +39,14 @@ use operator::{
 };
 use service::health::Readiness;
 use steward_client::{StewardCalls, locator::by_rank, members::apply_users};
-use steward_proto::v1::{Access, ApplyUsersRequest, Permission, User};
+use steward_proto::v1::{Access, ApplyUsersRequest, ApplyUsersResponse, Permission, User};
 
 use self::{
     secret::{Secrets, wants_gateway_secret},
     status::{Fault, report},
 };
 use crate::{
+    config::Config,
     observe::{caches::Caches, watches::access_state},
     operation::requested_operation,
     per_etcd::PerEtcd,
@@ -92,9 +93,10 @@ fn key(namespace: Option<&str>, etcd: &str) -> String {
 /// Returns the trigger, and what runs the controllers until the process shuts down.
 pub(crate) fn start(
     context: Context,
+    config: &Config,
     caches: Caches,
     stewards: Arc<dyn StewardCalls>,
-) -> (Trigger, impl Future<Output = ()>) {
+) -> (Trigger, impl Future<Output = ()> + use<>) {
     let (trigger, mut triggered) = Trigger::new();
     // Etcds don't wait for this cache: its CRD may not be installed.
     let (users, changes) = watch_news::<EtcdUser, Store<_>, _>(
@@ -110,6 +112,7 @@ pub(crate) fn start(
         users: users.clone(),
         stewards,
         trigger: trigger.clone(),
+        resync_interval: config.reread_secrets_after(RESYNC_INTERVAL),
     };
     let (etcds, on_change) = (caches.etcds.clone(), trigger.clone());
     let changes = changes.inspect_ok(move |user| {
@@ -171,6 +174,7 @@ struct UsersOfEtcd {
     users: Store<Guarded<EtcdUser>>,
     stewards: Arc<dyn StewardCalls>,
     trigger: Trigger,
+    resync_interval: Duration,
 }
 
 #[async_trait]
@@ -202,12 +206,14 @@ impl Reconciler for UsersOfEtcd {
             return Ok(requeue(until - now));
         }
         // This comes first, so that a change during the reconcile can take it back.
-        done.set(&key, (inputs, now + RESYNC_INTERVAL));
+        done.set(&key, (inputs, now + self.resync_interval));
         let result = Box::pin(self.apply(&etcd, &members, has_users)).await;
         if !matches!(result, Ok(None)) {
             done.forget(&key);
         }
-        Ok(requeue(result?.unwrap_or(RESYNC_INTERVAL)))
+        Ok(requeue(
+            result?.unwrap_or(RESYNC_INTERVAL).min(self.resync_interval),
+        ))
     }
 
     fn forget(&self, etcd: &impl Resource) {
@@ -256,7 +262,7 @@ impl UsersOfEtcd {
         let applied = if has_users {
             self.call_steward(etcd, members, &request).await
         } else {
-            Ok(false)
+            Ok(ApplyUsersResponse::default())
         };
         let mut faults = Vec::new();
         for (user, written) in users.iter().zip(&written) {
@@ -264,11 +270,14 @@ impl UsersOfEtcd {
             let access = applied
                 .as_ref()
                 .and_then(|applied| written.as_ref().and(Ok(applied)));
-            let access = access.map(|is_enforced| status::Access {
-                is_enforced: *is_enforced,
+            let deferred = access.ok().and_then(|applied| deferral(user, applied));
+            let access = access.map(|applied| status::Access {
+                is_enforced: applied.authentication_enabled,
                 needs_certificate: secrets.lack_certificates(),
             });
+            let access = deferred.as_ref().map_or(access, Err);
             faults.extend(report(context, user, access).await.err());
+            faults.extend(deferred);
         }
         faults.extend(applied.err());
         faults.extend(written.into_iter().filter_map(Result::err).chain(gateway.err()));
@@ -295,13 +304,12 @@ impl UsersOfEtcd {
         Ok(users)
     }
 
-    /// Returns whether etcd's authentication is on.
     async fn call_steward(
         &self,
         etcd: &Etcd,
         members: &[Arc<EtcdMember>],
         request: &ApplyUsersRequest,
-    ) -> Result<bool, Fault> {
+    ) -> Result<ApplyUsersResponse, Fault> {
         if !members.iter().any(|member| {
             member
                 .status
@@ -323,6 +331,18 @@ impl UsersOfEtcd {
         }
         applied
     }
+}
+
+/// Why a user isn't as its EtcdUser says while another Etcd shares the cluster.
+fn deferral(user: &EtcdUser, applied: &ApplyUsersResponse) -> Option<Fault> {
+    let name = user.username();
+    applied.deferred_users.contains(&name).then(|| {
+        let cause = format!(
+            "user {name} exists with another password or other permissions, and keeps them while the cluster has voters that \
+             aren't this Etcd's: copy its password into the Secret, or give the EtcdUser another name"
+        );
+        Fault::new("InExistingCluster", cause)
+    })
 }
 
 /// Whether etcd has users of EtcdUsers, which may have been deleted since.

@@ -2,6 +2,8 @@
 //! rotated ones are used.
 
 pub mod downgrade;
+pub mod logins;
+pub mod peer_port;
 pub mod session;
 pub mod user;
 pub mod watch;
@@ -13,14 +15,11 @@ use api::{
     v1alpha1::Alarm,
 };
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
-use etcd_backup::{
-    etcd::{Tls, read_credential},
-    restore::Credentials,
-};
+use etcd_backup::{etcd::Tls, restore::Credentials};
 use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse};
 use tokio::{net::TcpStream, time::timeout};
 
-use self::user::StewardUser;
+use self::{logins::Login, user::StewardUser};
 use crate::etcd_config::{running::RunningConfig, with_scheme};
 
 /// A peer that runs accepts at once, and one that doesn't must not delay a start.
@@ -117,7 +116,7 @@ impl Connector {
 
     /// Whether there are a user name and a password.
     pub fn authenticates(&self) -> bool {
-        self.has_named_user() || !self.user.passwords().is_empty()
+        !self.passwords().is_empty()
     }
 
     fn has_named_user(&self) -> bool {
@@ -178,15 +177,13 @@ impl Connector {
         } else {
             None
         };
-        // If somebody else has enabled authentication, the steward's user is yet to be made, in the name of another.
-        let named = self.credentials().await?;
-        let may_be_certificate = tls.is_some() && named.is_none();
-        let own = self.user.passwords().into_iter();
+        // A password that etcd accepts hides the certificate, even if its user has no rights.
+        if tls.is_some() && matches!(self.user.proven(), Some(Login::Certificate { .. })) {
+            return connect(urls, options, tls.as_ref()).await;
+        }
+        let may_be_certificate = tls.is_some() && !self.has_named_user();
         let mut refusal = None;
-        for (user, password) in own
-            .map(|password| (auth::STEWARD.to_owned(), password))
-            .chain(named)
-        {
+        for (user, password) in self.passwords() {
             let login = options.clone().with_user(user, password);
             match connect(urls, login.with_auto_token_refresh(true), tls.as_ref()).await {
                 // The passwords are there before authentication is enabled.
@@ -206,21 +203,6 @@ impl Connector {
     async fn read_tls(&self) -> Result<Tls, EtcdError> {
         let [certificate, key] = [tls::CLIENT_CERT, tls::CLIENT_KEY].map(|file| self.client_tls.join(file));
         Tls::read(&self.tls.join(tls::CLIENT_CA), Some((&certificate, &key))).await
-    }
-
-    /// The user name and the password of `spec.etcd.authSecretRef`.
-    pub async fn credentials(&self) -> Result<Option<(String, String)>, EtcdError> {
-        let Some(folder) = &self.auth else {
-            return Ok(None);
-        };
-        let user = folder.join(auth::USERNAME);
-        if !user.exists() {
-            return Ok(None);
-        }
-        let user = saved_text::trim(&read_credential(&user).await?).to_owned();
-        // Spaces may be part of a password.
-        let password = read_credential(&folder.join(auth::PASSWORD)).await?;
-        Ok(Some((user, password.trim_matches(['\r', '\n']).to_owned())))
     }
 }
 
@@ -341,22 +323,6 @@ mod tests {
             ["http://main-1.lab:2379"]
         );
         assert_eq!(connector.urls_of("old-0", &advertised), advertised);
-    }
-
-    #[tokio::test]
-    async fn credentials_are_read_without_the_line_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let connector = Connector {
-            auth: Some(dir.path().to_owned()),
-            ..Connector::plain("http://127.0.0.1:1")
-        };
-        assert_eq!(connector.credentials().await.unwrap(), None);
-        std::fs::write(dir.path().join(auth::USERNAME), "root").unwrap();
-        let missing = connector.credentials().await.unwrap_err();
-        assert!(missing.to_string().contains(auth::PASSWORD));
-        std::fs::write(dir.path().join(auth::PASSWORD), "a b\n").unwrap();
-        let expected = Some(("root".to_owned(), "a b".to_owned()));
-        assert_eq!(connector.credentials().await.unwrap(), expected);
     }
 
     #[test]

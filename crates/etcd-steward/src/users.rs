@@ -1,11 +1,15 @@
 //! Keeps etcd's authentication, and the users that Druid makes. They are compared in the member's own database, which
 //! takes no request, and written only where they differ: each write voids all JWTs, and causes a full snapshot.
 
+mod access;
 mod changes;
+mod login_check;
 pub mod switch;
+mod unlock;
 
 use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
+use api::conditions::member::LOCKED_OUT;
 use etcd_client::{Client, PermissionType, RoleRevokePermissionOptions, UserAddOptions};
 use etcd_storage::auth::Accounts;
 use service::Reason;
@@ -19,8 +23,8 @@ use tracing::info;
 
 use self::changes::{Change, Password};
 use crate::{
-    etcd::{CALL_TIMEOUT, EtcdError, call, revision},
-    member::MemberContext,
+    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, list_members, revision},
+    member::{MemberContext, foreign_voters},
     volume::VolumeError,
 };
 
@@ -37,14 +41,21 @@ pub enum UsersError {
     Database(#[source] io::Error),
     #[error(transparent)]
     Volume(#[from] VolumeError),
-    /// Another Etcd may manage the users of the same cluster.
-    #[error("users aren't changed while the cluster has voters that aren't this Etcd's")]
+    /// The stewards of another Etcd may have the same user.
+    #[error(
+        "Druid's user isn't made while the cluster has voters that aren't this Etcd's: correct spec.etcd.authSecretRef"
+    )]
     ForeignVoters,
+    #[error("make Druid's user through etcd's port for peers")]
+    Unlock(#[source] io::Error),
 }
 
 impl Reason for UsersError {
     fn reason(&self) -> &'static str {
-        "UsersNotApplied"
+        match self {
+            Self::Etcd(error) if error.is_login_refused() => LOCKED_OUT,
+            _ => "UsersNotApplied",
+        }
     }
 }
 
@@ -64,37 +75,48 @@ impl Users {
         }
     }
 
-    /// Makes these the only users of EtcdUsers, as far as the time of a call allows.
+    /// Makes these the only users of EtcdUsers, as far as the time of a call allows. Foreign voters may belong to another
+    /// Etcd with EtcdUsers of its own, so nothing is taken away while there are any.
     pub async fn apply(&self, wanted: &[User]) -> Result<ApplyUsersResponse, UsersError> {
         let mut passwords = self.passwords.lock().await;
-        check_own_cluster(&self.context)?;
         let mut client = self.context.connector.local().await?;
         // The member may be behind, or cut off.
         revision(&mut client).await?;
         sleep(COMMIT_DELAY).await;
         let accounts = accounts(&self.context).await?;
+        // The list comes after the users: whoever has made one of them is in it.
+        let listed = list_members(&mut client, Consistency::Local).await?;
+        let is_shared = !foreign_voters::among(&self.context, listed.members()).is_empty();
         let deadline = Instant::now() + CALL_BUDGET;
-        let response = |complete| ApplyUsersResponse {
-            complete,
+        let mut response = ApplyUsersResponse {
             authentication_enabled: accounts.state.enabled,
+            ..ApplyUsersResponse::default()
         };
-        for removal in changes::removals(&accounts, wanted) {
+        for removal in changes::removals(&accounts, wanted)
+            .into_iter()
+            .filter(|_| !is_shared)
+        {
             if Instant::now() > deadline {
-                return Ok(response(false));
+                return Ok(response);
             }
             carry_out(&mut client, removal).await?;
         }
         for user in wanted {
             if Instant::now() > deadline {
-                return Ok(response(false));
+                return Ok(response);
             }
             let password = passwords.compare(&accounts, &user.name, &user.password).await;
-            for change in changes::of_user(&accounts, user, password) {
+            let mut due = changes::of_user(&accounts, user, password);
+            if is_shared && changes::keep_additions(&accounts, user, password, &mut due) {
+                response.deferred_users.push(user.name.clone());
+            }
+            for change in due {
                 carry_out(&mut client, change).await?;
             }
         }
         passwords.0.retain(|name, _| accounts.users.contains_key(name));
-        Ok(response(true))
+        response.complete = true;
+        Ok(response)
     }
 }
 

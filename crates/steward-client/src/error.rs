@@ -1,5 +1,6 @@
 //! Errors of calls to stewards.
 
+use api::conditions::member::LOCKED_OUT;
 use service::{Reason, Retry};
 use steward_proto::error_info;
 use tonic::{Code, Response, Status};
@@ -93,6 +94,7 @@ impl Reason for StewardError {
             Self::Connection { .. } => "StewardConnection",
             Self::NoMembers => "NoMembers",
             Self::Call { .. } if self.is_unreachable() => "StewardUnreachable",
+            Self::Call { .. } if self.given_reason().as_deref() == Some(LOCKED_OUT) => LOCKED_OUT,
             Self::Call { status, .. } => match status.code() {
                 Code::Unavailable | Code::DeadlineExceeded => "StewardUnreachable",
                 Code::Unauthenticated | Code::PermissionDenied => "StewardRefused",

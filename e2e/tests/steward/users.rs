@@ -1,5 +1,7 @@
 //! The stewards switch authentication, keep a user of their own, and make those of EtcdUsers.
 
+mod access;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};

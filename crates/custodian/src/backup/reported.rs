@@ -22,6 +22,8 @@ pub(super) struct ReportedBackups<'a> {
     pub(super) covered_until: Option<Timestamp>,
     /// `BackupReady` of the backup owner.
     pub(super) owner_condition: Option<&'a Condition>,
+    /// `LoginAccepted` of the member that should take the backups, if its steward is locked out.
+    pub(super) lock_out: Option<&'a Condition>,
     /// The name of the backup owner, if its etcd serves without its steward.
     pub(super) owner_without_steward: Option<String>,
 }
@@ -66,6 +68,7 @@ impl<'a> ReportedBackups<'a> {
                     owner.reason == member_summary::CONTAINERS_NOT_READY && owner.observed.passes_probe()
                 })
                 .map(|owner| owner.observed.name.clone()),
+            lock_out: lock_out(members),
             owner_condition: backup_owner(members)
                 .and_then(|member| member.condition(member_condition::BACKUP_READY)),
         }
@@ -80,6 +83,18 @@ impl<'a> ReportedBackups<'a> {
     /// Whether the chain ends with a final snapshot.
     pub(super) fn is_final(&self) -> bool {
         self.delta.is_none() && self.full.is_some_and(|(_, full)| full.is_final())
+    }
+}
+
+/// A steward that is locked out may not know that its member leads, so without an owner any member counts.
+fn lock_out<'a>(members: &[AssessedMember<'a>]) -> Option<&'a Condition> {
+    let of_member = |member: &AssessedMember<'a>| {
+        let login = member.condition(member_condition::LOGIN_ACCEPTED)?;
+        (member.is_ready() && login.reason == member_condition::LOCKED_OUT).then_some(login)
+    };
+    match backup_owner(members).filter(|owner| owner.is_ready()) {
+        Some(owner) => of_member(owner),
+        None => members.iter().find_map(of_member),
     }
 }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use api::{
-    conditions::{backup_ready, shared},
+    conditions::{backup_ready, member::LOCKED_OUT, shared},
     duration::InvalidDuration,
     schedule::{InvalidSchedule, Schedule},
     v1alpha1::{Condition, ConditionStatus, EtcdSpec, UnknownStoreProvider},
@@ -112,7 +112,11 @@ fn assess_schedule(
             None,
         );
     }
-    if let Some(owner) = reported.owner_condition.filter(|owner| owner.is_false()) {
+    if let Some(owner) = reported
+        .lock_out
+        .or(reported.owner_condition)
+        .filter(|owner| owner.is_false())
+    {
         let reason = if owner.reason.is_empty() {
             backup_ready::FAILED
         } else {
@@ -194,8 +198,8 @@ fn without_full_snapshot(
     overdue("no full snapshot is stored")
 }
 
-/// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, or has a new store, gets the time that a full
-/// snapshot may take.
+/// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, has a new store, or was locked out, gets
+/// the time that a full snapshot may take.
 fn pending_deadline(
     schedule: &BackupSchedule,
     previous: Option<&Condition>,
@@ -203,7 +207,7 @@ fn pending_deadline(
 ) -> Option<Timestamp> {
     let previous = previous?;
     let since = match previous.reason.as_str() {
-        shared::NOT_CHECKED | backup_ready::OTHER_STORE => now,
+        shared::NOT_CHECKED | backup_ready::OTHER_STORE | LOCKED_OUT => now,
         backup_ready::PENDING => previous.last_transition_time.as_ref().map_or(now, |time| time.0),
         _ => return None,
     };

@@ -114,6 +114,10 @@ sections:
     with: "False"
     meaning: The Secret that the store names is missing or can't be used, so a restore couldn't open the store.
     next: Keep the volumes, and create the Secret with [the provider's keys](../reference/stores.md#secrets).
+  - reasons: [LockedOut]
+    with: "False"
+    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
   - reasons: [StewardDown]
     with: "False"
     meaning: The leader's etcd serves, but its steward doesn't run.
@@ -680,7 +684,7 @@ sections:
     next: Set `spec.etcd.authentication` to true, so that the data comes back with authentication on. To restore it without, set `spec.backup.restoreWithoutAuthentication`.
   - reasons: [CredentialsMissing]
     with: "False"
-    meaning: Authentication is on in the backups, and the steward has nothing to log in with.
+    meaning: Authentication is on in the backups, and their users accept no login of the steward with the role `root`.
     next: Set `spec.etcd.authentication` to true, or `spec.etcd.authSecretRef` to a Secret with the name and the password that a user with the role `root` had then.
   - reasons: [VolumeTooSmall]
     with: "False"
@@ -728,6 +732,20 @@ sections:
     with: "False"
     meaning: Another member has to restart or recover first. The message shows which.
     next: Bring back members that don't serve. A member whose etcd hasn't served for a minute doesn't wait.
+
+- title: LoginAccepted of an EtcdMember
+  subject: Member
+  conditions: [LoginAccepted]
+  about: This condition exists only while the member's database has authentication on, and refuses the login that the spec gives. The Etcd repeats it in `status.lastErrors`.
+  entries:
+  - reasons: [LoginRefused]
+    with: "False"
+    meaning: The steward goes on with an earlier login. A member with a new volume doesn't have that one.
+    next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
+  - reasons: [LockedOut]
+    with: "False"
+    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
 
 - title: BackupVerified of an EtcdMember
   subject: Member
@@ -803,6 +821,10 @@ sections:
     with: "False"
     meaning: The member leads, but its status has no cluster ID yet, so snapshots couldn't name their cluster. Reported only if this persists.
     next: Check the log of the steward, and whether etcd answers.
+  - reasons: [LockedOut]
+    with: "False"
+    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
   - reasons: [EtcdUnreachable]
     with: "False"
     meaning: etcd doesn't answer, or the watch has ended.

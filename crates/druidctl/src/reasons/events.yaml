@@ -122,7 +122,7 @@ sections:
   - reasons: [UsersNotApplied]
     with: Warning
     meaning: The steward couldn't follow `spec.etcd.authentication`, and tries again. On an Etcd, no steward could change the users of EtcdUsers, so a deleted one may still have access.
-    next: See the message. If somebody else has switched authentication on, set `spec.etcd.authSecretRef`.
+    next: Mend the cause that the message names. Druid keeps trying.
   - reasons: [EtcdHung]
     with: Warning
     meaning: etcd neither answered nor worked for a minute, and was restarted.

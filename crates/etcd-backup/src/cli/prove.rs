@@ -78,6 +78,7 @@ impl Args {
             },
             destination: Some(Destination {
                 credentials: self.credentials,
+                logins: None,
                 accepts_open: self.without_authentication,
                 replaces: Replaces::Nothing,
                 quota: self.quota.filter(|quota| *quota > 0),

@@ -51,6 +51,13 @@ impl Tls {
         }
     }
 
+    /// The same certificates for a connection that doesn't carry gRPC.
+    pub fn for_http1(&self) -> Arc<ClientConfig> {
+        let mut config = ClientConfig::clone(&self.config);
+        config.alpn_protocols.clear();
+        Arc::new(config)
+    }
+
     /// A client that uses whichever URL completes a handshake first.
     pub(super) async fn connect(
         &self,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use etcd_storage::{
+    auth::Accounts,
     object::{Chain, RestoreTarget},
     restore::Restored,
 };
@@ -122,7 +123,7 @@ impl Backups {
         write: impl FnMut(&Plan, RemoteChain) -> F,
     ) -> Result<Outcome, E> {
         let (plan, data) = self.run(write).await?;
-        match self.check(&plan, &data.restored) {
+        match self.check(&plan, &data) {
             Ok(warnings) => Ok(Outcome { plan, data, warnings }),
             Err(refusal) => Err(E::from(match fs::remove_dir_all(&data.path) {
                 Ok(()) => refusal,
@@ -241,7 +242,8 @@ impl Backups {
         self.catalog.of_other_clusters()
     }
 
-    fn check(&self, plan: &Plan, restored: &Restored) -> Result<Vec<String>, Refusal> {
+    fn check(&self, plan: &Plan, data: &NewDataDir) -> Result<Vec<String>, Refusal> {
+        let restored = &data.restored;
         if let Some(pinned) = &self.rules.pinned {
             pinned.compare(plan, restored.data_revision, restored.keys)?;
         }
@@ -249,6 +251,12 @@ impl Backups {
             Some(destination) => destination.check(plan, restored.auth, restored.db_size)?,
             None => Vec::new(),
         };
+        if let Some(destination) = &self.rules.destination
+            && destination.logins.is_some()
+        {
+            let accounts = Accounts::of_data_dir(&data.path).map_err(Refusal::UsersUnreadable)?;
+            destination.check_logins(&accounts)?;
+        }
         // Nothing tells a cluster that was idle from one that hasn't stored its last writes.
         if let (RestoreTarget::Time(time), Purpose::Restore) = (plan.target, self.rules.purpose)
             && plan.covered_until() < time

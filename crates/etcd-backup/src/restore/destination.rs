@@ -1,15 +1,18 @@
 //! What can keep a cluster from serving data that is intact: its authentication, its quota and its volume.
 
-use etcd_storage::auth::AuthState;
+use etcd_storage::auth::{Accounts, AuthState};
 use serde::Serialize;
 
 use super::{plan::Plan, refusal::Refusal};
+use crate::etcd::Login;
 
 /// The cluster that is to start on the restored data.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Destination {
     /// `None` if that isn't known, as on the command line.
     pub credentials: Option<Credentials>,
+    /// The logins that the stewards have. `None` where only their kind is known, as in the Job of a proof.
+    pub logins: Option<Vec<Login>>,
     /// Whether the user accepts data without the authentication that the cluster had.
     pub accepts_open: bool,
     pub replaces: Replaces,
@@ -54,10 +57,11 @@ impl Destination {
     /// Checks the authentication and the size of the state that `plan` gives. Returns what users have to know.
     pub fn check(&self, plan: &Plan, auth: AuthState, size: u64) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
-        if self.volume.is_some_and(|volume| size > volume) {
+        if let Some(room) = self.volume.filter(|room| size > *room) {
             return Err(Refusal::VolumeTooSmall(format!(
-                "a database of {} MiB beside etcd's log",
-                size >> 20
+                "a database of {} MiB, since etcd's log leaves only {} MiB",
+                size.div_ceil(1 << 20),
+                room >> 20
             )));
         }
         if let Some(quota) = self.quota.filter(|quota| size > *quota) {
@@ -71,8 +75,21 @@ impl Destination {
         Ok(warnings)
     }
 
+    /// Checks that one of the logins gets into the restored database, whose users are `accounts`.
+    pub fn check_logins(&self, accounts: &Accounts) -> Result<(), Refusal> {
+        let gets_in = |logins: &Vec<Login>| logins.iter().any(|login| login.check(accounts).is_ok());
+        if accounts.state.enabled && !self.logins.as_ref().is_none_or(gets_in) {
+            return Err(Refusal::CredentialsMissing);
+        }
+        Ok(())
+    }
+
     fn check_auth(&self, plan: &Plan, restored: AuthState) -> Result<Option<&'static str>, Refusal> {
+        // This only saves a download, or stands in for unknown logins. `check_logins` decides.
         let is_locked_out = match self.credentials {
+            Some(Credentials::None | Credentials::Certificate) if self.logins.is_some() => {
+                self.logins.as_ref().is_some_and(Vec::is_empty)
+            }
             Some(Credentials::None) => true,
             Some(Credentials::Certificate) => {
                 plan.full.metadata().is_some_and(|full| full.auth == Some(true))
@@ -99,10 +116,7 @@ impl Destination {
                     remedy: "Choose a later state, or set spec.etcd.authentication to true, so that it stays on",
                 });
             }
-            return Ok((present != restored).then_some(
-                "users, roles and passwords go back too. If the password in spec.etcd.authSecretRef has changed since, put \
-                 the old one back once the members have stopped",
-            ));
+            return Ok((present != restored).then_some("users, roles and passwords go back too"));
         }
         let auth = RestoredAuth::of(restored, plan.newest_auth);
         // With users, authentication may have been enabled after the last snapshot.

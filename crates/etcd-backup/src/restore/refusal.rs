@@ -52,8 +52,8 @@ pub enum Refusal {
     },
     #[error(
         "authentication is on in the restored data, and Druid couldn't log in: set spec.etcd.authentication to true, or \
-         spec.etcd.authSecretRef to a Secret \
-         with the name and the password that a user with the role root had then"
+         spec.etcd.authSecretRef to a Secret with the name and the password that a user with the role root had then \
+         (CredentialsMissing)"
     )]
     CredentialsMissing,
     #[error(
@@ -64,6 +64,8 @@ pub enum Refusal {
     /// Has what doesn't fit.
     #[error("the volume has no room for {0}: raise spec.storageCapacity")]
     VolumeTooSmall(String),
+    #[error("read the users in the restored data")]
+    UsersUnreadable(#[source] io::Error),
     #[error("remove the restored data, which must not be used ({refusal})")]
     NotRemoved { refusal: String, source: io::Error },
 }
@@ -75,7 +77,10 @@ impl Refusal {
             Self::Store(error) => error.reason(),
             Self::ManifestPending(_) => "ManifestPending",
             Self::Future(_) | Self::NoChain { .. } | Self::Unusable(_) => "ChainDamaged",
-            Self::Unreadable { .. } | Self::Engine(_) | Self::NotRemoved { .. } => self
+            Self::Unreadable { .. }
+            | Self::Engine(_)
+            | Self::UsersUnreadable(_)
+            | Self::NotRemoved { .. } => self
                 .missing_setting()
                 .map_or("RestorationFailed", ErrorKind::reason),
             Self::Unexpected(mismatch) => mismatch.reason(),
@@ -92,7 +97,7 @@ impl Refusal {
         use ErrorKind::{AccessDenied, BucketNotFound, CredentialsUnavailable, InvalidConfig};
         use assemble::Error::{NoTime, RevisionTooHigh, TargetCompacted, TargetNotReached, TimeUnknown};
         match self {
-            Self::ManifestPending(_) | Self::NotRemoved { .. } => false,
+            Self::ManifestPending(_) | Self::UsersUnreadable(_) | Self::NotRemoved { .. } => false,
             Self::Future(_)
             | Self::NoChain { .. }
             | Self::Unusable(_)

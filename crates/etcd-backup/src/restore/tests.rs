@@ -277,6 +277,54 @@ fn data_comes_back_neither_open_nor_locked() {
 }
 
 #[test]
+fn the_users_of_the_restored_data_decide_who_gets_in() {
+    use etcd_storage::auth::{Accounts, User};
+
+    use crate::etcd::Login;
+
+    let mut accounts = Accounts::default();
+    accounts.state.enabled = true;
+    for name in ["root", "app"] {
+        let user = User {
+            password: bcrypt::hash("then", 4).unwrap(),
+            roles: vec![name.to_owned()],
+            ..User::default()
+        };
+        accounts.users.insert(name.to_owned(), user);
+    }
+    let certificate = |user: &str| Login::Certificate {
+        user: user.to_owned(),
+    };
+    for (logins, gets_in) in [
+        (vec![certificate("root")], true),
+        (vec![certificate("etcd-client")], false),
+        (vec![certificate("app")], false),
+        (vec![Login::password("root", "now")], false),
+        (vec![Login::password("app", "then")], false),
+        (
+            vec![Login::password("root", "now"), Login::password("root", "then")],
+            true,
+        ),
+    ] {
+        let destination = Destination {
+            credentials: Some(Credentials::Certificate),
+            logins: Some(logins),
+            ..Destination::default()
+        };
+        assert_eq!(
+            destination.check_logins(&accounts).is_ok(),
+            gets_in,
+            "{destination:?}"
+        );
+        assert!(destination.check_logins(&Accounts::default()).is_ok());
+        // That the source logged in with a password says nothing about a certificate.
+        let manifest = json!({"authState": accounts.state, "auth": true});
+        let plan = planned(&[F8], &manifest, &Rules::default()).unwrap();
+        assert!(destination.admit(&plan).is_ok());
+    }
+}
+
+#[test]
 fn only_the_last_copy_may_exceed_the_quota() {
     let plan = planned(
         &[F8],

@@ -21,7 +21,7 @@ use operator::{
     reconcile::Guarded,
 };
 
-use super::recent_secrets::RecentSecrets;
+use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports};
 
 /// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
@@ -39,6 +39,7 @@ pub(crate) struct Caches {
     pub(crate) members: Cache<EtcdMember>,
     pub(crate) stateful_sets: Cache<StatefulSet>,
     pub(crate) recent_secrets: RecentSecrets,
+    pub(crate) secret_reports: SecretReports,
 }
 
 impl Caches {

@@ -16,7 +16,12 @@ use kube::{
 };
 use operator::{Context, cache, reconcile::Guarded};
 
-use super::{caches::Caches, member_objects::configuration_refusal, recent_secrets::RecentSecrets};
+use super::{
+    caches::Caches,
+    member_objects::configuration_refusal,
+    recent_secrets::RecentSecrets,
+    secret_reports::{SecretReports, secret_report},
+};
 use crate::operation::requested_operation;
 
 /// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
@@ -60,6 +65,7 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
             store
         },
         recent_secrets: RecentSecrets::default(),
+        secret_reports: SecretReports::default(),
     };
     (controller, caches)
 }
@@ -196,5 +202,6 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
         ),
         (is_learner, followed, versions),
         status.map(|status| (status.authentication.clone(), status.observed_users_hash.clone())),
+        status.map(secret_report),
     )
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use api::v1alpha1::{Etcd, LastError};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use service::error_chain;
+use service::{Reason as _, error_chain};
 
 use super::member::{Health, Member};
 use crate::{
@@ -44,7 +44,7 @@ impl Obstacle {
     /// A request has failed. `consequence` says what isn't done because of that.
     pub(super) fn failure(consequence: &str, error: &ReconcileError) -> Self {
         let remedy = match error {
-            ReconcileError::Steward(_) => {
+            ReconcileError::Steward(error) if error.reason() != api::conditions::member::LOCKED_OUT => {
                 ". Check the stewards, and that network policies let the etcd-controller reach them"
             }
             _ => "",

@@ -33,3 +33,34 @@ async fn a_grant_lasts_as_long_as_its_local_store() {
         assert_eq!(server.get::<RoleBinding>(GRANT).is_some(), is_granted);
     }
 }
+
+/// The same controller reconciles each time, so it remembers that it has checked the Secret.
+#[tokio::test]
+async fn a_deleted_secret_comes_back_when_a_member_reports_it_or_checks_are_configured() {
+    let every_45s = Some(std::time::Duration::from_secs(45));
+    for (hash, interval, comes_back) in [
+        (json!("a"), None, false),
+        (json!(null), None, true),
+        (json!("a"), every_45s, true),
+    ] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let config = Config {
+            secret_check_interval: interval.map(Into::into),
+            ..Config::default()
+        };
+        let mut controller = controller(&server, config, Arc::default()).await;
+        let mut reconcile_after = async |hash: Value| {
+            let status = json!({"id": "a1", "clusterID": "c1", "observedSecretHash": hash});
+            server.patch::<EtcdMember>("main-0", &json!({"status": status}));
+            controller.caches.members = caches::of(&server).members;
+            let etcd = Arc::new(server.get::<Etcd>("main").unwrap());
+            controller.reconcile(etcd).await.unwrap();
+        };
+        reconcile_after(json!("a")).await;
+        server.remove::<Secret>("main-steward-tls");
+        reconcile_after(hash).await;
+        assert_eq!(server.get::<Secret>("main-steward-tls").is_some(), comes_back);
+    }
+}

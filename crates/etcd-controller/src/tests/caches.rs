@@ -4,7 +4,7 @@ use api::labels;
 use operator::cache::{Cache, Cacheable};
 use testkit::fake_api::Server;
 
-use crate::observe::{caches::Caches, recent_secrets::RecentSecrets};
+use crate::observe::{caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports};
 
 pub(super) fn of(server: &Server) -> Caches {
     Caches {
@@ -20,6 +20,7 @@ pub(super) fn of(server: &Server) -> Caches {
         members: cache(server),
         stateful_sets: cache(server),
         recent_secrets: RecentSecrets::default(),
+        secret_reports: SecretReports::default(),
     }
 }
 

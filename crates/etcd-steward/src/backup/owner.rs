@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     backup_handle::{BackupError, BackupHandle},
-    member::MemberContext,
+    member::{MemberContext, is_locked_out},
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
@@ -155,8 +155,9 @@ impl BackupOwner {
     }
 }
 
+/// A lock-out counts as the loss of the leadership, so that backups go on without a backoff when it ends.
 fn is_leader(status: &EtcdMemberStatus) -> bool {
-    status.role == Some(MemberRole::Leader)
+    status.role == Some(MemberRole::Leader) && !is_locked_out(status)
 }
 
 /// Whether the error needn't be reported: another member leads, or this one has led only for a moment and its

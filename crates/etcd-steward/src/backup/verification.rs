@@ -143,6 +143,7 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
     // This comes last, since retention needs the snapshots verified either way.
     let destination = Destination {
         credentials: Some(context.connector.login()),
+        logins: Some(context.connector.next_logins().of_spec().cloned().collect()),
         accepts_open: context.settings.may_lose_auth,
         replaces: Replaces::LostData,
         ..Destination::default()

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::conditions::member::LOCKED_OUT;
 use etcd_backup::full::{FullError, StoreAhead};
 use etcd_launcher::files::is_out_of_space;
 use etcd_storage::delta;
@@ -95,6 +96,7 @@ impl Reason for BackupError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Store { source, .. } => source.reason(),
+            Self::Etcd(error) | Self::Full(FullError::Etcd(error)) if error.is_login_refused() => LOCKED_OUT,
             Self::Etcd(_) | Self::Full(FullError::Etcd(_)) | Self::WatchEnded(_) => "EtcdUnreachable",
             Self::Scratch(_) | Self::ScratchFull(_) | Self::Full(FullError::Scratch(_)) => "ScratchSpace",
             Self::Full(FullError::Damaged(_)) => "SnapshotDamaged",

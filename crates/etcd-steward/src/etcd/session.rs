@@ -43,6 +43,5 @@ impl Session {
 
 /// Without a token, etcd takes the certificate's common name for a user, who has no rights.
 fn has_outdated_login(error: &EtcdError) -> bool {
-    let refusals = ["revision of auth store is old", "permission denied"];
-    error.is_unauthenticated() || refusals.iter().any(|text| error.message().contains(text))
+    error.is_login_refused() || error.message().contains("revision of auth store is old")
 }

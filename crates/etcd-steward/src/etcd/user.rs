@@ -1,18 +1,22 @@
 //! The stewards' own user in etcd. Its password comes from the Secret. The volume keeps the one that its database accepts,
-//! so that the steward gets in, and can set the new one, whatever has become of the Secret and the Etcd.
+//! so that the steward gets in, and can set the new one, whatever has become of the Secret and the Etcd. The volume keeps
+//! the accepted login of `spec.etcd.authSecretRef` for the same reason.
 
 use std::{io, path::PathBuf};
 
 use api::steward::auth::{STEWARD, STEWARD_PASSWORD};
+use etcd_backup::etcd::Login;
 use etcd_launcher::files;
 use etcd_storage::{auth::WantedAuth, safe_path::SafePath};
+use tokio::sync::watch;
 
 use crate::volume::{self, VolumeError};
 
 /// etcd's default.
 const BCRYPT_COST: u32 = 10;
-/// bcrypt ignores what follows.
-const MAX_PASSWORD_BYTES: u64 = 72;
+/// The file on the volume with the user name and, after a line end, the password.
+const NAMED_LOGIN: &str = "etcd-login";
+const MAX_FILE_BYTES: u64 = 4096;
 
 #[derive(Debug, Clone, Default)]
 pub struct StewardUser {
@@ -21,6 +25,8 @@ pub struct StewardUser {
     /// The folder of the Secret.
     pub secret: PathBuf,
     pub volume: Option<PathBuf>,
+    /// See [`Self::proven()`]. Clones share it.
+    pub proven: watch::Sender<Option<Login>>,
 }
 
 impl StewardUser {
@@ -35,32 +41,59 @@ impl StewardUser {
         self.authentication == Some(false) || self.wanted_password().is_some()
     }
 
-    /// The passwords that etcd may know, the more likely one first.
-    pub fn passwords(&self) -> Vec<String> {
-        let mut passwords = Vec::from_iter(self.accepted_password());
-        passwords.extend(self.wanted_password());
-        passwords.dedup();
-        passwords
+    /// The login that the member's database accepts now. `None` without authentication, and while etcd doesn't run.
+    pub fn proven(&self) -> Option<Login> {
+        self.proven.borrow().clone()
     }
 
-    fn accepted_password(&self) -> Option<String> {
-        let file = SafePath::new(self.volume.as_ref()?, STEWARD_PASSWORD);
-        file.read_text(MAX_PASSWORD_BYTES).ok()
+    /// The logins on the volume.
+    pub(super) fn kept_logins(&self) -> Vec<Login> {
+        let own = self
+            .read(STEWARD_PASSWORD)
+            .map(|password| Login::password(STEWARD, password));
+        let named = self.read(NAMED_LOGIN).and_then(|text| {
+            let (user, password) = text.split_once('\n')?;
+            Some(Login::password(user, password))
+        });
+        own.into_iter().chain(named).collect()
     }
 
     /// Records the password that the database accepts, or that none is needed.
     pub fn record(&self, password: Option<&str>) -> Result<(), VolumeError> {
-        let is_new = self.accepted_password().as_deref() != password;
+        self.write(STEWARD_PASSWORD, password)
+    }
+
+    /// Records the login of `spec.etcd.authSecretRef` that the database accepts, or that none is needed.
+    pub fn record_named(&self, login: Option<&Login>) -> Result<(), VolumeError> {
+        let text = match login {
+            Some(Login::Password { user, password }) => Some(format!("{user}\n{password}")),
+            Some(Login::Certificate { .. }) | None => None,
+        };
+        self.write(NAMED_LOGIN, text.as_deref())
+    }
+
+    fn read(&self, name: &str) -> Option<String> {
+        SafePath::new(self.volume.as_ref()?, name)
+            .read_text(MAX_FILE_BYTES)
+            .ok()
+    }
+
+    fn write(&self, name: &str, text: Option<&str>) -> Result<(), VolumeError> {
+        let is_new = self.read(name).as_deref() != text;
         let Some(volume) = self.volume.as_ref().filter(|_| is_new) else {
             return Ok(());
         };
-        let file = volume.join(STEWARD_PASSWORD);
-        match password {
-            Some(password) => {
-                files::replace(&file, password.as_bytes()).map_err(VolumeError::at("write", &file))
-            }
+        let file = volume.join(name);
+        match text {
+            Some(text) => files::replace(&file, text.as_bytes()).map_err(VolumeError::at("write", &file)),
             None => volume::remove(&file),
         }
+    }
+
+    /// The bcrypt hash of a password, as etcd stores it.
+    pub fn hash(&self, password: &str) -> Result<String, VolumeError> {
+        let hash = bcrypt::hash(password, BCRYPT_COST).map_err(io::Error::other);
+        hash.map_err(VolumeError::at("hash the password in", &self.secret))
     }
 
     /// What restored data starts with. Backups may be from before a switch, or of another Etcd.
@@ -68,10 +101,9 @@ impl StewardUser {
         let Some(password) = self.wanted_password() else {
             return Ok(self.sets_auth().then_some(WantedAuth::Off));
         };
-        let hash = bcrypt::hash(password, BCRYPT_COST).map_err(io::Error::other);
         Ok(Some(WantedAuth::On {
             user: STEWARD.to_owned(),
-            password: hash.map_err(VolumeError::at("hash the password in", &self.secret))?,
+            password: self.hash(&password)?,
         }))
     }
 }

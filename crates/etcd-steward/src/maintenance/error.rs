@@ -95,6 +95,9 @@ impl MaintenanceError {
 impl Reason for MaintenanceError {
     fn reason(&self) -> &'static str {
         match self {
+            Self::Member { source, .. } | Self::Etcd(source) if source.is_login_refused() => {
+                api::conditions::member::LOCKED_OUT
+            }
             Self::Member { .. } | Self::Etcd(_) | Self::WatchEnded(_) => "EtcdUnreachable",
             Self::Defragmentation { .. } => "DefragmentationFailed",
             Self::FutureRevision(_) => "FutureRevision",

@@ -32,7 +32,7 @@ use super::{
     },
     quorum_probe::QuorumProbe,
     restored_keys,
-    status::is_ready,
+    status::{is_locked_out, is_ready},
     status_client::StatusClient,
 };
 use crate::{
@@ -163,6 +163,10 @@ impl Monitor {
                 self.report_answer(&answer, config);
                 restored_keys::count(&self.context.connector, &self.context.status).await;
             }
+            Err(error) if error.is_login_refused() && self.context.status.read(is_locked_out) => {
+                run.last_answer = Some(Instant::now());
+                self.report_refused_login();
+            }
             Err(error) => {
                 debug!(%error, "etcd doesn't answer");
                 match run.last_answer {
@@ -258,6 +262,31 @@ impl Monitor {
             None => self.set_not_ready(condition::NOT_SERVING, error),
         }
         run.missing_quorum = Some((at, missing));
+    }
+
+    /// etcd serves its clients during a lock-out, so nobody must replace the member or recover the cluster. Only the probe,
+    /// which needs no login, tells whether there is a quorum.
+    fn report_refused_login(&mut self) {
+        let status = &self.context.status;
+        status.update(|status| {
+            status.role.take_if(|role| *role != MemberRole::Learner);
+            status.crash_loop = None;
+        });
+        if *self.quorum_lost.borrow() {
+            self.set_not_ready(condition::NO_QUORUM, "etcd completes no linearizable read");
+        } else {
+            let message = "etcd serves, and refuses the steward's login";
+            status.set_condition(
+                condition::READY,
+                ConditionStatus::True,
+                condition::SERVING,
+                message,
+            );
+        }
+        // Whoever waits for this relies on the IDs in the status.
+        if status.read(|status| status.cluster_id.is_some()) {
+            self.alive.send_if_modified(|alive| !mem::replace(alive, true));
+        }
     }
 
     fn report_ended(&mut self) {

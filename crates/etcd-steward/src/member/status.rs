@@ -128,6 +128,12 @@ pub fn is_ready(status: &EtcdMemberStatus) -> bool {
     find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
 }
 
+/// Whether the member's database accepts no login of its steward.
+pub fn is_locked_out(status: &EtcdMemberStatus) -> bool {
+    let login = find_condition(&status.conditions, condition::LOGIN_ACCEPTED);
+    login.is_some_and(|login| login.reason == condition::LOCKED_OUT)
+}
+
 /// The current time as statuses contain it.
 pub fn now() -> Time {
     Time(whole_seconds(Timestamp::now()))

@@ -104,8 +104,13 @@ impl From<snapstore::Error> for ApiError {
 
 impl From<EtcdError> for ApiError {
     fn from(error: EtcdError) -> Self {
+        let reason = if error.is_login_refused() {
+            api::conditions::member::LOCKED_OUT
+        } else {
+            "EtcdUnreachable"
+        };
         Self::Failed {
-            reason: "EtcdUnreachable".to_owned(),
+            reason: reason.to_owned(),
             message: error_chain(&error),
             retryable: true,
         }

@@ -123,6 +123,18 @@ impl Certificates {
         }
     }
 
+    /// Hash of all files of the Secret. `None` without the private key, which keeps others from guessing passwords by it.
+    pub fn secret_hash(&self) -> Option<String> {
+        let [_, _, key] = MANAGED;
+        let entries = std::fs::read_dir(&self.folder).ok()?.flatten();
+        let read = |entry: std::fs::DirEntry| Some((entry.file_name(), std::fs::read(entry.path()).ok()?));
+        let files: std::collections::BTreeMap<_, _> = entries.filter_map(read).collect();
+        let has_key = files
+            .iter()
+            .any(|(name, content)| name == key && !content.is_empty());
+        has_key.then(|| certificates_hash(files.into_values()))
+    }
+
     fn fingerprint(&self) -> Fingerprint {
         let of = |file: &'static str| {
             let meta = std::fs::metadata(self.folder.join(file)).ok();

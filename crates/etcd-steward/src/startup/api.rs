@@ -42,13 +42,16 @@ pub(super) fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
     });
 }
 
-/// Reports whom this steward trusts, so that the etcd-controller can replace the CA.
+/// Reports whom this steward trusts, so that the etcd-controller can replace the CA, and each change of its Secret, which
+/// only the kubelet watches.
 async fn report_trusted_cas(certificates: Arc<Certificates>, status: Status) {
     loop {
         if let Ok(loaded) = certificates.load() {
             let hash = loaded.ca_hash.clone();
             status.update(|status| status.observed_steward_tls_hash = Some(hash));
         }
+        let hash = certificates.secret_hash();
+        status.update(|status| status.observed_secret_hash = hash);
         sleep(RECHECK_INTERVAL).await;
     }
 }

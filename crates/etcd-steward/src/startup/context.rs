@@ -109,6 +109,7 @@ fn connector(setup: &Setup) -> anyhow::Result<Connector> {
             authentication: setup.config.authentication,
             secret: setup.args.steward_tls.clone(),
             volume: Some(setup.args.volume.clone()),
+            ..StewardUser::default()
         },
         local_name: api::names::local_host(&cluster.name),
         local_url: format!("{scheme}://127.0.0.1:{port}"),

@@ -81,6 +81,31 @@ pub(super) fn of_user<'a>(
     changes
 }
 
+/// Reduces the `changes` [of a user](of_user) to those that only add, so that two Etcds of one cluster never undo each
+/// other's. Only its password shows that an existing user is the wanted one. Returns whether a change was left out.
+pub(super) fn keep_additions(
+    accounts: &Accounts,
+    user: &proto::User,
+    password: Password<'_>,
+    changes: &mut Vec<Change<'_>>,
+) -> bool {
+    let is_of_another = accounts.users.get(&user.name).is_some_and(|stored| {
+        password != Password::Keep || (user.password.is_empty() && !stored.password.is_empty())
+    });
+    let stored = accounts.roles.get(&user.name);
+    let stored = stored.map_or(&[][..], |role| &role.permissions);
+    let is_addition = |change: &Change<'_>| match change {
+        Change::AddRole(_) | Change::AddUser(..) | Change::GrantRole(..) => true,
+        Change::Permit(_, new) => !stored
+            .iter()
+            .any(|old| old.key == new.key && old.range_end == new.range_end),
+        _ => false,
+    };
+    let before = changes.len();
+    changes.retain(|change| !is_of_another && is_addition(change));
+    changes.len() < before
+}
+
 /// Makes the stewards' user, and enables authentication. `others` are further users with the role `root`, each with the
 /// password that it gets if it is missing.
 pub(super) fn to_enabled<'a>(
@@ -225,6 +250,27 @@ mod tests {
             [Change::DeleteUser(APP), Change::AddUser(APP, password)]
         );
         assert!(!format!("{changes:?}").contains("secret"));
+    }
+
+    #[test]
+    fn two_etcds_of_one_cluster_only_add() {
+        let theirs = app(&[("/a/", Access::ReadWrite), ("/b/", Access::Read)]);
+        let ours = app(&[("/a/", Access::Read), ("/c/", Access::Read)]);
+        let (empty, stored) = (
+            Accounts::default(),
+            accounts(true, &[(APP, &[APP])], Some(&theirs)),
+        );
+        let added = vec![Change::Permit(APP, permission(&ours.permissions[1]))];
+        let new = Password::Set("ours");
+        for (stored, password, expected, is_deferred) in [
+            (&empty, new, of_user(&empty, &ours, new), false),
+            (&stored, new, Vec::new(), true),
+            (&stored, Password::Keep, added, true),
+        ] {
+            let mut changes = of_user(stored, &ours, password);
+            assert_eq!(keep_additions(stored, &ours, password, &mut changes), is_deferred);
+            assert_eq!(changes, expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Follows `spec.etcd.authentication`. Each steward reports what its database has, and the leader's switches. All state is in
-//! the database, so another steward can go on after any step.
+//! the database, so another steward can go on after any step. With `true`, a steward that is locked out lets itself in again.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -18,12 +18,21 @@ use super::{
     COMMIT_DELAY, PasswordChecks, UsersError, accounts, carry_out,
     changes::{self, Password},
     check_own_cluster,
+    login_check::LoginCheck,
+    unlock::unlock,
 };
-use crate::member::MemberContext;
+use crate::{
+    etcd::logins::Login,
+    member::{MemberContext, is_locked_out, is_ready},
+};
 
 /// etcd has no watch for users. A check reads a few pages of the local database.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(30);
+/// Longer than a kubelet takes to bring a changed Secret to a pod.
+const SECRET_DELAY: Duration = Duration::from_mins(2);
+/// The pause after a look at the others' records, or after proposals, during a lock-out.
+const UNLOCK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Switch {
@@ -31,6 +40,7 @@ pub struct Switch {
     /// `spec.etcd.authentication`.
     wanted: Option<bool>,
     passwords: PasswordChecks,
+    logins: LoginCheck,
 }
 
 impl Switch {
@@ -39,6 +49,7 @@ impl Switch {
             wanted: context.connector.user.authentication,
             context,
             passwords: PasswordChecks::default(),
+            logins: LoginCheck::default(),
         }
     }
 
@@ -67,7 +78,9 @@ impl Switch {
         let password = self.context.connector.user.wanted_password();
         let prepared = password.as_ref().map(|_| MemberAuthentication::Prepared);
         let status = self.context.status.clone();
-        let accounts = match accounts(&self.context).await {
+        let accounts = accounts(&self.context).await;
+        self.logins.run(&self.context, accounts.as_ref().ok()).await;
+        let accounts = match accounts {
             Ok(accounts) => accounts,
             Err(error) if leads && self.wanted.is_some() => return Err(error),
             // There is no database yet.
@@ -80,7 +93,7 @@ impl Switch {
         let is_kept = is_enabled && (accounts.users.contains_key(STEWARD) || self.wanted == Some(false));
         status.update(|status| {
             status.authentication = is_kept.then_some(MemberAuthentication::Enabled).or(prepared);
-            status.observed_users_hash = users_hash(&accounts);
+            status.observed_users_hash = users_hash(&accounts, !status.foreign_voters.is_empty());
         });
         let own = password.as_deref().unwrap_or_default();
         let change = self.passwords.compare(&accounts, STEWARD, own).await;
@@ -92,11 +105,53 @@ impl Switch {
         } else {
             Ok(())
         };
-        if leads && check_own_cluster(&self.context).is_ok() {
+        let recorded = recorded.and_then(|()| self.logins.record(&self.context));
+        if let Some(lasted) = self.logins.locked_out_for() {
+            if password.is_some() {
+                self.end_lock_out(&accounts, change, lasted).await?;
+            }
+        } else if leads && check_own_cluster(&self.context).is_ok() {
             self.switch(&accounts, password.is_some().then_some(change))
                 .await?;
         }
         Ok(recorded?)
+    }
+
+    /// Any steward may do this: without a login, it may not know whether it leads.
+    async fn end_lock_out(
+        &self,
+        accounts: &Accounts,
+        password: Password<'_>,
+        lasted: Duration,
+    ) -> Result<(), UsersError> {
+        let context = &self.context;
+        if !context
+            .status
+            .read(|status| is_locked_out(status) && is_ready(status))
+        {
+            return Ok(());
+        }
+        // The leader may have set a password that hasn't reached this pod yet.
+        if lasted >= SECRET_DELAY || !self.may_leader_get_in().await {
+            Box::pin(unlock(context, accounts, password)).await?;
+        }
+        sleep(UNLOCK_INTERVAL).await;
+        Ok(())
+    }
+
+    async fn may_leader_get_in(&self) -> bool {
+        let Some(kubernetes) = &self.context.kubernetes else {
+            return false;
+        };
+        let records = kubernetes.member_statuses().await;
+        let mut others = records
+            .iter()
+            .filter(|(name, _)| *name != self.context.member.name);
+        others.any(|(_, record)| match record {
+            Ok(Some(status)) => leads(status) && !is_locked_out(status),
+            Ok(None) => false,
+            Err(_) => true,
+        })
     }
 
     /// `password` is `None` while this steward has none.
@@ -105,15 +160,13 @@ impl Switch {
         let (named, unknown);
         let changes = match (self.wanted, password) {
             (Some(true), Some(password)) if accounts.state.enabled || self.are_all_prepared().await => {
-                named = connector.credentials().await?;
+                named = connector.named_login()?;
                 // Unlike a user without a password, this one can be given another.
                 unknown = Alphanumeric.sample_string(&mut rand::rng(), 32);
                 let mut others = BTreeMap::from([(ROOT, unknown.as_str())]);
-                others.extend(
-                    named
-                        .iter()
-                        .map(|(name, password)| (name.as_str(), password.as_str())),
-                );
+                if let Some(Login::Password { user, password }) = &named {
+                    others.insert(user, password);
+                }
                 changes::to_enabled(accounts, password, others)
             }
             (Some(false), _) => changes::to_disabled(accounts),
@@ -147,8 +200,9 @@ fn leads(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Leader)
 }
 
-/// Changes when the access of an EtcdUser may have changed. `None` if the database has nothing of one.
-fn users_hash(accounts: &Accounts) -> Option<String> {
+/// Changes when the access of an EtcdUser may have changed. `None` if the database has nothing of one. Changes that were
+/// deferred are due when the cluster ceases to have foreign voters.
+fn users_hash(accounts: &Accounts, has_foreign_voters: bool) -> Option<String> {
     let is_own = |name: &str| name.ends_with(USER_SUFFIX);
     let users: Vec<_> = accounts
         .users
@@ -160,6 +214,11 @@ fn users_hash(accounts: &Accounts) -> Option<String> {
         .values()
         .filter(|role| is_own(&role.name))
         .collect();
-    let text = || format!("{:?}", (accounts.state.enabled, &users, &roles));
+    let text = || {
+        format!(
+            "{:?}",
+            (accounts.state.enabled, has_foreign_voters, &users, &roles)
+        )
+    };
     (!users.is_empty() || !roles.is_empty()).then(|| hex::encode(&Sha256::digest(text())[..8]))
 }

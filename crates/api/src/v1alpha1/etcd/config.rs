@@ -80,12 +80,12 @@ pub struct EtcdConfig {
     #[schemars(schema_with = "image")]
     pub image: Option<String>,
     /// Switches etcd's authentication on or off. While it is on, each client needs a user, such as an EtcdUser, and Druid
-    /// logs in as a user of its own. Default: Druid leaves authentication as it is.
+    /// logs in as a user of its own. `true` also ends a lock-out. Default: Druid leaves authentication as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<bool>,
     /// Secret with the name and the password of a user with the role `root` (keys `username`, `password`), needed by Druid
-    /// if somebody else has switched authentication on. A new password reaches the stewards within 30 minutes, or at the
-    /// next requested reconcile.
+    /// if somebody else has switched authentication on. The stewards keep the login that has worked until etcd accepts
+    /// the new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<SecretReference>,
     /// Which metrics etcd exposes: `basic` or `extensive` (adds histograms per RPC). Default: `basic`.

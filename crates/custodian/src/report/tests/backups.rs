@@ -216,3 +216,30 @@ fn an_owner_without_encryption_keys_is_reported() {
         assert_condition(&status, backup_ready::TYPE, expected);
     }
 }
+
+#[test]
+fn a_lock_out_fails_the_backups_at_once() {
+    let refused = |cluster: TestCluster, ordinal, reason: &str| {
+        let conditions = json!([
+            {"type": "Ready", "status": "True", "reason": "Serving"},
+            {"type": "LoginAccepted", "status": "False", "reason": reason},
+        ]);
+        cluster.set(ordinal, "/etcdMember/status/conditions", conditions)
+    };
+    let healthy = || with_backup(TestCluster::new(3));
+    let without_leader = healthy().set(0, "/etcdMember/status/role", json!(null)).set(
+        0,
+        "/etcdMember/status/backupOwner",
+        json!(false),
+    );
+    for (cluster, expected) in [
+        (refused(healthy(), 0, "LockedOut"), ("False", "LockedOut")),
+        (refused(without_leader, 1, "LockedOut"), ("False", "LockedOut")),
+        (refused(healthy(), 1, "LockedOut"), ("True", "BackupSucceeded")),
+        (refused(healthy(), 0, "LoginRefused"), ("True", "BackupSucceeded")),
+    ] {
+        let status = cluster.status();
+        assert_condition(&status, backup_ready::TYPE, expected);
+        assert_condition(&status, "Ready", ("True", "Quorate"));
+    }
+}

@@ -80,6 +80,7 @@ fn of_etcd(context: &MemberContext, replaces: Replaces, accepts_open: bool) -> R
     Rules {
         destination: Some(Destination {
             credentials: Some(context.connector.login()),
+            logins: Some(context.connector.next_logins().all().cloned().collect()),
             accepts_open,
             replaces,
             quota: quota(context),

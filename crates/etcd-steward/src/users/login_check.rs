@@ -1,0 +1,134 @@
+//! Acts on the [`Access`] to the member's database: chooses the login for new connections, keeps it on the volume, and
+//! reports the condition `LoginAccepted`.
+
+use std::time::Duration;
+
+use api::{
+    conditions::member as condition,
+    v1alpha1::{ConditionStatus, MemberRole, find_condition},
+};
+use etcd_storage::auth::Accounts;
+use tokio::{task::spawn_blocking, time::Instant};
+use tracing::warn;
+
+use super::access::Access;
+use crate::{
+    etcd::logins::Logins,
+    member::{MemberContext, is_ready},
+    volume::VolumeError,
+};
+
+/// A new password doesn't reach all pods and databases at the same instant, so a shorter refusal isn't reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct LoginCheck {
+    /// The last verdict with its inputs, because bcrypt is slow on purpose.
+    last: Option<(Accounts, Logins, Access)>,
+    /// The reason of the present refusal, and when that began.
+    refusal: Option<(&'static str, Instant)>,
+}
+
+impl LoginCheck {
+    /// Judges the database of a running voter. Any other may be outdated, or about to be replaced.
+    pub(super) async fn run(&mut self, context: &MemberContext, accounts: Option<&Accounts>) {
+        let runs = context.etcd.running().borrow().is_some();
+        let is_learner = context
+            .status
+            .read(|status| status.role == Some(MemberRole::Learner));
+        let logins = context.connector.logins();
+        let is_judged =
+            |(known, tried, _): &(Accounts, Logins, Access)| Some(known) == accounts && *tried == logins;
+        match accounts.filter(|_| runs && !is_learner).cloned() {
+            None => (self.last, self.refusal) = (None, None),
+            Some(_) if self.last.as_ref().is_some_and(is_judged) => {}
+            Some(accounts) => {
+                let judged = spawn_blocking(move || {
+                    let access = Access::judge(&accounts, &logins);
+                    (accounts, logins, access)
+                });
+                self.last = judged.await.ok();
+            }
+        }
+        let access = self.last.as_ref().map(|(_, _, access)| access.clone());
+        let proven = access.as_ref().and_then(Access::login).cloned();
+        context.connector.user.proven.send_replace(proven);
+        if let Some(access) = access {
+            self.report(context, &access);
+        }
+    }
+
+    /// For how long no login has worked. `None` if one does, or that isn't known.
+    pub(super) fn locked_out_for(&self) -> Option<Duration> {
+        let (reason, since) = self.refusal?;
+        (reason == condition::LOCKED_OUT).then(|| since.elapsed())
+    }
+
+    /// Keeps the login of `spec.etcd.authSecretRef` on the volume for as long as the steward depends on it.
+    pub(super) fn record(&self, context: &MemberContext) -> Result<(), VolumeError> {
+        let user = &context.connector.user;
+        match &self.last {
+            Some((_, logins, Access::Granted(login))) if logins.named.as_ref() == Some(login) => {
+                user.record_named(Some(login))
+            }
+            // The database of a member that doesn't serve yet may still be empty.
+            Some((_, _, Access::Open | Access::Granted(_))) if context.status.read(is_ready) => {
+                user.record_named(None)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn report(&mut self, context: &MemberContext, access: &Access) {
+        let Some((reason, message)) = describe(context, access) else {
+            self.refusal = None;
+            context.status.remove_condition(condition::LOGIN_ACCEPTED);
+            return;
+        };
+        self.refusal.take_if(|(before, _)| *before != reason);
+        let (_, since) = self.refusal.get_or_insert_with(|| (reason, Instant::now()));
+        let is_new = context.status.read(|status| {
+            let reported = find_condition(&status.conditions, condition::LOGIN_ACCEPTED);
+            reported.is_none_or(|reported| reported.message != message)
+        });
+        if is_new && since.elapsed() >= REPORT_AFTER {
+            warn!(reason, message, "etcd refuses the login");
+            let status = &context.status;
+            status.set_condition(
+                condition::LOGIN_ACCEPTED,
+                ConditionStatus::False,
+                reason,
+                &message,
+            );
+        }
+    }
+}
+
+/// The reason and the message of `LoginAccepted`. `None` if nobody has to act.
+fn describe(context: &MemberContext, access: &Access) -> Option<(&'static str, String)> {
+    let authentication = context.connector.user.authentication;
+    let is_shared = super::check_own_cluster(context).is_err();
+    let remedy = match authentication {
+        _ if is_shared => "correct spec.etcd.authSecretRef, or its Secret",
+        Some(true) => "Druid makes its user again",
+        Some(false) | None => "set spec.etcd.authentication to true, or correct spec.etcd.authSecretRef",
+    };
+    match access {
+        Access::Open | Access::Granted(_) => None,
+        // The leader's steward is about to set the new password, or to switch authentication off.
+        Access::Fallback(..) if authentication.is_some() && !is_shared => None,
+        Access::Fallback(login, why) => {
+            let user = login.user();
+            let message = format!(
+                "etcd refuses the login in the spec ({why}). Druid goes on as user {user}, but a member with a new volume \
+                 may not get in: {remedy}"
+            );
+            Some((condition::LOGIN_REFUSED, message))
+        }
+        Access::LockedOut(why) => {
+            let message =
+                format!("etcd has authentication on, and refuses each login of Druid ({why}): {remedy}");
+            Some((condition::LOCKED_OUT, message))
+        }
+    }
+}
