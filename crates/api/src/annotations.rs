@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     labels::annotation as key,
-    v1alpha1::{EtcdMember, PodAddress, Recovery},
+    v1alpha1::{Etcd, EtcdMember, PodAddress, Recovery},
 };
 
 /// By the ordinal of the pod.
@@ -70,6 +70,17 @@ impl MemberOrders {
                 (key::POD_ADDRESSES, encode_addresses(&orders.addresses)),
             ],
         );
+    }
+}
+
+impl Etcd {
+    /// The StatefulSet for whose move `druidctl adopt` tries this Etcd. Such an Etcd has no members, and must not change
+    /// anything that outlasts it.
+    pub fn trial_for(&self) -> Option<&String> {
+        let annotations = self.metadata.annotations.as_ref()?;
+        annotations
+            .get(key::TRIAL_FOR)
+            .filter(|_| self.spec.replicas == 0)
     }
 }
 

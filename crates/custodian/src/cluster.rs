@@ -21,6 +21,7 @@ use operator::{
     reconcile::Guarded,
     store::ENCRYPTION_FLAG,
 };
+use service::clock;
 
 use crate::{etcd_druid, heartbeats::Heartbeats};
 
@@ -126,7 +127,7 @@ impl Caches {
                     .cloned(),
                 heartbeat: lease
                     .as_deref()
-                    .and_then(|lease| self.heartbeats.observe(lease, Timestamp::now())),
+                    .and_then(|lease| self.heartbeats.observe(lease, clock::now())),
                 lease,
                 pod: cached(&self.pods, &namespace, &pod),
                 claim: cached(&self.claims, &namespace, &claim),

@@ -37,7 +37,7 @@ use operator::{
     },
     reconcile::{Guarded, Reconciler},
 };
-use service::{Reason, backoff};
+use service::{Reason, backoff, clock};
 
 use crate::{
     cluster::{Caches, trim_pod, trim_stateful_set},
@@ -67,14 +67,14 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         watch_trimmed::<Pod, Cache<_>>(context.watched(), pods_of_members, readiness, trim_pod);
     let (stateful_sets, set_stream) =
         watch_trimmed::<StatefulSet, Cache<_>>(context.watched(), managed(), readiness, trim_stateful_set);
-    let heartbeats = Arc::new(Heartbeats::new(Timestamp::now()));
+    let heartbeats = Arc::new(Heartbeats::new(clock::now()));
     let (leases, lease_stream) =
         watch_changes::<Lease, Cache<_>, _>(context.watched(), managed(), readiness, {
             let (heartbeats, etcds) = (Arc::clone(&heartbeats), etcds.clone());
             move |lease| {
                 // The stream lacks those of members that are ready.
                 if let Ok(lease) = &lease.0 {
-                    heartbeats.observe(lease, Timestamp::now());
+                    heartbeats.observe(lease, clock::now());
                 }
                 watched_part(lease, &etcds)
             }
@@ -138,13 +138,13 @@ fn observed_by(
                 .is_some();
             match &guarded.0 {
                 Ok(lease) if exists => {
-                    heartbeats.observe(lease, Timestamp::now());
+                    heartbeats.observe(lease, clock::now());
                 }
                 Ok(lease) => heartbeats.forget(lease),
                 Err(_) => {}
             }
         }
-        Err(_) => heartbeats.interrupted(Timestamp::now()),
+        Err(_) => heartbeats.interrupted(clock::now()),
     })
 }
 
@@ -215,7 +215,7 @@ impl Reconciler for Custodian {
         if etcd.spec.has_external_members() {
             return Ok(Action::await_change());
         }
-        let now = Timestamp::now();
+        let now = clock::now();
         if let Some(remaining) = creation_time_left(&etcd, now).or_else(|| deletion_time_left(&etcd, now)) {
             return Ok(Action::requeue(remaining));
         }
@@ -226,8 +226,7 @@ impl Reconciler for Custodian {
             not_ready: self.config.not_ready_threshold.into(),
             watched_since: self.caches.heartbeats.watched_since(),
         };
-        let Report { status, valid_until } =
-            Report::new(&cluster, &last.status, thresholds, Timestamp::now());
+        let Report { status, valid_until } = Report::new(&cluster, &last.status, thresholds, clock::now());
         let change = self.write_status(&etcd, &status).await?;
         self.remember(&etcd, &last, &status);
         if change != Change::None {

@@ -25,7 +25,7 @@ use operator::{
     reconcile::{self, Guarded, Reconciler},
 };
 use serde_json::json;
-use service::health::Readiness;
+use service::{clock, health::Readiness};
 
 use crate::{
     children::mounts::refresh_mounts,
@@ -89,7 +89,7 @@ impl Reconciler for SecretsReader {
         let read_for_tasks = self.tasks_of(&etcd);
         let secrets = BackupSecrets {
             read_for_tasks,
-            ..read_status(&self.client, &etcd, Timestamp::now()).await?
+            ..read_status(&self.client, &etcd, clock::now()).await?
         };
         let has_findings = !secrets.names.is_empty() || !secrets.missing.is_empty();
         let status = if has_findings {

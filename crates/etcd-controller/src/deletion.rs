@@ -10,7 +10,6 @@ use api::{
     member_record::Record,
     v1alpha1::{Condition, Etcd, EtcdMember},
 };
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
@@ -18,7 +17,7 @@ use kube::{
     runtime::controller::Action,
 };
 use operator::{RequestError, children, finalizers, reconcile::Guarded, request_error};
-use service::error_chain;
+use service::{clock, error_chain};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -142,7 +141,7 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
 fn time_since_deletion(etcd: &Etcd) -> Duration {
     let deleted = etcd.metadata.deletion_timestamp.as_ref();
     deleted.map_or(Duration::ZERO, |deleted| {
-        Timestamp::now().duration_since(deleted.0).unsigned_abs()
+        clock::now().duration_since(deleted.0).unsigned_abs()
     })
 }
 

@@ -22,7 +22,7 @@ use k8s_openapi::{
 };
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use operator::RequestError;
-use service::error_chain;
+use service::{clock, error_chain};
 use tracing::warn;
 
 use crate::{
@@ -92,7 +92,7 @@ pub(crate) async fn diagnose(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Diagno
 
     let (pods, now) = (
         read_pods(ctx.client(), etcd, wanted, status.replicas).await?,
-        Timestamp::now(),
+        clock::now(),
     );
     let mut findings: Vec<_> = pods
         .iter()

@@ -14,6 +14,7 @@ use k8s_openapi::api::{
 };
 use kube::ResourceExt as _;
 use operator::{policy::Refusal, reconcile::Guarded};
+use service::clock;
 
 use crate::{
     build::services::endpoints_of,
@@ -85,7 +86,7 @@ pub(crate) async fn observe<'a>(
         pods: None,
         claims: None,
         raft_snapshots: raft_snapshots.get(&etcd.uid().unwrap_or_default()),
-        now: Timestamp::now(),
+        now: clock::now(),
     };
     if seen.needs_claims() {
         seen.claims = Some(list_claims(ctx.client(), etcd).await?);

@@ -8,7 +8,6 @@ use api::{
     takeover::OPERATOR_LABEL,
     v1alpha1::{Condition, ConditionStatus, Etcd, EtcdSpec},
 };
-use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PodAffinityTerm, Volume},
@@ -18,6 +17,7 @@ use operator::{
     additions::Additions,
     policy::{Refusal, Review},
 };
+use service::clock;
 
 use crate::config::Images;
 
@@ -81,7 +81,7 @@ pub(crate) fn condition(
     let previous = etcd.status.as_ref().map(|status| status.conditions.as_slice());
     let condition =
         Condition::new(policy_met::TYPE, status, reason, message).observed(etcd.metadata.generation);
-    Some(condition.since(previous.unwrap_or_default(), Timestamp::now()))
+    Some(condition.since(previous.unwrap_or_default(), clock::now()))
 }
 
 fn new_review<'a>(context: &'a Context, etcd: &'a Etcd) -> Review<'a> {

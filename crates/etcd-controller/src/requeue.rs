@@ -6,8 +6,7 @@ use api::{
     conditions::{backup_ready, member::LOCKED_OUT},
     v1alpha1::Etcd,
 };
-use jiff::Timestamp;
-use service::{Reason as _, Retry, backoff};
+use service::{Reason as _, Retry, backoff, clock};
 
 use crate::{
     config::Config,
@@ -30,7 +29,7 @@ pub(crate) fn requeue_after(
     let is_requested = *progress != Progress::Done && requested_operation(etcd).is_some();
     let correction = (has_tls_fault || is_requested).then_some(CORRECTION_INTERVAL);
     // A new default image of etcd may wait for the maintenance window.
-    let window = match next_window(etcd, Timestamp::now()) {
+    let window = match next_window(etcd, clock::now()) {
         Ok(Due::At(begin)) => Some(backoff::until(begin)),
         _ => None,
     };

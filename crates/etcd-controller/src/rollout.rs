@@ -19,15 +19,15 @@ mod serving;
 pub(crate) mod stage;
 mod successor;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::{Namespaced, names, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Resource as _, ResourceExt as _};
 use operator::{Context, RequestError, cache::decoded, children::is_controlled_by};
-use service::{backoff, error_chain};
+use service::{backoff, clock, error_chain};
 use steward_client::{StewardCalls, StewardError, locator, members::list_members};
+use tokio::time::Instant;
 use tracing::info;
 
 use self::{
@@ -219,7 +219,7 @@ async fn take_step(
         return Ok(Attempt::Continue(None));
     };
     let records = decoded(ctx.caches.members_of(etcd));
-    let mut members = observe(etcd, &set, &pods, &records, Timestamp::now());
+    let mut members = observe(etcd, &set, &pods, &records, clock::now());
     etcd_druid::add_roles(ctx.caches, etcd, &pods, &mut members);
     offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
     for member in &mut members {
@@ -249,7 +249,7 @@ async fn take_step(
         RolloutStep::Done => Ok(Attempt::Continue(None)),
         RolloutStep::WaitFor(other) => {
             info!(member = other.name, health = ?other.health, "a rollout waits for a member");
-            if due(etcd, &set, Timestamp::now()).map_err(ValidateError::from)? != Due::Now {
+            if due(etcd, &set, clock::now()).map_err(ValidateError::from)? != Due::Now {
                 let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
                 return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
             }
@@ -291,7 +291,7 @@ fn permission(
     if !replaces_serving {
         return Ok(Permission::Later(None));
     }
-    match due(etcd, set, Timestamp::now())? {
+    match due(etcd, set, clock::now())? {
         Due::Now => {}
         Due::At(time) => return Ok(Permission::Later(Some(backoff::until(time)))),
         Due::OnRequest => return Ok(Permission::Later(None)),

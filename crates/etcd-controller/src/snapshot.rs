@@ -1,17 +1,13 @@
 //! Takes the snapshot that is required before hibernation, and before a change of etcd's minor version.
 
-use std::{
-    fmt,
-    time::{Duration, Instant},
-};
+use std::{fmt, time::Duration};
 
 use api::{
     backup_access::BackupAccess, capability::may_have_earlier_keys, labels::annotation, v1alpha1::Etcd,
 };
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
-use service::error_chain;
+use service::{clock, error_chain};
 use steward_client::{
     StewardError,
     backup_owner::{SnapshotProgress, create_snapshot},
@@ -21,6 +17,7 @@ use steward_proto::{
     error_info,
     v1::{CreateSnapshotRequest, Operation, SnapshotType},
 };
+use tokio::time::Instant;
 
 use crate::{
     context::StepContext, etcd_version::EtcdVersion, observe::backup_secrets::read_backup_secrets,
@@ -117,12 +114,7 @@ pub(crate) async fn require_snapshot(
     let published = etcd
         .backup_secrets()
         .filter(|published| published.fingerprint() == request.secrets);
-    if may_have_earlier_keys(
-        etcd,
-        &ctx.caches.formed_members(etcd),
-        published,
-        Timestamp::now(),
-    ) {
+    if may_have_earlier_keys(etcd, &ctx.caches.formed_members(etcd), published, clock::now()) {
         ctx.attempts
             .await_store(&uid, &request.request_id, true, Instant::now());
         return Ok(Some(SnapshotProgress::Running));

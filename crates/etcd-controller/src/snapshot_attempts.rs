@@ -1,8 +1,9 @@
 //! Tracks attempts at the snapshot that is required before hibernation or a change of version.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use steward_client::backup_owner::StartedSnapshot;
+use tokio::time::Instant;
 
 use crate::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 

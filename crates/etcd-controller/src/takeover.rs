@@ -21,7 +21,6 @@ use api::{
     takeover::{Operator, STOPPED_AFTER, object_name, sole_operator, taken_over},
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
-use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::ResourceExt as _;
 use operator::{
@@ -29,7 +28,7 @@ use operator::{
     children::{controller_of, delete, is_controlled_by},
 };
 use serde_json::json;
-use service::error_chain;
+use service::{clock, error_chain};
 
 use self::{
     checks::{ETCD_3_5, Situation, consents},
@@ -73,7 +72,7 @@ pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, 
         || cached.is_some_and(|set| set.0.as_ref().is_ok_and(has_template_of_etcd_druid));
     if !is_concerned {
         let findings = Findings {
-            sole_operator: decision::sole_operator(etcd, true, Timestamp::now()),
+            sole_operator: decision::sole_operator(etcd, true, clock::now()),
             ..Findings::default()
         };
         return Ok((Stage::Own, findings));
@@ -104,7 +103,7 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
         record: Record::cached(ctx.caches, etcd),
         versions: MemberVersions::of(&ctx.caches.formed_members(etcd)),
         may_upgrade: ctx.config.takeover.allow_etcd_upgrade || consents(etcd, ALLOW_UPGRADE),
-        now: Timestamp::now(),
+        now: clock::now(),
         ..Situation::default()
     };
     let has_arrived = seen.set.is_some()
@@ -155,7 +154,7 @@ impl Findings {
             .map(|found| {
                 found
                     .observed(etcd.metadata.generation)
-                    .since(previous, Timestamp::now())
+                    .since(previous, clock::now())
             })
             .collect();
         if conditions.is_empty() {

@@ -19,7 +19,7 @@ use operator::{
     reconcile::{Guarded, Reconciler},
     request_error,
 };
-use service::{Reason, Retry, backoff::until};
+use service::{Reason, Retry, backoff::until, clock};
 
 use crate::{
     class,
@@ -168,11 +168,7 @@ impl TaskController {
             None => None,
         };
         let context = task_context(&self.context.client, &self.members, task).await?;
-        if preconditions::awaits_new_cluster(
-            &context,
-            &handler.unmet_preconditions(&context),
-            Timestamp::now(),
-        ) {
+        if preconditions::awaits_new_cluster(&context, &handler.unmet_preconditions(&context), clock::now()) {
             return Ok(ControlFlow::Break(Action::requeue(
                 preconditions::FORMATION_INTERVAL,
             )));
@@ -243,7 +239,7 @@ impl TaskController {
         let mut progress = TaskProgress::of(task);
         let execution = execute_unless_preempted(handler, &context, &mut progress).await;
 
-        let now = Timestamp::now();
+        let now = clock::now();
         let timeout = lifecycle::timeout(task, handler.timeout(task));
         let deadline = lifecycle::deadline(task, timeout, now);
         let end = match execution {
@@ -279,7 +275,7 @@ impl TaskController {
     ) -> Result<Action, ReconcileError> {
         let finished = self.write_status(task, end).await?;
         self.operations.stop(&task_ref(task));
-        self.metrics.task_finished(&finished, Timestamp::now());
+        self.metrics.task_finished(&finished, clock::now());
         report::publish_end(&self.context, &finished, etcd).await;
         // The next reconcile lets the task go.
         Ok(Action::requeue(Duration::ZERO))
@@ -292,7 +288,7 @@ impl TaskController {
         if lifecycle::is_kept_applied(task) {
             return Ok(Action::await_change());
         }
-        if Timestamp::now() < expiry {
+        if clock::now() < expiry {
             return Ok(Action::requeue(until(expiry)));
         }
         let message = "the time to live is over: the task is deleted with all that it owns".to_owned();
@@ -324,7 +320,7 @@ impl TaskController {
         let context = task_context(&self.context.client, &self.members, task.clone()).await?;
         let progress = TaskProgress::of(task);
         if let Err(error) = handler.cancel(&context, &progress).await {
-            let waited = lifecycle::ended_at(task).map(|ended| Timestamp::now().duration_since(ended));
+            let waited = lifecycle::ended_at(task).map(|ended| clock::now().duration_since(ended));
             // A lock or a Job would stay for ever.
             if waited < Some(CANCEL_TIMEOUT) || error.code == API_SERVER_ERROR {
                 self.report_cleanup(task, LastOperationState::InProgress, &error.message)
@@ -344,7 +340,7 @@ impl TaskController {
             .await?;
         }
         if self.remove_finalizer(task).await? && !lifecycle::is_finished(task) {
-            self.metrics.task_finished(task, Timestamp::now());
+            self.metrics.task_finished(task, clock::now());
             report::publish_cancelled(
                 &self.context,
                 task,

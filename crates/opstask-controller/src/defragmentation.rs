@@ -33,7 +33,7 @@ use operator::{
     reconcile::{Guarded, Reconciler},
     request_error,
 };
-use service::backoff::until;
+use service::{backoff::until, clock};
 
 pub(crate) use self::decision::is_outdated;
 use self::decision::{Decision, NEEDED_CONDITIONS, decide};
@@ -69,7 +69,7 @@ impl Reconciler for DefragmentationController {
         let members: Vec<_> = member_names(&etcd)
             .filter_map(|name| self.cached_status(&namespace, &name))
             .collect();
-        let time = match decide(&etcd, &members, task, Timestamp::now()) {
+        let time = match decide(&etcd, &members, task, clock::now()) {
             Decision::Wait(time) => time,
             _ => Box::pin(self.act(&namespace, &etcd.name_any())).await?,
         };
@@ -94,7 +94,7 @@ impl DefragmentationController {
             .await
             .map_err(request_error("read the task"))?;
         let members = self.statuses(&etcd).await?;
-        match (decide(&etcd, &members, last.as_ref(), Timestamp::now()), last) {
+        match (decide(&etcd, &members, last.as_ref(), clock::now()), last) {
             (Decision::Wait(time), _) => return Ok(time),
             (Decision::Record(record), _) => set_defragmentation(client, &etcd, &record).await?,
             (Decision::Start { .. }, Some(finished)) => {

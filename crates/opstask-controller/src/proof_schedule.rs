@@ -28,7 +28,7 @@ use operator::{
     children::{create, delete, is_controlled_by},
     reconcile::{self, Guarded, Reconciler},
 };
-use service::backoff::until;
+use service::{backoff::until, clock};
 
 use crate::status::{
     etcd::{backup_proof, is_outdated, set_backup_proof},
@@ -78,7 +78,7 @@ impl Reconciler for ProofScheduler {
         let key = ObjectRef::new(&names::proof_task(&etcd.name_any())).within(&etcd.namespace_any());
         let last = self.tasks.get(&key);
         let last = last.as_ref().and_then(|task| task.0.as_ref().ok());
-        let now = Timestamp::now();
+        let now = clock::now();
         let Some(start) = next_start(&etcd, last, now) else {
             return Ok(Action::await_change());
         };

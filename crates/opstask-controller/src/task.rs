@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use operator::RequestError;
-use service::{Reason as _, error_chain};
+use service::{Reason as _, clock, error_chain};
 use steward_client::Target;
 
 /// A type of task.
@@ -105,7 +105,7 @@ impl TaskProgress {
             self.steps.push(TaskStep {
                 failures: None,
                 name: step.to_owned(),
-                started_at: Some(Time(Timestamp::now())),
+                started_at: Some(Time(clock::now())),
                 completed_at: None,
                 message: None,
             });
@@ -116,7 +116,7 @@ impl TaskProgress {
     /// Completes the step that was entered last. The next step begins after the status is written.
     pub(crate) fn complete(&mut self, message: String) -> Execution {
         if let Some(step) = self.steps.last_mut() {
-            (step.completed_at, step.message) = (Some(Time(Timestamp::now())), Some(message));
+            (step.completed_at, step.message) = (Some(Time(clock::now())), Some(message));
         }
         self.operation_id = None;
         Execution::Waiting(Duration::ZERO)

@@ -48,7 +48,7 @@ pub fn jitter(duration: Duration) -> Duration {
 
 /// The wait until a point in time, at least 100 ms.
 pub fn until(at: jiff::Timestamp) -> Duration {
-    let wait = at.duration_since(jiff::Timestamp::now());
+    let wait = at.duration_since(crate::clock::now());
     Duration::try_from(wait)
         .unwrap_or_default()
         .max(Duration::from_millis(100))

@@ -2,6 +2,7 @@
 //! and traces, metrics, health, signals.
 
 pub mod backoff;
+pub mod clock;
 pub mod error;
 pub mod health;
 pub mod job_report;

@@ -14,7 +14,7 @@ use api::{
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 use operator::RequestError;
-use service::error_chain;
+use service::{clock, error_chain};
 use steward_client::{
     locator,
     members::{list_members, remove_member},
@@ -161,7 +161,7 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
         .and_then(|listed| leavers(etcd, listed, has_begun))
         .as_deref()
     {
-        None if awaits_answer(etcd, Timestamp::now()) => return Ok(blocked(etcd, SILENT)),
+        None if awaits_answer(etcd, clock::now()) => return Ok(blocked(etcd, SILENT)),
         None | Some([]) => return Ok(Progress::Done),
         Some([next, rest @ ..]) => (next.name.clone(), rest.is_empty()),
     };

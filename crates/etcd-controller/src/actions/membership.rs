@@ -1,7 +1,7 @@
 //! Removes members, and compares those that etcd lists with those that have pods. An Etcd that is created again with
 //! fewer replicas finds all earlier voters in its volumes, and they count for the quorum.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::{
     Namespaced, names,
@@ -17,6 +17,7 @@ use steward_client::{
     members::remove_member,
 };
 use steward_proto::v1::{DrainState, Member};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::foreign_voters::{Dismissal, UNKNOWN_VOTER, dismissed, is_foreign_voter, next_dismissal};

@@ -2,7 +2,6 @@
 //! later, but in a field that can't be changed. So the StatefulSet is created again, and its pods keep running.
 
 use api::{labels::annotation, names, quantity, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{
     Client, ResourceExt as _,
@@ -10,6 +9,7 @@ use kube::{
 };
 use operator::{RequestError, children::delete, request_error};
 use serde_json::json;
+use service::clock;
 use tracing::info;
 
 use crate::{
@@ -93,7 +93,7 @@ async fn request(
     let (name, size) = (claim.name_any(), quantity::from_bytes(size).0);
     // The UID keeps the patch from another claim that has got the name since.
     let patch = Patch::Merge(json!({
-        "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: Timestamp::now()}},
+        "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: clock::now()}},
         "spec": {"resources": {"requests": {STORAGE: size}}},
     }));
     let api = beside::<PersistentVolumeClaim>(client, claim);

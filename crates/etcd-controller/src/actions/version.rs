@@ -59,7 +59,7 @@ pub(crate) async fn change_version(
     let progress = match step {
         VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
         VersionStep::WakeUp => Progress::UnderWay(format!(
-            "the members start with their old version first, to convert their data for etcd {wanted}"
+            "the members start with their old version first, to prepare their data for etcd {wanted}"
         )),
         VersionStep::AwaitData => Progress::Preparing(format!(
             "before the members change to etcd {wanted}, the last update of etcd has to end"

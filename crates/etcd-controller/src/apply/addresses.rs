@@ -2,10 +2,9 @@
 //! docs/design/0049-addresses-of-new-pods.md.
 
 use api::{MemberOrders, OrderChange, PodAddresses, names, steward::path, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodSpec;
 use kube::ResourceExt as _;
-use service::error_chain;
+use service::{clock, error_chain};
 use tracing::info;
 
 use crate::{
@@ -17,7 +16,7 @@ use crate::{
 
 /// Annotates the members that have other addresses than the status. A failure holds nothing up: DNS has the addresses soon.
 pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
-    let (name, now) = (etcd.name_any(), Timestamp::now());
+    let (name, now) = (etcd.name_any(), clock::now());
     let summaries = etcd.status.iter().flat_map(|status| &status.members);
     let mut wanted: PodAddresses = summaries
         .filter_map(|member| {

@@ -9,10 +9,10 @@ use api::{
     quorum::majority,
     v1alpha1::Etcd,
 };
-use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
 use operator::{RequestError, apply::Change, children::is_controlled_by};
+use service::clock;
 
 use crate::{
     build::Objects,
@@ -57,7 +57,7 @@ pub(super) async fn carry_over(
             &mut wanted_set,
             wanted_id,
             &applied,
-            Timestamp::now(),
+            clock::now(),
         )?;
         compat::keep_steward_file(&mut wanted_config, config);
         Ok::<_, ReconcileError>((wanted_config, wanted_set))

@@ -6,7 +6,6 @@
 use std::ops::RangeBounds;
 
 use api::{Namespaced, labels::annotation, names, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
     Api, Client, ResourceExt as _,
@@ -14,7 +13,7 @@ use kube::{
 };
 use operator::{RequestError, apply::Change, request_error};
 use serde_json::json;
-use service::error_chain;
+use service::{clock, error_chain};
 use tracing::warn;
 
 use crate::{observe::pods::list_pods, operation::observed_generation};
@@ -48,7 +47,7 @@ async fn annotate_pods(
     ordinals: impl RangeBounds<u32>,
 ) -> Result<(), RequestError> {
     let api = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
-    let annotations = json!({annotation::MOUNTS_CHANGED_AT: Timestamp::now()});
+    let annotations = json!({annotation::MOUNTS_CHANGED_AT: clock::now()});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let mut result = Ok(());
     for pod in list_pods(client, etcd).await? {

@@ -19,6 +19,7 @@ use k8s_openapi::api::{
 };
 use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
 use operator::{RequestError, children::is_controlled_by};
+use service::clock;
 
 use super::{
     caches::Caches,
@@ -134,7 +135,7 @@ pub(crate) async fn dereference(
         secrets: secrets.into_iter().flatten().collect(),
         formed_members,
         applied_config,
-        read_at: Timestamp::now(),
+        read_at: clock::now(),
         is_renewal: false,
     })
 }

@@ -8,13 +8,13 @@ use api::{
         Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
     },
 };
-use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Resource as _, ResourceExt,
     runtime::{Controller, reflector::ObjectRef},
 };
 use operator::{Context, cache, reconcile::Guarded};
+use service::clock;
 
 use super::{
     caches::Caches,
@@ -87,7 +87,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         status.map(|status| (status.version.clone(), status.retained.clone())),
         etcd.0
             .as_ref()
-            .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(Timestamp::now())),
+            .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(clock::now())),
         status.and_then(|status| status.recovery.clone()),
         (step, awaited_report(etcd)),
         // Only the custodian watches the pods.

@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
+use service::clock;
 
 use crate::{
     diagnose::Diagnosis,
@@ -296,7 +297,7 @@ fn last_error(previous: &[LastError], code: &str, description: &str) -> LastErro
 
 /// In whole seconds, as the API server stores times.
 fn now() -> Time {
-    let now = Timestamp::now();
+    let now = clock::now();
     Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
 }
 

@@ -1,12 +1,10 @@
 //! Limits how many clusters have their pods replaced at the same time. If a new version of Druid or a common change of
 //! many Etcds breaks clusters, it stops after so many of them.
 
-use std::{
-    collections::HashMap,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, time::Duration};
 
 use crate::per_etcd::PerEtcd;
+use tokio::time::Instant;
 
 /// How long a requested rollout may be stuck before it stops counting against the limit.
 const STALE_AFTER: Duration = Duration::from_mins(10);

@@ -19,7 +19,7 @@ use k8s_openapi::api::{
 };
 use kube::{ResourceExt as _, runtime::reflector::ObjectRef};
 use operator::{Context, RequestError, reconcile::Guarded};
-use service::{Reason as _, backoff, error_chain};
+use service::{Reason as _, backoff, clock, error_chain};
 use tracing::info;
 
 use self::{
@@ -63,7 +63,7 @@ pub(crate) async fn replace_lost_volume(
     }
     let pods = list_pods(ctx.client(), etcd).await?;
     let members = observe_volumes(ctx, etcd, replicas(&set), &pods).await?;
-    let step = next_step(&members, wait, Timestamp::now());
+    let step = next_step(&members, wait, clock::now());
     execute(ctx, etcd, &pods, step).await?;
     Ok(match step {
         VolumeStep::Done | VolumeStep::WaitFor(_) => may_lack_volume.then_some(LOOK_AGAIN_AFTER),
@@ -84,7 +84,7 @@ async fn execute(
     match step {
         VolumeStep::Done | VolumeStep::WaitFor(_) | VolumeStep::WaitUntil(_) => {}
         VolumeStep::Record(member) => {
-            record_loss(ctx, etcd, member, Some(Timestamp::now())).await?;
+            record_loss(ctx, etcd, member, Some(clock::now())).await?;
             let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
             warn_about(ctx.operator, etcd, member, "VolumeLost", note).await;
         }

@@ -1,11 +1,12 @@
 //! Decides when an obstacle of a rollout becomes an error in the status. Every rollout meets some that pass.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::v1alpha1::{Etcd, LastError};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use service::{Reason as _, error_chain};
+use tokio::time::Instant;
 
 use super::member::{Health, Member};
 use crate::{

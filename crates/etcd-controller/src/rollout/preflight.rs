@@ -12,7 +12,6 @@ use api::{
     takeover::has_sidecar,
     v1alpha1::Etcd,
 };
-use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec},
     apimachinery::pkg::apis::meta::v1::{LabelSelectorRequirement, OwnerReference},
@@ -22,6 +21,7 @@ use operator::{
     RequestError,
     children::{delete, is_controlled_by},
 };
+use service::clock;
 
 use self::sources::Sources;
 use super::successor::POD_NAME_LABEL;
@@ -81,7 +81,7 @@ pub(super) async fn check(
             .collect();
         return start(client, etcd, candidates).await;
     };
-    let now = Timestamp::now();
+    let now = clock::now();
     let is_current = is_controlled_by(&pod, old)
         && pod.labels().get(labels::POD_REVISION) == new.labels().get(labels::POD_REVISION);
     let misfit = placement::misfit(&pod);

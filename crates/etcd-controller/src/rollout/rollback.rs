@@ -5,9 +5,9 @@
 mod decision;
 
 use api::{AppliedState, names::ETCD_CONTAINER, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use operator::{apply::hash, cache::decoded};
+use service::clock;
 use tracing::warn;
 
 use self::decision::{Members, all_serve, failure};
@@ -56,7 +56,7 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Optio
     }
     if let Some(record) = record.as_mut().filter(|record| record.failure.is_none()) {
         let pods = list_pods(ctx.client(), etcd).await?;
-        if let Some(cause) = failure(members, record, (&config, &set), &pods, Timestamp::now()) {
+        if let Some(cause) = failure(members, record, (&config, &set), &pods, clock::now()) {
             warn!(cause, "rolling back to the setup that has served");
             let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
             record.failure = Some(match keep_version(&mut record.setup, &set, versions.as_ref()) {

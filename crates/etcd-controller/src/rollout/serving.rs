@@ -6,10 +6,10 @@ use api::{
     OrderChange,
     v1alpha1::{Etcd, EtcdMember},
 };
-use jiff::Timestamp;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::ResourceExt as _;
 use operator::{RequestError, cache::decoded};
+use service::clock;
 use steward_client::{StewardCalls, StewardError, locator};
 use tracing::info;
 
@@ -179,7 +179,7 @@ async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
 /// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
 /// since the API server orders the writes, at least one side sees the other and gives way.
 async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    let announcement = OrderChange::PodReplacedAt(Timestamp::now());
+    let announcement = OrderChange::PodReplacedAt(clock::now());
     let action = "announce the replacement of a pod";
     annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);

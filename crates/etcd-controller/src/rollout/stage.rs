@@ -1,9 +1,9 @@
 //! How far a rollout is, by the cached StatefulSet alone. No request is made.
 
 use api::{AppliedState, Namespaced, v1alpha1::Etcd};
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
+use service::clock;
 
 use super::limit::{Cause, RolloutLimit};
 use crate::pending_update::{Due, due, has_outdated_pods, is_marked};
@@ -51,7 +51,7 @@ pub(crate) fn description(etcd: &Etcd, set: &StatefulSet, has_new_spec: bool) ->
 }
 
 fn is_due(etcd: &Etcd, set: &StatefulSet) -> bool {
-    matches!(due(etcd, set, Timestamp::now()), Ok(Due::Now))
+    matches!(due(etcd, set, clock::now()), Ok(Due::Now))
 }
 
 fn are_all_ready(set: &StatefulSet) -> bool {

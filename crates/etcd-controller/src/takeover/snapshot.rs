@@ -9,13 +9,13 @@ use api::{
     takeover::object_name,
     v1alpha1::Etcd,
 };
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use operator::{
     children::{delete, is_controlled_by},
     job::{Command, JobResult, JobRunner},
 };
+use service::clock;
 use steward_client::backup_owner::SnapshotProgress;
 
 use crate::{
@@ -47,7 +47,7 @@ pub(super) async fn before_takeover(
         Box::pin(start_pod(ctx, etcd, cluster)).await?;
         return Ok(running());
     };
-    let now = Timestamp::now();
+    let now = clock::now();
     let created = pod.creation_timestamp().map_or(now, |time| time.0);
     let result = pod
         .spec

@@ -366,7 +366,7 @@ async fn members_that_are_added_by_the_same_edit_get_the_new_class_at_once() {
     let cluster = Cluster::start(1).await;
     let version = json!({"status": {"etcdVersion": "3.5.30", "storageVersion": "3.4.0"}});
     want(&cluster.server, 1, |etcd| {
-        etcd["spec"]["etcd"]["image"] = json!("etcd:3.5.30")
+        etcd["spec"]["etcd"]["image"] = json!("etcd:3.5.30");
     });
     cluster.run(2).await;
     cluster.server.patch::<EtcdMember>("main-0", &version);

@@ -139,7 +139,7 @@ pub(super) fn file_of_new_pods(server: &Server, name: &str) -> String {
         server.get("main").unwrap(),
     );
     let own = template_id(&set).and_then(|id| files.get(&file_for_template(id, name)));
-    own.unwrap_or(&files[name]).clone()
+    own.unwrap_or_else(|| &files[name]).clone()
 }
 
 #[tokio::test]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use api::{Namespaced, conditions::compaction as condition};
-use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::Job,
     core::v1::{Event, Pod},
 };
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
+use service::clock;
 
 use crate::request::{RequestError, request_error};
 
@@ -58,7 +58,7 @@ pub(super) async fn blocked(
     let age = waiting
         .creation_timestamp
         .as_ref()
-        .map(|created| Timestamp::now().duration_since(created.0));
+        .map(|created| clock::now().duration_since(created.0));
     if pod.is_some_and(|pod| !is_pending(&pod)) || age.is_none_or(|age| age.unsigned_abs() < STARTUP_TIME) {
         return Ok(None);
     }

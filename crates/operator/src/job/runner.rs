@@ -12,6 +12,7 @@ use api::{
 use jiff::Timestamp;
 use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use kube::ResourceExt as _;
+use service::clock;
 
 use super::{
     StewardJob,
@@ -163,7 +164,7 @@ impl JobRunner {
 
     /// Finds out how far a Job is. Stops the injected sidecars of a pod that has failed, so that the Job goes on.
     pub async fn observe(&self, job: &Job) -> Result<JobState, RequestError> {
-        let (client, now) = (&self.context.client, Timestamp::now());
+        let (client, now) = (&self.context.client, clock::now());
         let is_retry = job.status.as_ref().and_then(|status| status.failed) > Some(0);
         if is_running(job) && is_ready(job) && !is_retry {
             return Ok(JobState::Running);

@@ -6,7 +6,6 @@ use api::{
     conditions::shared::UNDECODABLE,
     v1alpha1::{Condition, ConditionStatus},
 };
-use jiff::Timestamp;
 use kube::{
     Api, Resource, ResourceExt as _,
     api::{ApiResource, DynamicObject, Patch, PatchParams},
@@ -14,6 +13,7 @@ use kube::{
 };
 use serde::{Deserialize as _, de::DeserializeOwned};
 use serde_json::json;
+use service::clock;
 
 use crate::runtime::Context;
 
@@ -47,7 +47,7 @@ where
     for type_ in select(&before) {
         let unknown = Condition::new(*type_, ConditionStatus::Unknown, UNDECODABLE, &message)
             .observed(live.metadata.generation)
-            .since(&before, Timestamp::now());
+            .since(&before, clock::now());
         match conditions.iter_mut().find(|old| old.type_ == *type_) {
             Some(old) => *old = unknown,
             None => conditions.push(unknown),

@@ -9,8 +9,8 @@ use api::{
     v1alpha1::{Etcd, EtcdOpsTask, MaintenanceResult, MemberMaintenanceResult, OnDemandMaintenanceConfig},
 };
 use async_trait::async_trait;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
+use service::clock;
 use steward_client::{Location, StewardError, TaskCalls, locator};
 use steward_proto::v1::{
     CompactRequest, DefragmentRequest, DefragmentResult, MemberDefragmentation, Operation, operation,
@@ -217,7 +217,7 @@ fn config(context: &TaskContext) -> Result<&OnDemandMaintenanceConfig, TaskError
 }
 
 fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
-    if is_outdated(task, etcd, Timestamp::now()) {
+    if is_outdated(task, etcd, clock::now()) {
         let message =
             "the task has waited past its scheduled time, or the Etcd's schedule or threshold has changed";
         return Err(TaskError::permanent(

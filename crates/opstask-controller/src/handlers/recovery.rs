@@ -23,6 +23,7 @@ use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt as _};
+use service::clock;
 use steward_client::{TaskCalls, locator};
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
@@ -107,7 +108,7 @@ impl Handler for QuorumLossRecovery {
         let (task, etcd) = (&context.task, preconditions::etcd_exists(context)?);
         let has_ordered =
             own_recovery(task, etcd).is_some_and(|recovery| recovery.phase != RecoveryPhase::Stopping);
-        if Timestamp::now() >= deadline(task) && !has_ordered && !progress.has_completed(RESTORE) {
+        if clock::now() >= deadline(task) && !has_ordered && !progress.has_completed(RESTORE) {
             // The consent has run out, maybe while no controller ran. The driver ends the task.
             return Ok(WAIT_FOR_MEMBERS);
         }
@@ -121,12 +122,12 @@ impl Handler for QuorumLossRecovery {
         }
         if progress.enter(STOP) {
             let execution = self.stop(context, etcd, progress).await;
-            return outage::limit_recovery(execution, INSPECT, progress, Timestamp::now());
+            return outage::limit_recovery(execution, INSPECT, progress, clock::now());
         }
         if progress.enter(RESTORE) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
             let execution = wait_for_restore(&recovery, remains(context, &members), progress);
-            return outage::limit_recovery(execution, INSPECT, progress, Timestamp::now());
+            return outage::limit_recovery(execution, INSPECT, progress, clock::now());
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
@@ -206,7 +207,7 @@ impl QuorumLossRecovery {
         result.options = remains.options();
         progress.message = summarize(&result.options);
 
-        let now = Timestamp::now();
+        let now = clock::now();
         let is_early = now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS;
         // A pod that has just started may not be reachable by its name yet, and a look would offer nothing.
         let sees_nothing = config.source.is_none() && members.iter().all(|member| member.error.is_some());
@@ -347,7 +348,7 @@ pub(super) fn held_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Re
 }
 
 fn deadline(task: &EtcdOpsTask) -> Timestamp {
-    lifecycle::deadline(task, TIMEOUT, Timestamp::now())
+    lifecycle::deadline(task, TIMEOUT, clock::now())
 }
 
 fn summarize(options: &[RecoveryOption]) -> String {
@@ -412,7 +413,7 @@ pub(super) fn wait_for_joins(
     let execution = wait_for(joining, Availability::Serving, "vote", progress);
     let step = progress.steps.last().filter(|step| step.completed_at.is_none());
     let started = step.and_then(|step| step.started_at.as_ref());
-    if started.is_some_and(|started| Timestamp::now().duration_since(started.0) > limit) {
+    if started.is_some_and(|started| clock::now().duration_since(started.0) > limit) {
         let message = format!(
             "not all members have joined within {limit:#}: {}",
             describe(members)

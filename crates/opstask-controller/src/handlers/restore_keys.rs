@@ -16,8 +16,9 @@ use api::{
     },
 };
 use async_trait::async_trait;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use kube::ResourceExt as _;
+use service::clock;
 use steward_client::{Location, StewardError, TaskCalls, locator};
 use steward_proto::v1::{self as proto, RestoreKeysRequest, SnapshotType, operation};
 
@@ -86,7 +87,7 @@ impl Handler for RestoreKeys {
         execution.map_err(|mut error| {
             let is_late = progress
                 .started_at(step)
-                .is_some_and(|start| Timestamp::now().duration_since(start) > PREVIEW_RETRY_TIME);
+                .is_some_and(|start| clock::now().duration_since(start) > PREVIEW_RETRY_TIME);
             let is_hopeless = progress.count_failure() >= MIN_PREVIEW_ATTEMPTS && is_late;
             error.retryable &= config.consent.is_some() || !is_hopeless;
             error

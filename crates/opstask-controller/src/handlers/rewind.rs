@@ -25,6 +25,7 @@ use api::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
+use service::clock;
 use steward_client::locator;
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
@@ -71,7 +72,7 @@ impl Handler for Rewind {
                     .and_then(|()| {
                         preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
                     }),
-                config(&context.task).and_then(|config| plan::check_past(&config.to, Timestamp::now())),
+                config(&context.task).and_then(|config| plan::check_past(&config.to, clock::now())),
                 preconditions::has_only_own_members(context, etcd),
             ]
         })
@@ -106,7 +107,7 @@ impl Handler for Rewind {
             config: config(&context.task)?,
         };
         let execution = Box::pin(run.next_step(progress)).await;
-        limits::apply(execution, progress, Timestamp::now())
+        limits::apply(execution, progress, clock::now())
     }
 
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
@@ -141,13 +142,13 @@ impl Run<'_> {
     async fn next_step(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let (task, etcd) = (self.task, self.etcd);
         let has_ordered = own_recovery(task, etcd).is_some_and(|lock| lock.phase == RecoveryPhase::Restoring);
-        if Timestamp::now() >= self.deadline() && !has_ordered && !progress.has_completed(RESTORE) {
+        if clock::now() >= self.deadline() && !has_ordered && !progress.has_completed(RESTORE) {
             // The consent has run out, maybe while no controller ran. The driver ends the task.
             return Ok(WAIT_FOR_MEMBERS);
         }
         if !has_ordered {
             // No restore begins after the limit. One that has begun may be complete by now.
-            limits::check_outage(progress, None, Timestamp::now())?;
+            limits::check_outage(progress, None, clock::now())?;
         }
         if progress.enter(FLUSH) {
             if let Some(waiting) = await_secrets(self.context, etcd, self.config.consent.is_some(), progress)
@@ -364,7 +365,7 @@ impl Run<'_> {
     }
 
     fn deadline(&self) -> Timestamp {
-        lifecycle::deadline(self.task, self.recovery.timeout(self.task), Timestamp::now())
+        lifecycle::deadline(self.task, self.recovery.timeout(self.task), clock::now())
     }
 }
 

@@ -13,8 +13,8 @@ use api::{
     v1alpha1::{Etcd, EtcdOpsTask, OnDemandSnapshotConfig, SnapshotInfo, SnapshotResult, SnapshotType},
 };
 use async_trait::async_trait;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
+use service::clock;
 use steward_client::{Location, StewardApi, backup_owner, locator};
 use steward_proto::v1::{self as proto, CreateSnapshotRequest, Operation, operation};
 
@@ -81,12 +81,12 @@ impl Handler for OnDemandSnapshot {
         };
         let checked = work::operation::check(ERROR_CODE, &steward, operation, progress);
         let checked =
-            checked.inspect_err(|error| attempt::end(&mut progress.steps, &error.message, Timestamp::now()));
+            checked.inspect_err(|error| attempt::end(&mut progress.steps, &error.message, clock::now()));
         let result = match checked? {
             ControlFlow::Break(running) => return Ok(running),
             ControlFlow::Continue(result) => snapshot_result(result),
         };
-        attempt::end(&mut progress.steps, &result.message, Timestamp::now());
+        attempt::end(&mut progress.steps, &result.message, clock::now());
         "100%".clone_into(&mut progress.message);
         Ok(Execution::Done(
             progress.result.on_demand_snapshot.insert(result).message.clone(),
@@ -129,7 +129,7 @@ impl OnDemandSnapshot {
     }
 
     fn is_overdue(&self, task: &EtcdOpsTask) -> bool {
-        let now = Timestamp::now();
+        let now = clock::now();
         now >= lifecycle::deadline(task, self.timeout(task), now)
     }
 
@@ -140,7 +140,7 @@ impl OnDemandSnapshot {
         stewards: &[Location],
         progress: &mut TaskProgress,
     ) -> Result<(Location, Operation), TaskError> {
-        let attempt = attempt::start(&mut progress.steps, Timestamp::now());
+        let attempt = attempt::start(&mut progress.steps, clock::now());
         progress.operation_id = None;
         let request = request(task, etcd, attempt)?;
         let started = backup_owner::create_snapshot(&*self.stewards, stewards, &request).await;

@@ -1,12 +1,12 @@
 //! Writes the status of tasks, and publishes their end as Events.
 
 use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 use operator::{
     Context,
     apply::{Applier, ApplyError},
 };
+use service::clock;
 use tracing::info;
 
 use super::{
@@ -21,7 +21,7 @@ pub(crate) async fn write_status(
     task: &EtcdOpsTask,
     transition: Transition,
 ) -> Result<EtcdOpsTask, ApplyError> {
-    let status = next_status(task, transition, Timestamp::now());
+    let status = next_status(task, transition, clock::now());
     let encoded = serde_json::to_value(&status).map_err(|source| ApplyError::Encode {
         kind: "EtcdOpsTask".to_owned(),
         name: task.name_any(),

@@ -8,8 +8,9 @@ use api::{
     capability::may_have_earlier_keys,
     v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask},
 };
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use kube::ResourceExt as _;
+use service::clock;
 use steward_proto::v1::{CreateSnapshotRequest, SnapshotType};
 
 use crate::{
@@ -28,7 +29,7 @@ pub(crate) fn await_secrets(
     is_last: bool,
     progress: &mut TaskProgress,
 ) -> Option<Execution> {
-    let (task, now) = (&context.task, Timestamp::now());
+    let (task, now) = (&context.task, clock::now());
     let has_secrets = etcd.spec.backup.has_keys() || etcd.backup_secrets().is_some();
     let may_wait = is_last || now.duration_since(lifecycle::started_at(task, now)) < MAX_WAIT;
     let secrets = read_for(task, etcd);

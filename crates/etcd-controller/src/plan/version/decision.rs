@@ -5,6 +5,8 @@ use crate::{
     raft_snapshots::RaftSnapshots,
 };
 
+/// From this minor version of etcd 3 on, running members have to check or prepare their data before an update.
+const NEEDS_PREPARATIONS: u32 = 6;
 /// The minor version of etcd 3 that can't read all log entries of the one before the last.
 const NEEDS_RAFT_SNAPSHOTS: u32 = 7;
 
@@ -35,7 +37,7 @@ pub(crate) enum VersionStep {
     Apply,
     /// New pods still get the old image.
     Keep,
-    /// A cluster that hibernated starts with the old image, so that its members can convert their data.
+    /// A cluster that hibernated starts with the old image, so that its members can check or convert their data.
     WakeUp,
     /// etcd converts its data for an earlier version, which isn't wanted any more.
     CancelDowngrade,
@@ -88,7 +90,7 @@ pub(super) fn next_step(situation: &Situation) -> VersionStep {
     } else if wanted < applied && members.highest.release() <= wanted {
         // No member has come to run the later version.
         VersionStep::Apply
-    } else if wanted > applied && !has_pods && !situation.needs_raft_snapshots() {
+    } else if wanted > applied && !has_pods && wanted.minor < NEEDS_PREPARATIONS {
         // The final snapshot has the newest state.
         VersionStep::Apply
     } else if !wants_pods || !situation.is_due {
@@ -163,8 +165,8 @@ mod tests {
             (true, true, false, VersionStep::Keep, VersionStep::Keep),
             // It hibernates, sleeps, and wakes up.
             (true, false, true, VersionStep::Keep, VersionStep::Keep),
-            (false, false, true, VersionStep::Apply, VersionStep::Keep),
-            (false, true, true, VersionStep::Apply, VersionStep::WakeUp),
+            (false, false, true, VersionStep::Keep, VersionStep::Keep),
+            (false, true, true, VersionStep::WakeUp, VersionStep::WakeUp),
         ] {
             for (situation, expected) in [(update(), updated), (downgrade(), downgraded)] {
                 let situation = Situation {

@@ -5,10 +5,9 @@ use api::{
     v1alpha1::{Recovery, RecoveryPhase, RecoverySource, RewindLoss},
 };
 use futures::future::join_all;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use service::error_chain;
+use service::{clock, error_chain};
 use steward_client::{
     Location, StewardError, locator,
     store_check::{StoreCheck, check_store, stop_limit},
@@ -67,7 +66,7 @@ impl Run<'_> {
             ..plan::loss(self.etcd, &self.members().await, check.revision)?
         };
         progress.message = plan::describe_loss(&loss, &check);
-        let now = Timestamp::now();
+        let now = clock::now();
         let rehearsed_in = now.duration_since(progress.started_at(REHEARSE).unwrap_or(now));
         let result = result(progress);
         (result.loss, result.keys, result.warnings) = (Some(loss), check.keys, check.warnings);
