@@ -50,7 +50,7 @@ test: check build
     e2e/lint-chart.sh
     {{ tools }} actionlint
     actionlint
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
+    e2e/crowded.sh {{ nextest }} --test changes --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
@@ -99,6 +99,10 @@ drill *filter: install
 model lives="100000" seed=`date +%s`:
     MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --test model
 
+# Let the real controllers answer random edits, tasks and faults in simulated time. `model-changes 1 17` prints seed 17
+[group("by hand")]
+model-changes lives="1000" seed=`date +%s` profile="dev":
+    MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --cargo-profile {{ profile }} --test changes
 # Test the model: it has to fail with each Druid that lacks a rule
 [group("by hand")]
 model-mutants *names:

@@ -73,7 +73,7 @@ pub enum Response {
 }
 
 impl Response {
-    fn into_result(self, target: &Target) -> Result<Operation, StewardError> {
+    pub fn into_result(self, target: &Target) -> Result<Operation, StewardError> {
         let detailed = |code, reason: &str, metadata: HashMap<String, String>| {
             Status::with_error_details(code, reason, ErrorDetails::with_error_info(reason, "x", metadata))
         };

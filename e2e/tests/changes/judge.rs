@@ -1,0 +1,292 @@
+//! What Druid owes the user in each second of a life, and at its end.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail, ensure};
+use api::{
+    conditions::{all_members_ready, all_members_updated, ready},
+    labels::annotation::OPERATION,
+};
+use jiff::SignedDuration;
+use serde_json::Value;
+use service::clock;
+
+use crate::{
+    edits::{MISSPELLED, REFUSED_SNAPSHOT_COUNT, Spec},
+    kubernetes::{claim_name, member_name},
+    objects::{CLAIMS, PODS, is_terminating, items, text},
+    world::World,
+};
+
+/// The longest limit of a planned stop, and the time to come back.
+const MAX_STOP_SECONDS: u32 = 11 * 60;
+/// How long the announcement that a pod is replaced counts.
+const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(1);
+
+/// What has happened in a life. Enough lives have to show each of these, or the model tests less than it says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Seen {
+    AtSpec,
+    Refusal,
+    Rollback,
+    AnnouncedStop,
+    Hibernation,
+    SpareMember,
+    Rewind,
+}
+
+impl Seen {
+    pub(crate) const ALL: [Self; 7] = [
+        Self::AtSpec,
+        Self::Refusal,
+        Self::Rollback,
+        Self::AnnouncedStop,
+        Self::Hibernation,
+        Self::SpareMember,
+        Self::Rewind,
+    ];
+}
+
+#[derive(Clone, Copy, Default)]
+enum Service {
+    #[default]
+    Up,
+    /// Since this second, in a stop that Druid has announced.
+    Stopped(u32),
+    /// The user has asked for a hibernation, which has no limit.
+    Hibernating,
+}
+
+#[derive(Default)]
+pub(crate) struct Judge {
+    service: Service,
+    pub(crate) seen: BTreeSet<Seen>,
+}
+
+impl Judge {
+    pub(crate) fn each_second(&mut self, world: &World, spec: &Spec) -> Result<()> {
+        for (ordinal, pod) in &world.members.pods {
+            ensure!(
+                pod.mounts_key || !pod.files.options.needs_key,
+                "options don't fit their pod: member {ordinal}"
+            );
+        }
+        for (ordinal, listed) in &world.members.listed {
+            let claim = world.objects.get(CLAIMS, &claim_name(*ordinal));
+            let has_volume = claim
+                .is_some_and(|claim| claim["metadata"]["uid"] == listed.volume && !is_terminating(claim));
+            ensure!(
+                has_volume || listed.is_learner,
+                "a voter has lost its volume: member {ordinal}"
+            );
+        }
+        if (is_healthy(world.etcd()) || satisfies_gardener(world.etcd()))
+            && spec.replicas > 0
+            && let Some(difference) = difference(world, spec)
+        {
+            bail!("healthy, but not as the spec says: {difference}");
+        }
+        self.note(world);
+        self.follow_service(world)
+    }
+
+    fn note(&mut self, world: &World) {
+        let status = &world.etcd()["status"];
+        let happenings = [
+            (
+                Seen::Rollback,
+                text(status, "/lastErrors/0/description").contains("rolled back"),
+            ),
+            (Seen::SpareMember, status["intendedMembers"][1]["role"] == "Spare"),
+            (Seen::Rewind, world.members.rewound_by.is_some()),
+        ];
+        self.seen.extend(
+            happenings
+                .into_iter()
+                .filter_map(|(seen, is_so)| is_so.then_some(seen)),
+        );
+    }
+
+    /// Judges each loss of the quorum.
+    fn follow_service(&mut self, world: &World) -> Result<()> {
+        let members = &world.members;
+        let set = world.objects.get("statefulsets", crate::world::ETCD);
+        let hibernates = set.is_some_and(|set| set["spec"]["replicas"] == 0)
+            || members.pods.values().any(|pod| pod.held_since.is_some());
+        self.service = match self.service {
+            _ if members.has_quorum() => Service::Up,
+            _ if hibernates => {
+                self.seen.insert(Seen::Hibernation);
+                Service::Hibernating
+            }
+            Service::Up => {
+                ensure!(
+                    is_announced(world),
+                    "the quorum is lost without an announcement: {:?}",
+                    members.listed
+                );
+                self.seen.insert(Seen::AnnouncedStop);
+                Service::Stopped(world.second)
+            }
+            Service::Stopped(since) if world.second - since > MAX_STOP_SECONDS => {
+                bail!("a stop outlasts its limit: since second {since}")
+            }
+            service => service,
+        };
+        Ok(())
+    }
+
+    /// Whether the life may end here, if the controllers have nothing more to write.
+    pub(crate) fn at_the_end(&mut self, world: &World, spec: &Spec) -> Result<()> {
+        let unfinished = world
+            .objects
+            .all("etcdopstasks")
+            .find(|task| !["Succeeded", "Failed", "Rejected"].contains(&text(task, "/status/state")));
+        if let Some(task) = unfinished {
+            bail!("a task doesn't end: {}", task["status"]);
+        }
+        let (status, error) = (
+            &world.etcd()["status"],
+            text(world.etcd(), "/status/lastErrors/0/description"),
+        );
+        ensure!(
+            !matches!(self.service, Service::Stopped(_)),
+            "the members don't come back: {error}"
+        );
+        if error.is_empty() {
+            let operation = text(status, "/lastOperation/description");
+            if let Some(difference) = difference(world, spec) {
+                bail!("neither at the spec nor refused: {difference}; {operation}");
+            }
+            ensure!(
+                spec.replicas == 0 || is_healthy(world.etcd()),
+                "at the spec, but not healthy: {status}"
+            );
+            ensure!(
+                status["lastOperation"]["state"] == "Succeeded",
+                "at the spec, but not done: {operation}"
+            );
+            ensure!(
+                world.etcd()["metadata"]["annotations"][OPERATION].is_null(),
+                "at the spec, but the request stays"
+            );
+            self.seen.insert(Seen::AtSpec);
+        } else {
+            ensure!(has_mistake(world, spec), "a good spec is refused: {error}");
+            self.seen.insert(Seen::Refusal);
+        }
+        Ok(())
+    }
+}
+
+/// A rewind stops all members. Otherwise only a cluster that has no voter to spare may stop, for the restart of one of them.
+fn is_announced(world: &World) -> bool {
+    let members = &world.members;
+    let is_restarted = |ordinal: u32| {
+        let record = world.objects.get("etcdmembers", &member_name(ordinal));
+        let replaced_at = record.and_then(|record| {
+            record["metadata"]["annotations"][api::labels::annotation::POD_REPLACED_AT].as_str()
+        });
+        replaced_at.is_some_and(|at| clock::now().duration_since(at.parse().unwrap()) < ANNOUNCEMENT_VALIDITY)
+            || members
+                .pods
+                .get(&ordinal)
+                .is_some_and(|pod| pod.restarts_since.is_some())
+    };
+    let mut stopped = members.voters().filter(|voter| !members.runs(*voter));
+    members
+        .pods
+        .values()
+        .any(|pod| pod.orders.recovery.given().is_some())
+        || (members.voters().count() <= 2 && stopped.all(is_restarted))
+}
+
+fn condition<'a>(etcd: &'a Value, type_: &str) -> &'a Value {
+    let mut conditions = items(&etcd["status"]["conditions"]).iter();
+    conditions
+        .find(|condition| condition["type"] == type_)
+        .unwrap_or(&Value::Null)
+}
+
+pub(crate) fn is_healthy(etcd: &Value) -> bool {
+    let holds = |type_| {
+        let condition = condition(etcd, type_);
+        condition["status"] == "True" && condition["observedGeneration"] == etcd["metadata"]["generation"]
+    };
+    [ready::TYPE, all_members_ready::TYPE, all_members_updated::TYPE]
+        .into_iter()
+        .all(holds)
+}
+
+/// Gardener doesn't look at the generation of the condition, but at the annotation with which it has requested the change.
+fn satisfies_gardener(etcd: &Value) -> bool {
+    let (metadata, status) = (&etcd["metadata"], &etcd["status"]);
+    metadata["labels"]["requests"] == "true"
+        && metadata["annotations"][OPERATION].is_null()
+        && status["observedGeneration"] == metadata["generation"]
+        && items(&status["lastErrors"]).is_empty()
+        && status["ready"] == true
+        && condition(etcd, all_members_updated::TYPE)["status"] == "True"
+}
+
+/// Whether the spec asks for something that can't be had.
+fn has_mistake(world: &World, spec: &Spec) -> bool {
+    let members = &world.members;
+    [spec.class, spec.repository].contains(&MISSPELLED)
+        || spec.snapshot_count == REFUSED_SNAPSHOT_COUNT
+        || (spec.has_jwt && world.objects.get("secrets", "jwt").is_none())
+        || members.crashing_version == Some(spec.version)
+        // A hibernation and a change of version need a snapshot.
+        || members.voters().all(|voter| members.without_store == Some(voter))
+}
+
+/// The first thing in which the cluster isn't as the spec says. A member that is down for a moment is no difference.
+fn difference(world: &World, spec: &Spec) -> Option<String> {
+    if spec.replicas == 0 {
+        return world
+            .objects
+            .all(PODS)
+            .next()
+            .map(|pod| format!("pod {} is left", pod["metadata"]["name"]));
+    }
+    let members = &world.members;
+    // After a rewind, the others join again.
+    if members.listed.keys().any(|ordinal| *ordinal >= spec.replicas)
+        || (members.rewound_by.is_none() && !members.voters().eq(0..spec.replicas))
+    {
+        return Some(format!("the members are {:?}", members.listed));
+    }
+    (0..spec.replicas).find_map(|ordinal| {
+        let claim = world
+            .objects
+            .get(CLAIMS, &claim_name(ordinal))
+            .map_or(&Value::Null, |claim| &claim["spec"]);
+        let pod = world
+            .objects
+            .get(PODS, &member_name(ordinal))
+            .unwrap_or(&Value::Null);
+        let process = members.pods.get(&ordinal);
+        let options = process.and_then(|process| process.running.as_ref());
+        let parts = [
+            ("class", claim["storageClassName"] == spec.class),
+            ("size", claim["resources"]["requests"]["storage"] == spec.size),
+            ("image", text(pod, "/spec/containers/0/image") == spec.image()),
+            (
+                "label",
+                text(pod, "/metadata/labels/edit") == spec.label.to_string(),
+            ),
+            (
+                "volumes",
+                process.is_none_or(|process| process.mounts_key == spec.has_jwt),
+            ),
+            (
+                "options",
+                options.is_none_or(|options| {
+                    (options.snapshot_count, options.needs_key) == (spec.snapshot_count, spec.has_jwt)
+                }),
+            ),
+        ];
+        let (part, _) = parts.into_iter().find(|(_, is_equal)| !is_equal)?;
+        Some(format!("member {ordinal} has another {part}"))
+    })
+}

@@ -1,0 +1,226 @@
+//! One life: an Etcd starts, a seed chooses what happens to it, and the real controllers answer.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Result, bail, ensure};
+use api::labels::annotation::OPERATION;
+use operator::Context;
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use serde_json::{Value, json};
+use tokio::task::{JoinHandle, spawn_local};
+
+use crate::{
+    api_server,
+    edits::{Spec, Step},
+    judge::{Judge, Seen, is_healthy},
+    stewards::{EARLIER_REVISION, REVISION},
+    world::{ETCD, SharedWorld},
+};
+
+const CONTROLLERS: [&str; 3] = ["etcd-controller", "custodian", "opstask-controller"];
+/// How long the controllers have to write nothing for a life to end. They look at a blocked change each minute.
+const QUIET_SECONDS: u32 = 70;
+/// How long a life may go on after its last step.
+const MAX_SECONDS: u32 = 45 * 60;
+
+pub(crate) struct Life {
+    rng: StdRng,
+    world: SharedWorld,
+    /// All that the Etcd has had, the current one last.
+    specs: Vec<Spec>,
+    /// Whether each edit has to be requested by an annotation, as under Gardener.
+    needs_requests: bool,
+    controllers: HashMap<&'static str, JoinHandle<Result<()>>>,
+    judge: Judge,
+}
+
+impl Life {
+    pub(crate) fn new(seed: u64, world: SharedWorld) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        Self {
+            specs: vec![Spec::random(&mut rng)],
+            needs_requests: rng.random_bool(0.3),
+            rng,
+            world,
+            controllers: HashMap::new(),
+            judge: Judge::default(),
+        }
+    }
+
+    pub(crate) async fn live(mut self) -> Result<BTreeSet<Seen>> {
+        self.create().await?;
+        let first = Step::Edit(self.specs[0].edited(&mut self.rng));
+        self.take(first);
+        for _ in 0..self.rng.random_range(0..5) {
+            // Most steps come in the middle of a change.
+            for _ in 0..*[0, 1, 2, 3, 5, 8, 13, 21, 40].choose(&mut self.rng).unwrap() {
+                self.second().await?;
+            }
+            let step = Step::random(&self.specs, &mut self.rng);
+            self.take(step);
+        }
+        self.settle().await?;
+        let corrected = self.spec().corrected(self.world.lock().members.crashing_version);
+        if corrected != *self.spec() {
+            self.take(Step::Edit(corrected));
+            self.settle().await?;
+        }
+        Ok(self.judge.seen)
+    }
+
+    fn spec(&self) -> &Spec {
+        self.specs.last().unwrap()
+    }
+
+    /// Ends with a healthy cluster, and the faults of its surroundings.
+    async fn create(&mut self) -> Result<()> {
+        let metadata = json!({"labels": {"requests": self.needs_requests.to_string()}});
+        let etcd = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": metadata, "spec": self.spec().to_json()});
+        self.world.lock().objects.put("etcds", ETCD, etcd);
+        if self.spec().has_jwt || self.rng.random_bool(0.6) {
+            self.take(Step::CreateSecret);
+        }
+        for controller in CONTROLLERS {
+            self.start(controller);
+        }
+        while !is_healthy(self.world.lock().etcd()) {
+            ensure!(
+                self.world.lock().second < 60,
+                "the Etcd doesn't start: {}",
+                self.world.lock().etcd()["status"]
+            );
+            self.pass_second(true).await;
+        }
+        let without_store = self.rng.random_bool(0.2).then(|| self.rng.random_range(0..3));
+        let crashing_version = (self.spec().version == 5 && self.rng.random_bool(0.3)).then_some(6);
+        let mut world = self.world.lock();
+        (world.members.without_store, world.members.crashing_version) = (without_store, crashing_version);
+        world.note(format_args!(
+            "healthy with {:?}, requests: {}, without store: {without_store:?}, crashing version: {crashing_version:?}",
+            self.spec(),
+            self.needs_requests
+        ));
+        Ok(())
+    }
+
+    /// Ends the controller if it runs.
+    fn start(&mut self, name: &'static str) {
+        let context = Context::new(
+            api_server::client(&self.world, name),
+            name,
+            name,
+            "druid".to_owned(),
+        );
+        let stewards = Arc::new(self.world.clone());
+        let running = match name {
+            "custodian" => spawn_local(custodian::run(context, custodian::Config::default())),
+            "opstask-controller" => spawn_local(opstask_controller::run_with(
+                context,
+                opstask_controller::Config::default(),
+                stewards,
+            )),
+            _ => {
+                let config = etcd_controller::Config {
+                    auto_reconcile: !self.needs_requests,
+                    keep_crds: false,
+                    ..etcd_controller::Config::default()
+                };
+                spawn_local(etcd_controller::run_with(context, config, stewards))
+            }
+        };
+        if let Some(killed) = self.controllers.insert(name, running) {
+            killed.abort();
+        }
+    }
+
+    fn take(&mut self, step: Step) {
+        let mut world = self.world.lock();
+        world.note(format_args!("{step:?}"));
+        let task = |config: Value| json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "spec": {"etcdName": ETCD, "config": config}});
+        let name = format!("task-{}", world.trace.len());
+        match step {
+            Step::Edit(spec) => {
+                world.objects.update("etcds", ETCD, |etcd| {
+                    etcd["spec"] = spec.to_json();
+                    if self.needs_requests {
+                        etcd["metadata"]["annotations"][OPERATION] = json!("reconcile");
+                    }
+                });
+                self.specs.push(spec);
+            }
+            Step::CreateSecret => {
+                world
+                    .objects
+                    .put("secrets", "jwt", json!({"apiVersion": "v1", "kind": "Secret"}));
+            }
+            Step::Snapshot => world.objects.put(
+                "etcdopstasks",
+                &name,
+                task(json!({"onDemandSnapshot": {"type": "full"}})),
+            ),
+            Step::Rewind => {
+                let consent = json!({
+                    "etcdUID": world.etcd()["metadata"]["uid"], "clusterID": format!("{:x}", world.members.cluster_id),
+                    "afterRevision": EARLIER_REVISION, "lastRevision": REVISION, "authRevision": 1,
+                });
+                world.objects.put(
+                    "etcdopstasks",
+                    &name,
+                    task(json!({"rewind": {"to": {"revision": EARLIER_REVISION}, "consent": consent}})),
+                );
+            }
+            Step::Kill { controller, writes } => drop(world.writes_left.insert(controller, writes)),
+            Step::Lag {
+                controller,
+                plural,
+                seconds,
+            } => {
+                let until = world.second + seconds;
+                world.lags.insert((controller, plural), until);
+            }
+        }
+    }
+
+    async fn pass_second(&mut self, syncs_files: bool) {
+        self.world.lock().step(syncs_files);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let killed = std::mem::take(&mut self.world.lock().killed);
+        for controller in BTreeSet::from_iter(killed) {
+            self.world.lock().writes_left.remove(controller);
+            self.world.lock().note(format_args!("{controller} starts again"));
+            self.start(controller);
+        }
+    }
+
+    async fn second(&mut self) -> Result<()> {
+        let syncs_files = self.rng.random_bool(0.6);
+        self.pass_second(syncs_files).await;
+        if let Some((name, _)) = self.controllers.iter().find(|(_, running)| running.is_finished()) {
+            bail!("a controller has ended: {name}");
+        }
+        self.judge
+            .each_second(&self.world.lock(), self.specs.last().unwrap())
+    }
+
+    /// Runs until the end is right, and the controllers have written nothing for a while.
+    async fn settle(&mut self) -> Result<()> {
+        let last_step = self.world.lock().second;
+        loop {
+            self.second().await?;
+            let world = self.world.lock();
+            let is_quiet = world.second >= world.written_at.max(last_step) + QUIET_SECONDS;
+            let is_over = world.second > last_step + MAX_SECONDS;
+            ensure!(is_quiet || !is_over, "the controllers don't stop writing");
+            if is_quiet {
+                let end = self.judge.at_the_end(&world, self.specs.last().unwrap());
+                if end.is_ok() || is_over {
+                    return end;
+                }
+            }
+        }
+    }
+}

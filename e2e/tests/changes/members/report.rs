@@ -1,0 +1,86 @@
+//! What a steward writes into its EtcdMember and its Lease.
+
+use api::{capability::Capability, conditions::member as condition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+use serde_json::{Value, json};
+
+use super::{Members, Pod};
+use crate::{
+    kubernetes::member_name,
+    objects::{Objects, now},
+};
+
+/// Heartbeats would only make lives longer, so one lasts for a day.
+const LEASE_SECONDS: i32 = 86_400;
+
+pub(super) fn write(objects: &mut Objects, members: &Members, ordinal: u32, pod: &Pod) {
+    let name = member_name(ordinal);
+    let Some(before) = objects.get("etcdmembers", &name).map(|record| &record["status"]) else {
+        return;
+    };
+    let role = match members.listed.get(&ordinal) {
+        Some(listed) if listed.is_learner => Some("Learner"),
+        _ if members.leader == Some(ordinal) => Some("Leader"),
+        _ => members.serves(ordinal).then_some("Follower"),
+    };
+    let crash_loop =
+        pod.last_crash.as_ref().filter(|_| pod.crashes > 1).map(
+            |(at, hash)| json!({"configHash": hash, "lastCrashTime": Time(*at), "message": "exit code 1"}),
+        );
+    let mut news = json!({
+        "capabilities": Capability::reported(), "role": role, "backupOwner": role == Some("Leader"), "crashLoop": crash_loop,
+        "conditions": conditions(members, ordinal, pod, before),
+    });
+    if let Some(options) = &pod.running {
+        let data_version = format!("3.{}.0", members.data_version);
+        json_patch::merge(
+            &mut news,
+            &json!({
+                "id": format!("a{ordinal}"), "clusterID": pod.cluster_id.map(|id| format!("{id:x}")), "dbSize": "1Mi", "behind": 0,
+                "etcdVersion": format!("3.{}.30", pod.version), "observedConfigHash": options.hash,
+            }),
+        );
+        // etcd 3.5 reports neither.
+        news["storageVersion"] = json!((pod.version > 5).then_some(&data_version));
+        news["downgradeTarget"] = json!((pod.version > 5 && members.is_downgrading).then_some(&data_version));
+    }
+    let mut status = before.clone();
+    json_patch::merge(&mut status, &news);
+    objects.set_status("etcdmembers", &name, status);
+    if pod.running.is_some()
+        && objects
+            .get("leases", &name)
+            .is_some_and(|lease| lease["spec"].is_null())
+    {
+        let heartbeat = json!({
+            "holderIdentity": format!("a{ordinal}:1:Member"), "renewTime": MicroTime(pod.started_at), "leaseDurationSeconds": LEASE_SECONDS,
+        });
+        objects.update("leases", &name, |lease| lease["spec"] = heartbeat);
+    }
+}
+
+fn conditions(members: &Members, ordinal: u32, pod: &Pod, before: &Value) -> Vec<Value> {
+    let reason = match members.listed.get(&ordinal) {
+        _ if members.serves(ordinal) => condition::SERVING,
+        _ if pod.orders.recovery.given().is_some() => condition::RECOVERING,
+        None if pod.orders.leaves => condition::SCALED_IN,
+        _ if !members.has_data(ordinal) => condition::WAITING_TO_JOIN,
+        Some(_) if pod.running.is_none() => condition::NOT_SERVING,
+        Some(listed) if listed.is_learner => condition::LEARNER,
+        _ => condition::NO_LEADER,
+    };
+    let (status, previous) = (
+        if members.serves(ordinal) { "True" } else { "False" },
+        &before["conditions"][0],
+    );
+    let since = if previous["status"] == status {
+        previous["lastTransitionTime"].clone()
+    } else {
+        now()
+    };
+    let ready = json!({"type": condition::READY, "status": status, "reason": reason, "message": reason, "lastTransitionTime": since});
+    let restarting = pod.restarts_since.map(|since| {
+        json!({"type": condition::RESTARTING, "status": "True", "reason": condition::CONFIGURATION_CHANGED, "lastTransitionTime": Time(since)})
+    });
+    [ready].into_iter().chain(restarting).collect()
+}

@@ -1,0 +1,110 @@
+//! Everything around the controllers, and the record of what has happened.
+
+use std::{
+    collections::HashMap,
+    fmt::{self, Display},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use serde_json::Value;
+
+use crate::{
+    kubernetes,
+    members::Members,
+    objects::{Objects, text},
+};
+
+/// The name of the Etcd.
+pub(crate) const ETCD: &str = "main";
+
+#[derive(Default)]
+pub(crate) struct World {
+    pub(crate) objects: Objects,
+    pub(crate) members: Members,
+    /// Seconds since the life has begun.
+    pub(crate) second: u32,
+    /// When a controller has last written.
+    pub(crate) written_at: u32,
+    /// How many more writes of a controller are carried out before it is killed.
+    pub(crate) writes_left: HashMap<&'static str, u32>,
+    /// The controllers that were killed, and have to start again.
+    pub(crate) killed: Vec<&'static str>,
+    /// Until which second the cache of a controller and a kind lags.
+    pub(crate) lags: HashMap<(&'static str, &'static str), u32>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) trace: Vec<String>,
+}
+
+impl World {
+    pub(crate) fn note(&mut self, what: impl Display) {
+        self.trace.push(format!("{:4} s  {what}", self.second));
+    }
+
+    pub(crate) fn etcd(&self) -> &Value {
+        self.objects.get("etcds", ETCD).unwrap()
+    }
+
+    /// One second passes. With `syncs_files`, the kubelets update the mounted ConfigMap.
+    pub(crate) fn step(&mut self, syncs_files: bool) {
+        self.second += 1;
+        let Self {
+            objects,
+            members,
+            lags,
+            second,
+            ..
+        } = self;
+        members.step(objects, syncs_files);
+        kubernetes::run_kubelets(objects, members);
+        kubernetes::collect_garbage(objects);
+        kubernetes::provide_volumes(objects);
+        kubernetes::run_stateful_set(objects);
+        objects.deliver(|controller, plural| {
+            lags.iter()
+                .any(|(cache, until)| *cache == (controller, plural) && *second < *until)
+        });
+    }
+
+    /// False if the controller is killed before this write.
+    pub(crate) fn admits_write(&mut self, controller: &'static str, write: &str) -> bool {
+        match self.writes_left.get_mut(controller) {
+            Some(0) => {
+                self.killed.push(controller);
+                return false;
+            }
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        self.written_at = self.second;
+        self.note(format_args!("{controller}: {write}"));
+        true
+    }
+
+    pub(crate) fn record_event(&mut self, event: &Value) {
+        let line = format!(
+            "{} {}: {}",
+            text(event, "/type"),
+            text(event, "/reason"),
+            text(event, "/note")
+        );
+        self.note(&line);
+        if event["type"] == "Warning" {
+            self.warnings.push(line);
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct SharedWorld(Arc<Mutex<World>>);
+
+impl SharedWorld {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, World> {
+        self.0.lock().unwrap()
+    }
+}
+
+impl fmt::Debug for SharedWorld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedWorld").finish_non_exhaustive()
+    }
+}
