@@ -13,11 +13,14 @@ for controller in etcd-controller custodian compaction-controller opstask-contro
   if grep -qE "name: (druid-)?$controller\$" <<<"$objects"; then die "the $controller has objects although it is off"; fi
 done
 
-actions() { helm template druid "$chart" --kube-version 1.36 "$@" | grep -F validationActions; }
+# The actions of all policies but the one that warns of edits, which is the same in each profile.
+actions() { helm template druid "$chart" --kube-version 1.36 "$@" | sed '/policyName: druid-edits$/,/validationActions/d' | grep -F validationActions; }
 [[ $(actions) != *Warn* && $(actions --set profile=null) == "$(actions)" ]] || die "the default profile makes kubectl print warnings"
 warning=$(actions --set profile=warn)
 [[ $(grep Deny <<<"$warning") == "$(actions)" ]] || die "the profile warn refuses more than the default one"
 [[ ${warning//Warn/Deny} == "$(actions --set profile=restricted)" ]] || die "the profile warn lacks a policy of the restricted one"
+[[ $(actions --set protection.volumes=null) == "$(actions)" ]] || die "with the values of an earlier release, volumes aren't protected"
+[[ $(actions --set protection.volumes=none) != "$(actions)" ]] || die "protection.volumes has no effect"
 
 digest=sha256:$(printf '%064d' 0)
 objects=$(helm template druid "$chart" --kube-version 1.36 --set "image.tag=a,image.digests.custodian=$digest,image.digests.etcd-steward=$digest")

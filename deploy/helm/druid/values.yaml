@@ -62,6 +62,9 @@ protection:
   exemptServiceAccounts: []
   # Put a finalizer on the Secrets that Etcds name.
   secrets: false
+  # Whose edits may replace the members' volumes only with the annotation druid.gardener.cloud/replace-volumes: those of
+  # `serviceAccounts`, such as GitOps tools, of `all`, or of `none`. kubectl warns of such an edit in any case.
+  volumes: serviceAccounts
 
 # NetworkPolicies for members and controllers. See docs/usage/network.md.
 networkPolicy: {}

@@ -38,6 +38,9 @@ keys! {
     /// With any value: hibernation, a takeover and a change of etcd's minor version don't wait for a snapshot.
     SKIP_SNAPSHOT = "druid.gardener.cloud/skip-snapshot",
         on "Etcd", by [User], for [EtcdController];
+    /// With `true`: the chart's admission policy accepts edits that replace the members' volumes, whoever makes them.
+    REPLACE_VOLUMES = "druid.gardener.cloud/replace-volumes",
+        on "Etcd", by [User], for [Chart];
     /// With `true`: a takeover may go from etcd 3.4 to 3.5, which closes the way back.
     ALLOW_UPGRADE = "druid.gardener.cloud/allow-etcd-upgrade",
         on "Etcd", by [User, Druidctl], for [EtcdController];
