@@ -1,4 +1,4 @@
-//! How pods get through the NetworkPolicies of Gardener, whose namespaces deny all other traffic.
+//! Which Etcds are Gardener's, and how pods get through its NetworkPolicies: its namespaces deny all other traffic.
 //!
 //! For each port of a Service, Gardener lets the pods with a label that names both reach the pods of the Service's selector.
 
@@ -9,6 +9,8 @@ use crate::{labels::MAX_VALUE, names, v1alpha1::Etcd};
 /// The prefix of those labels, and of the annotations with which a Service asks for further policies.
 const OF_SERVICES: &str = "networking.resources.gardener.cloud/";
 const ALLOWED: &str = "allowed";
+/// Gardener gives this label to the pods of each control plane.
+const ROLE: &str = "gardener.cloud/role";
 
 /// Labels that open the way to object stores.
 pub const TO_STORES: [(&str, &str); 3] = [
@@ -16,6 +18,17 @@ pub const TO_STORES: [(&str, &str); 3] = [
     ("networking.gardener.cloud/to-private-networks", ALLOWED),
     ("networking.gardener.cloud/to-public-networks", ALLOWED),
 ];
+
+/// Whether Gardener writes this Etcd. Only the spec tells: Gardener replaces the metadata, and the values of a seed's
+/// installation may be those of any release.
+pub fn manages(etcd: &Etcd) -> bool {
+    has_policies(etcd) || etcd.spec.labels.contains_key(ROLE)
+}
+
+fn has_policies(etcd: &Etcd) -> bool {
+    let service = etcd.spec.etcd.client_service.as_ref();
+    service.is_some_and(|service| derives_policies(&service.annotations))
+}
 
 /// Whether the policies for a Service depend on this label of a pod, or annotation of the Service.
 pub fn is_network_key(key: &str) -> bool {
@@ -31,8 +44,7 @@ pub fn derives_policies(annotations: &BTreeMap<String, String>) -> bool {
 pub fn to_etcd(etcd: &Etcd) -> Option<(String, String)> {
     let service = names::client_service(etcd.metadata.name.as_deref()?);
     let name = format!("to-{service}-tcp-{}", etcd.spec.etcd.client_port());
-    let annotations = &etcd.spec.etcd.client_service.as_ref()?.annotations;
-    (derives_policies(annotations) && name.len() <= MAX_VALUE)
+    (has_policies(etcd) && name.len() <= MAX_VALUE)
         .then(|| (format!("{OF_SERVICES}{name}"), ALLOWED.to_owned()))
 }
 
@@ -41,6 +53,26 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn the_spec_tells_an_etcd_of_gardener() {
+        let service =
+            |annotation: &str| json!({"etcd": {"clientService": {"annotations": {annotation: "[]"}}}});
+        for (mut spec, expected) in [
+            (json!({}), false),
+            (json!({"labels": {"role": "main"}}), false),
+            (service("example.com/other"), false),
+            (json!({"labels": {ROLE: "controlplane"}}), true),
+            (
+                service("networking.resources.gardener.cloud/namespace-selectors"),
+                true,
+            ),
+        ] {
+            spec["replicas"] = json!(1);
+            let etcd = from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+            assert_eq!(manages(&etcd), expected, "{spec}");
+        }
+    }
 
     #[test]
     fn only_an_etcd_of_gardener_has_a_label_for_its_clients() {

@@ -132,7 +132,7 @@ pub fn is_member_of(member: &impl Resource, namespace: &str, etcd: &str) -> bool
         && member.labels().get(OWNED_BY).is_some_and(|owner| owner == etcd)
 }
 
-/// The value of [`CLASS`]. The default class is empty. An Etcd that has lost the label keeps its class, or another
+/// The value of [`CLASS`]. The default class is empty. An Etcd whose label is retained keeps its class without it, or another
 /// installation would take it before its own has put the label back.
 pub fn class_of(object: &(impl Resource + Any)) -> &str {
     let any: &dyn Any = object;

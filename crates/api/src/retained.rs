@@ -1,4 +1,6 @@
 //! Labels and annotations of an Etcd that outlive a tool which replaces all of them, as Gardener does. Pure.
+//!
+//! Invariant: no annotation comes back that waives a safeguard. Whoever replaces the Etcd to end the waiver looks like such a tool.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +8,21 @@ use kube::ResourceExt as _;
 
 use crate::{
     labels::{
-        Actor, CLASS, OPERATOR_LABEL,
-        annotation::{self, RETAINED},
+        CLASS, OPERATOR_LABEL,
+        annotation::{DISABLE_RUNTIME_COMPONENTS, REMOVE_OLD_MEMBERS, RETAINED, SUSPEND_SPEC_RECONCILE},
     },
     takeover::{Operator, taken_over},
     v1alpha1::{Condition, Etcd, Retained},
 };
+
+/// Whether an annotation only keeps Druid from doing something. A new annotation isn't retained unless it is named here.
+fn is_restraint(key: &str, value: &str) -> bool {
+    match key {
+        SUSPEND_SPEC_RECONCILE | DISABLE_RUNTIME_COMPONENTS => true,
+        REMOVE_OLD_MEMBERS => value != "true",
+        _ => false,
+    }
+}
 
 impl Retained {
     pub fn is_empty(&self) -> bool {
@@ -41,8 +52,10 @@ impl Etcd {
         lost.labels
             .retain(|key, value| !value.is_empty() && !self.labels().contains_key(key));
         let present = self.annotations();
-        lost.annotations
-            .retain(|key, _| !present.contains_key(RETAINED) && !present.contains_key(key));
+        // Release 0.3.0 has retained waivers too.
+        lost.annotations.retain(|key, value| {
+            is_restraint(key, value) && !present.contains_key(RETAINED) && !present.contains_key(key)
+        });
         lost
     }
 
@@ -53,15 +66,19 @@ impl Etcd {
         if self.is_only_reserved() {
             labels.insert(OPERATOR_LABEL.to_owned(), String::new());
         }
-        // An operation is no setting, and isn't on Etcds alone.
-        let settings = annotation::KEYS
-            .iter()
-            .filter(|key| key.object == "Etcd" && matches!(key.writers, [Actor::User, ..]));
-        let annotations = settings
-            .filter_map(|key| self.annotations().get_key_value(key.name))
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect();
+        let mut annotations = self.annotations().clone();
+        annotations.retain(|key, value| is_restraint(key, value));
         Retained { labels, annotations }
+    }
+
+    /// What `status.retained` is to have where nothing is put back: only that the Etcd has or had [`OPERATOR_LABEL`]. A takeover
+    /// of all clusters leaves such an Etcd out.
+    pub fn metadata_to_note(&self) -> Retained {
+        let had_label = self.retained_label(OPERATOR_LABEL).is_some();
+        Retained {
+            labels: BTreeMap::from_iter(had_label.then(|| (OPERATOR_LABEL.to_owned(), String::new()))),
+            annotations: BTreeMap::new(),
+        }
     }
 
     fn retained(&self) -> Option<&Retained> {

@@ -22,6 +22,9 @@ pub struct Config {
     /// Completes the CRDs whenever etcd-druid's are put in their place.
     #[serde(rename = "keepCRDs")]
     pub keep_crds: bool,
+    /// Puts back Druid's labels that are removed from an Etcd, and annotations that hold Druid back. Etcds of Gardener get them
+    /// back in any case.
+    pub keep_metadata: bool,
     /// Reconciles every change of a spec at once. If off, the annotation `druid.gardener.cloud/operation:
     /// reconcile` requests it.
     pub auto_reconcile: bool,
@@ -53,6 +56,7 @@ impl Default for Config {
             takeover_image: "registry.k8s.io/etcd:3.5.35-0".to_owned(),
             takeover: Takeover::default(),
             keep_crds: false,
+            keep_metadata: false,
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
             protect_secrets: false,

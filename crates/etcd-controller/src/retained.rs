@@ -1,9 +1,15 @@
 //! Puts back the labels and annotations that an Etcd has lost, and remembers those that it has. It comes before the steps
 //! of a reconcile, so that those can rely on the metadata.
+//!
+//! Only Etcds of Gardener get them back, unless `keepMetadata` is set. For any other, a removal is what its user wants.
 
 use std::sync::Arc;
 
-use api::{labels::annotation::RETAINED, v1alpha1::Etcd};
+use api::{
+    gardener,
+    labels::annotation::RETAINED,
+    v1alpha1::{Etcd, Retained},
+};
 use kube::{
     ResourceExt as _,
     api::{Patch, PatchParams},
@@ -19,8 +25,17 @@ const FIELD_MANAGER: &str = "etcd-controller-retained";
 /// Returns the Etcd with all of its metadata, or `None` if it has changed since it was read.
 pub(crate) async fn retain(
     ctx: StepContext<'_>,
-    mut etcd: Arc<Etcd>,
+    etcd: Arc<Etcd>,
 ) -> Result<Option<Arc<Etcd>>, ReconcileError> {
+    if ctx.config.keep_metadata || gardener::manages(&etcd) {
+        return restore(ctx, etcd).await;
+    }
+    record(ctx, &etcd, &etcd.metadata_to_note()).await?;
+    // Without the class that its status had retained, the Etcd is another installation's.
+    Ok(etcd.lost_metadata().labels.is_empty().then_some(etcd))
+}
+
+async fn restore(ctx: StepContext<'_>, mut etcd: Arc<Etcd>) -> Result<Option<Arc<Etcd>>, ReconcileError> {
     let mut missing = etcd.lost_metadata();
     let lost = missing.keys().collect::<Vec<_>>().join(", ");
     // The marker comes before the status: without it, an annotation that is taken back would count as lost.
@@ -50,13 +65,17 @@ pub(crate) async fn retain(
         let (events, note) = (&ctx.operator.events, format!("put back what was removed: {lost}"));
         events.normal(&*etcd, "Reconcile", "MetadataRestored", note).await;
     }
-    let retained = etcd.metadata_to_retain();
+    record(ctx, &etcd, &etcd.metadata_to_retain()).await?;
+    Ok(Some(etcd))
+}
+
+async fn record(ctx: StepContext<'_>, etcd: &Etcd, retained: &Retained) -> Result<(), ReconcileError> {
     let status = if retained.is_empty() {
         json!({})
     } else {
         json!({"retained": retained})
     };
     let applier = Applier::new(ctx.client().clone(), FIELD_MANAGER);
-    applier.apply_status(&*etcd, &status, &["retained"]).await?;
-    Ok(Some(etcd))
+    applier.apply_status(etcd, &status, &["retained"]).await?;
+    Ok(())
 }

@@ -92,18 +92,33 @@ async fn an_etcd_has_one_installation_and_moves_by_a_label() -> Result<()> {
         .await?;
     wait_until_managed(&late, "t1", "first").await?;
     // The second installation must not rely on what it has applied before.
+    set_gardeners_label(&plane, "null").await?;
     plane
         .kubectl(&format!("-n late label --overwrite etcd t1 {CLASS}=canary"))
         .await?;
     wait_until_managed(&late, "t1", "second").await?;
+    // Outside of Gardener, removing the label moves the Etcd.
+    plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
+    wait_until_managed(&late, "t1", "first").await?;
     plane
         .kubectl("-n late delete etcd t1 --timeout=3m")
         .await
         .map(drop)
 }
 
-/// Without its label, the Etcd stays with its installation.
+/// `value` is JSON.
+async fn set_gardeners_label(plane: &ControlPlane, value: &str) -> Result<()> {
+    let patch = format!(r#"{{"spec":{{"labels":{{"gardener.cloud/role":{value}}}}}}}"#);
+    let line = format!("-n late patch etcd t1 --type=merge -p {patch}");
+    plane.kubectl(&line).await.map(drop)
+}
+
+/// Without its label, an Etcd of Gardener stays with its installation.
 async fn lose_class(plane: &ControlPlane, late: &TestNamespace) -> Result<()> {
+    set_gardeners_label(plane, r#""controlplane""#).await?;
+    let is_retained = |etcd: &Etcd| etcd.status.iter().any(|status| status.retained.is_some());
+    late.wait_until("t1", "have its class retained", is_retained)
+        .await?;
     plane.kubectl(&format!("-n late label etcd t1 {CLASS}-")).await?;
     let has_class = |etcd: &Etcd| etcd.labels().get(CLASS).is_some_and(|class| class == "canary");
     late.wait_until("t1", "get its label back", has_class).await?;

@@ -122,7 +122,7 @@ pub struct EtcdStatus {
     /// True while a takeover from etcd-druid needs the annotation `druid.gardener.cloud/allow-etcd-upgrade`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover_awaits_upgrade_consent: Option<bool>,
-    /// Druid's labels and annotations of this Etcd, which are put back if a tool replaces them.
+    /// Druid's labels and annotations of this Etcd, which are put back if Gardener replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained: Option<Retained>,
     /// The reason of the condition that needs attention most; that of `Ready` if none does.
