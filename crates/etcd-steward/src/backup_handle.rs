@@ -31,6 +31,8 @@ pub enum Finality {
     Preferred,
     /// If the cluster is written meanwhile, nothing is stored.
     Required,
+    /// As `Required`, and the request is recorded once the snapshot is stored. So a refused one ends the wait of no copy.
+    RequiredAndRecorded,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

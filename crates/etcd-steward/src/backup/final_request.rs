@@ -10,8 +10,13 @@ use snapstore::{
 use super::context::BackupContext;
 use crate::{backup_handle::BackupError, member::whole_seconds};
 
+/// The time of a request that is made now, as manifests have it.
+pub(super) fn now() -> Timestamp {
+    whole_seconds(Timestamp::now())
+}
+
 pub(super) fn record(context: &BackupContext) {
-    context.update_state(|state| state.final_requested_at = Some(whole_seconds(Timestamp::now())));
+    context.update_state(|state| state.final_requested_at = Some(now()));
 }
 
 /// Takes over the request in the newest snapshots of this Etcd. Those of the Etcd that it was moved from don't count.

@@ -315,6 +315,11 @@ impl Snapshotter {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
                 self.ends_with_final = uploaded.snapshot.name.is_final;
+                // A request that is recorded only now has missed the writes since its snapshot.
+                let is_written = self.collector.delta.last() > uploaded.snapshot.name.last_revision;
+                if self.ends_with_final && is_written && final_request::note_write(&self.context) {
+                    self.schedule.delta_within(WRITE_DELAY);
+                }
                 self.jobs.fulls.succeeded(&uploaded.snapshot);
                 self.close_gap(uploaded.snapshot.name.last_revision);
                 self.check_revision().await

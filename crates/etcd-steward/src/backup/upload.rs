@@ -21,7 +21,9 @@ use tokio::{
 };
 use tracing::{debug, instrument, warn};
 
-use super::{chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, scratch};
+use super::{
+    chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, final_request, scratch,
+};
 use crate::backup_handle::{BackupError, Finality, SnapshotMarks};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -97,7 +99,7 @@ pub(super) async fn take_full(
     let revision = spooled.summary.revision;
     let name = SnapshotName::full(revision, new_full_time(&context), settings.compression);
     let name = name.with_final(marks.is_final());
-    let metadata = SnapshotMetadata {
+    let mut metadata = SnapshotMetadata {
         keys: count_keys(&context, &spooled.summary).await,
         auth_state,
         scheduled: Some(marks.is_scheduled),
@@ -106,6 +108,10 @@ pub(super) async fn take_full(
         last_event: Box::pin(last_event::last_event(&context.connector, revision)).await,
         ..context.metadata()
     };
+    let is_recorded = marks.finality == Finality::RequiredAndRecorded;
+    if is_recorded {
+        metadata.final_requested_at = Some(final_request::now());
+    }
     let path = spooled.file.path();
     let store = |name| {
         Box::pin(store_full(
@@ -126,6 +132,9 @@ pub(super) async fn take_full(
         }
         stored => stored?,
     };
+    if is_recorded {
+        final_request::record(&context);
+    }
     context.update_state(|state| state.own_full_auth = auth_state.map(|auth| (snapshot.name.clone(), auth)));
     Ok(Uploaded {
         snapshot,

@@ -30,7 +30,7 @@ use super::{
     error::ApiError,
 };
 use crate::{
-    backup_handle::NewestChain,
+    backup_handle::{Finality, NewestChain},
     operations::{is_done, wait},
 };
 
@@ -83,10 +83,9 @@ async fn reject_bodies(request: Request, next: Next) -> Response {
 /// The parameters of all operations. Each operation ignores those of the others.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-#[expect(clippy::struct_excessive_bools, reason = "independent parameters")]
 struct Parameters {
-    #[serde(deserialize_with = "go_bool")]
-    r#final: bool,
+    #[serde(deserialize_with = "finality")]
+    r#final: Finality,
     accept_fewer_keys: bool,
     r#async: bool,
     request_id: String,
@@ -96,14 +95,15 @@ struct Parameters {
     revision: i64,
 }
 
-/// Reads what etcd-backup-restore accepts for a boolean.
-fn go_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+/// Reads `preferred`, and what etcd-backup-restore accepts for a boolean.
+fn finality<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Finality, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
-        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
-        "" | "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(Finality::RequiredAndRecorded),
+        "" | "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(Finality::None),
+        "preferred" => Ok(Finality::Preferred),
         other => Err(de::Error::invalid_value(
             de::Unexpected::Str(other),
-            &"true or false",
+            &"true, false or preferred",
         )),
     }
 }
@@ -270,15 +270,20 @@ mod tests {
             let uri = format!("/snapshot/full?final={value}").parse().unwrap();
             Query::<Parameters>::try_from_uri(&uri).map(|query| query.r#final)
         };
-        assert_eq!(
-            ["true", "1", "T", "False", ""].map(|value| read(value).unwrap()),
-            [true, true, true, false, false]
-        );
+        for (values, expected) in [
+            (&["true", "1", "T"][..], Finality::RequiredAndRecorded),
+            (&["False", ""], Finality::None),
+            (&["preferred"], Finality::Preferred),
+        ] {
+            for value in values {
+                assert_eq!(read(value).unwrap(), expected, "{value}");
+            }
+        }
         assert!(
             read("yes")
                 .unwrap_err()
                 .body_text()
-                .contains("expected true or false")
+                .contains("expected true, false or preferred")
         );
     }
 

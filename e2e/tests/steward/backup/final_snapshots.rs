@@ -7,6 +7,7 @@ use etcd_client::{DeleteOptions, PutOptions};
 use serde_json::json;
 use steward_proto::v1::{CheckStoreRequest, CreateSnapshotRequest, HoldAction, SnapshotType};
 use testkit::{
+    chain::read_manifest,
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
     writer::Writer,
 };
@@ -112,6 +113,19 @@ async fn no_final_snapshot_is_the_last_one_while_clients_write() -> anyhow::Resu
     })
     .await?;
     let (status, answer) = rig.members[0].call("GET", FINAL).await?;
+    ensure!(
+        status == 503 && answer["reason"] == "StillWritten",
+        "{status}: {answer}"
+    );
+    rig.take_full_snapshot().await?;
+    let manifest = read_manifest(&rig, rig.full_snapshots()?.last().context("a snapshot")?)?;
+    ensure!(
+        manifest["finalRequestedAt"].is_null(),
+        "a refused request stands: {manifest}"
+    );
+    let (status, answer) = rig.members[0]
+        .call("GET", "/snapshot/full?final=preferred")
+        .await?;
     ensure!(status == 200 && answer["isFinal"] == false, "{status}: {answer}");
     ensure!(
         answer["snapName"] == json!(rig.full_snapshots()?.last()),
@@ -124,6 +138,21 @@ async fn no_final_snapshot_is_the_last_one_while_clients_write() -> anyhow::Resu
     let (status, answer) = rig.members[0].call("POST", FINAL).await?;
     ensure!(status == 200 && answer["isFinal"] == true, "{status}: {answer}");
     rig.wait_until_stored(rig.put("/after/", 1).await?).await
+}
+
+#[tokio::test]
+async fn a_request_that_has_got_its_final_snapshot_stands() -> anyhow::Result<()> {
+    let rig = start(1, "3.6").await?;
+    let (status, answer) = rig.members[0].call("POST", FINAL).await?;
+    ensure!(status == 200 && answer["isFinal"] == true, "{status}: {answer}");
+    rig.wait_until_stored(rig.put("/after/", 1).await?).await?;
+    let snapshots = rig.snapshots()?;
+    let delta = snapshots.last().context("a delta")?;
+    for name in [answer["snapName"].as_str().context("a name")?, delta] {
+        let manifest = read_manifest(&rig, name.trim_end_matches(".final"))?;
+        ensure!(manifest["finalRequestedAt"].is_string(), "{name}: {manifest}");
+    }
+    Ok(())
 }
 
 #[tokio::test]

@@ -18,7 +18,8 @@ use testkit::{
     writer::Writer,
 };
 
-const FINAL: &str = "/snapshot/full?final=true";
+/// What `final=true` means for Gardener, which has no certificate.
+const FINAL: &str = "/snapshot/full?final=preferred";
 
 /// An Etcd whose periodic deltas don't come during a test. It isn't started.
 fn etcd(size: usize, uid: &str, store: &Path, keys: Option<&Path>) -> anyhow::Result<Rig> {

@@ -1,5 +1,7 @@
 //! The route for snapshots as Gardener calls it: at any member, and without a certificate.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use axum::{
     Router,
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 use testkit::{
     pki::{Authority, CLIENT},
     rig::{Rig, Setup},
+    writer::Writer,
 };
 use tokio::net::TcpListener;
 
@@ -16,9 +19,7 @@ use super::security::Caller;
 
 const FINAL: &str = "/snapshot/full?final=true";
 
-#[tokio::test]
-async fn a_follower_forwards_and_a_caller_without_a_certificate_gets_only_snapshots() -> anyhow::Result<()> {
-    let authority = Authority::new()?;
+async fn start_for_gardener(authority: &Authority) -> anyhow::Result<Rig> {
     let mut rig = Rig::new(Setup {
         steward: json!({"anonymousSnapshots": true}),
         ..Setup::default().with_steady_leader()
@@ -29,6 +30,34 @@ async fn a_follower_forwards_and_a_caller_without_a_certificate_gets_only_snapsh
     rig.reconfigure()?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
+    Ok(rig)
+}
+
+#[tokio::test]
+async fn under_writes_only_a_caller_without_a_certificate_gets_a_snapshot_that_is_not_final()
+-> anyhow::Result<()> {
+    let authority = Authority::new()?;
+    let rig = start_for_gardener(&authority).await?;
+    rig.wait_until_stored(rig.put("/kept/", 1).await?).await?;
+    rig.fill("/large/", 8).await?;
+    let (leader, writer) = (rig.leader().await?, Writer::start(&rig, Duration::ZERO).await?);
+    for member in [&rig.members[leader], &rig.members[(leader + 1) % 3]] {
+        for (certificate, expected, text) in [
+            (Some(authority.client(CLIENT)?), 503, "StillWritten"),
+            (None, 200, r#""isFinal":false"#),
+        ] {
+            let caller = Caller::new(&authority, certificate);
+            let (status, _, body) = caller.http(member, "GET", FINAL).await?;
+            ensure!(status == expected && body.contains(text), "{status}: {body}");
+        }
+    }
+    writer.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_follower_forwards_and_a_caller_without_a_certificate_gets_only_snapshots() -> anyhow::Result<()> {
+    let authority = Authority::new()?;
+    let rig = start_for_gardener(&authority).await?;
     let revision = rig.put("/kept/", 3).await?;
     rig.wait_until_stored(revision).await?;
     let follower = &rig.members[(rig.leader().await? + 1) % 3];

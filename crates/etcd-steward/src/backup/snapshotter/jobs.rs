@@ -153,14 +153,15 @@ impl FullJobs {
         }
         self.job_cause = self.due.take();
         // If clients write, one request wants a snapshot and the other an error: the second waits for the next one.
-        let has = |request: &SnapshotRequest, finality| request.marks.finality == finality;
         let is_preferred = self
             .requests
             .iter()
-            .any(|request| has(request, Finality::Preferred));
+            .any(|request| request.marks.finality == Finality::Preferred);
         let served: Vec<_> = self
             .requests
-            .extract_if(.., |request| !(is_preferred && has(request, Finality::Required)))
+            .extract_if(.., |request| {
+                !(is_preferred && request.marks.finality >= Finality::Required)
+            })
             .collect();
         let marks = SnapshotMarks {
             is_scheduled: self.job_cause == Some(Cause::Schedule),
@@ -312,7 +313,12 @@ mod tests {
     #[test]
     fn a_snapshot_that_has_to_be_final_is_not_shared_with_one_that_may_not_be() {
         let mut jobs = FullJobs::new(false);
-        for finality in [Finality::Required, Finality::Preferred, Finality::None] {
+        for finality in [
+            Finality::Required,
+            Finality::RequiredAndRecorded,
+            Finality::Preferred,
+            Finality::None,
+        ] {
             jobs.request(SnapshotRequest {
                 kind: SnapshotKind::Full,
                 marks: SnapshotMarks {
@@ -323,7 +329,7 @@ mod tests {
                 done: oneshot::channel().0,
             });
         }
-        for expected in [(Finality::Preferred, 2), (Finality::Required, 1)] {
+        for expected in [(Finality::Preferred, 2), (Finality::RequiredAndRecorded, 2)] {
             let marks = jobs.next(false).unwrap();
             assert_eq!((marks.finality, jobs.waiters.len()), expected);
         }

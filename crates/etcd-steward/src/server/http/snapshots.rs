@@ -113,10 +113,10 @@ impl<'a> Call<'a> {
                 SnapshotKind::Delta
             },
             marks: SnapshotMarks {
-                finality: if parameters.r#final {
-                    Finality::Preferred
-                } else {
-                    Finality::None
+                finality: match parameters.r#final {
+                    // Gardener calls without a certificate while its clients write, and fails on any refusal.
+                    Finality::RequiredAndRecorded if access.is_anonymous => Finality::Preferred,
+                    wanted => wanted,
                 },
                 accepts_fewer_keys: parameters.accept_fewer_keys,
                 is_scheduled: false,
