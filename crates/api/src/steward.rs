@@ -194,6 +194,9 @@ pub struct StewardConfig {
     /// `spec.etcd.defragmentationSchedule`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_schedule: Option<CronSchedule>,
+    /// `spec.etcd.defragmentationRestart`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragmentation_restart: Option<bool>,
     /// `spec.etcd.etcdDefragTimeout`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_timeout: Option<GoDuration>,

@@ -348,6 +348,7 @@ pub struct StewardOptions {
     pub authentication: Option<bool>,
     pub backup: BackupSpec,
     pub defragmentation_schedule: Option<CronSchedule>,
+    pub defragmentation_restart: Option<bool>,
     pub defragmentation_timeout: Option<GoDuration>,
     pub heartbeat: Option<GoDuration>,
     pub restore_source: Option<RestoreSourceConfig>,

@@ -170,6 +170,7 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
         authentication: config.authentication,
         backup,
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),
+        defragmentation_restart: config.defragmentation_restart,
         defragmentation_timeout: config.etcd_defrag_timeout.clone(),
         heartbeat: config.heartbeat_duration.clone(),
         restore_source: restore_source::config(&etcd.spec),

@@ -36,6 +36,8 @@ pub struct Maintenance {
     connector: Connector,
     /// How long the defragmentation of one member may take; `None`: as long as its size requires.
     defragmentation_timeout: Option<Duration>,
+    /// Whether etcd is restarted to move its clients before a defragmentation; `None`: if that fails no request.
+    defragmentation_restart: Option<bool>,
     running_config: RunningConfig,
     context: MemberContext,
     lock: Arc<Mutex<()>>,
@@ -48,11 +50,13 @@ impl Maintenance {
     pub fn new(
         context: MemberContext,
         defragmentation_timeout: Option<Duration>,
+        defragmentation_restart: Option<bool>,
         running_config: RunningConfig,
     ) -> Self {
         Self {
             connector: context.connector.clone(),
             defragmentation_timeout,
+            defragmentation_restart,
             running_config,
             context,
             lock: Arc::default(),

@@ -73,6 +73,7 @@ fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
         },
         backup: options.backup,
         defragmentation_schedule: options.defragmentation_schedule,
+        defragmentation_restart: options.defragmentation_restart,
         defragmentation_timeout: options.defragmentation_timeout,
         comparison_period: None,
         heartbeat: options.heartbeat,

@@ -1,6 +1,7 @@
 //! Defragmentation of all members, one at a time, since a member doesn't serve meanwhile. All members have to
 //! serve and to have caught up before the next one is defragmented. The leader is the last, and hands over
-//! first, so that writes stall for no longer than an election. The clients of a member with a large database leave before.
+//! first, so that writes stall for no longer than an election. The clients of a member with a large database leave before,
+//! unless that would fail their requests.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +15,11 @@ use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, drain::drain, members::disk_time};
+use super::{
+    Maintenance, MaintenanceError,
+    drain::{drain, stops_gracefully},
+    members::disk_time,
+};
 use crate::{
     etcd::CALL_TIMEOUT,
     member::{
@@ -126,11 +131,7 @@ impl Maintenance {
                     Err(error) => return Err(error),
                 }
             }
-            // While the alarm is raised, no member accepts writes, and making room comes first.
-            if next.db_size_in_use() >= DRAIN_FROM_BYTES
-                && !next.has_no_space_alarm()
-                && asked_to_drain.insert(next.id)
-            {
+            if self.moves_clients_of(next) && asked_to_drain.insert(next.id) {
                 progress.report(
                     &format!("{}: moving its clients", next.name),
                     count,
@@ -154,6 +155,19 @@ impl Maintenance {
             progress.member_finished(defragmented.clone());
             result.members.push(defragmented);
         }
+    }
+
+    fn moves_clients_of(&self, member: &ConnectedMember) -> bool {
+        // All members have the same options, except during a rollout, in which a drain is skipped.
+        let is_harmless = || {
+            self.running_config
+                .options()
+                .is_ok_and(|options| stops_gracefully(&options))
+        };
+        // While the alarm is raised, no member accepts writes, and making room comes first.
+        member.db_size_in_use() >= DRAIN_FROM_BYTES
+            && !member.has_no_space_alarm()
+            && self.defragmentation_restart.unwrap_or_else(is_harmless)
     }
 
     async fn defragment_member(

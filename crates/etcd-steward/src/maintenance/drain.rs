@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::{Map, Value};
 use steward_proto::v1::{DrainRequest, DrainState, members_service_client::MembersServiceClient};
 use tokio::{
     sync::oneshot,
@@ -14,6 +15,14 @@ use crate::member::{MemberContext, peer_stewards::connect};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether an etcd with these options finishes the requests that are under way when it is drained. With TLS, only the gateway
+/// makes it wait for them: see docs/design/0048-draining.md.
+pub(super) fn stops_gracefully(options: &Map<String, Value>) -> bool {
+    let urls = options.get("listen-client-urls").and_then(Value::as_str);
+    let has_tls = urls.is_some_and(|urls| urls.contains("https://"));
+    !has_tls || options.get("enable-grpc-gateway") == Some(&Value::Bool(true))
+}
 
 /// The member gets clients again when this is dropped.
 pub(super) struct Drained {
@@ -60,4 +69,28 @@ async fn ask(context: &MemberContext, member: &str, release: bool) -> anyhow::Re
         Ok(client.drain(DrainRequest { release }).await?.get_ref().state())
     };
     timeout(CALL_TIMEOUT, asking).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn with_tls_only_the_gateway_makes_a_stop_graceful() {
+        for (scheme, gateway, expected) in [
+            ("http", false, true),
+            ("http", true, true),
+            ("https", false, false),
+            ("https", true, true),
+        ] {
+            let options = json!({"listen-client-urls": format!("{scheme}://0.0.0.0:2379"), "enable-grpc-gateway": gateway});
+            assert_eq!(
+                stops_gracefully(options.as_object().unwrap()),
+                expected,
+                "{options}"
+            );
+        }
+    }
 }

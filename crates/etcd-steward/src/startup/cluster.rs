@@ -38,6 +38,7 @@ pub(super) fn spawn(
         config
             .defragmentation_timeout()
             .context("spec.etcd.etcdDefragTimeout")?,
+        config.defragmentation_restart,
         setup.running_config.clone(),
     );
     let is_local = matches!(

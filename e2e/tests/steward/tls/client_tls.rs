@@ -8,7 +8,9 @@ use api::{names, steward::tls, v1alpha1::MemberRole};
 use etcd_controller::pki::{Authority, CertificateSpec, Usage};
 use k8s_openapi::ByteString;
 use serde_json::json;
-use steward_proto::v1::DrainState;
+use steward_proto::v1::{
+    DefragmentRequest, DrainState, OperationState, maintenance_service_client::MaintenanceServiceClient,
+};
 use testkit::{
     client_service::ClientService,
     clients::Clients,
@@ -118,4 +120,52 @@ async fn with_the_gateway_no_write_fails_while_a_follower_is_drained() -> anyhow
     follower.drain(true).await?;
     service.wait_for_all(&rig).await?;
     clients.stop().await?.check(0)
+}
+
+/// Whether the etcd of a member with a large database is restarted for its defragmentation. `steward` has further fields of
+/// `steward.yaml`.
+async fn restarts_for_defragmentation(client_tls: bool, steward: serde_json::Value) -> anyhow::Result<bool> {
+    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let setup = Setup {
+        options: json!({"enable-grpc-gateway": false}),
+        steward,
+        ..Setup::without_backups(3, "3.6")
+    };
+    let mut rig = Rig::new(setup.with_steady_leader())?;
+    start_with(&mut rig, &api, &certificates, false)?;
+    rig.wait_until_ready().await?;
+    rig.fill("/large/", 130).await?;
+    rig.kill_all();
+    start_with(&mut rig, &api, &certificates, client_tls)?;
+    wait_until_served(&rig, &api, client_tls).await?;
+    let _service = ClientService::start(&rig).await?;
+
+    let (member, others) = rig.members.split_first().context("a member")?;
+    let process = member.etcd_pid();
+    let request = DefragmentRequest {
+        exclude_members: others.iter().map(|other| other.name.clone()).collect(),
+        ..DefragmentRequest::default()
+    };
+    let mut steward = MaintenanceServiceClient::connect(member.api_url()).await?;
+    let operation = steward.defragment(request).await?.into_inner().operation;
+    let operation = operation.context("an operation")?;
+    ensure!(operation.state() == OperationState::Succeeded, "{operation:?}");
+    ensure!(member.launcher_log().contains("finished defragment"));
+    Ok(member.etcd_pid() != process)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_gateway_a_defragmentation_restarts_no_etcd() -> anyhow::Result<()> {
+    ensure!(!restarts_for_defragmentation(true, json!({})).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_setting_decides_on_the_restart_for_a_defragmentation() -> anyhow::Result<()> {
+    // Each is the opposite of the default.
+    for restarts in [true, false] {
+        let setting = json!({"defragmentationRestart": restarts});
+        ensure!(restarts_for_defragmentation(restarts, setting).await? == restarts);
+    }
+    Ok(())
 }

@@ -59,6 +59,11 @@ pub struct EtcdConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
     pub defragmentation_threshold: Option<Quantity>,
+    /// Whether a member with a large database restarts its etcd before it is defragmented, so that its clients move to
+    /// the others instead of waiting. Default: true, but false with `clientUrlTls` and without `enableGRPCGateway`, where
+    /// a restart fails the requests that are under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragmentation_restart: Option<bool>,
     /// How long the defragmentation of one member may take before it is reported as slow. It isn't
     /// interrupted. Default: 1m, and 1s for each 8Mi of its database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
