@@ -22,15 +22,24 @@ use tracing::{info, warn};
 /// Size limit in bytes of the marker file, which contains a file name.
 const MAX_MARKER_SIZE: u64 = 1024;
 
-/// The room that work beside a running etcd leaves on the volume. etcd allocates its log in files of 64 MB, and panics if it can't.
-pub const RESERVED_BYTES: u64 = 256 << 20;
+/// The room that work beside a running etcd leaves on the volume.
+pub fn reserved_bytes(volume: &Path) -> u64 {
+    reserve_of(statvfs(volume).map_or(u64::MAX, |disk| {
+        disk.blocks().saturating_mul(disk.fragment_size())
+    }))
+}
 
-/// The free bytes beyond [`RESERVED_BYTES`]; 0 if they aren't known.
+/// etcd allocates its log in files of 64 MB, and panics if it can't. A small volume keeps room for one, a large one for four.
+fn reserve_of(volume_size: u64) -> u64 {
+    (volume_size / 4).clamp(64 << 20, 256 << 20)
+}
+
+/// The free bytes beyond [`reserved_bytes`]; 0 if they aren't known.
 pub fn spare_bytes(volume: &Path) -> u64 {
     let free = statvfs(volume).map_or(0, |disk| {
         disk.blocks_available().saturating_mul(disk.fragment_size())
     });
-    free.saturating_sub(RESERVED_BYTES)
+    free.saturating_sub(reserved_bytes(volume))
 }
 
 /// Whether an error has come about because the volume has no space left.
@@ -337,6 +346,12 @@ mod tests {
         std::os::unix::fs::symlink(other.path().join("content"), &marker).unwrap();
         let error = protected_copy(&volume.data_dir()).unwrap_err().to_string();
         assert!(error.contains("is a link"), "{error}");
+    }
+
+    #[test]
+    fn the_reserve_leaves_room_for_work_on_a_small_volume() {
+        let reserves = [200, 256, 512, 1024, 16_384].map(|size| reserve_of(size << 20) >> 20);
+        assert_eq!(reserves, [64, 64, 128, 256, 256]);
     }
 
     #[test]

@@ -109,12 +109,12 @@ fn destination(etcd: &Etcd) -> Vec<EnvVar> {
         (None, None) => "none",
     };
     let sizes = [
-        ("RESTORE_QUOTA", config.quota()),
-        ("RESTORE_VOLUME_SIZE", etcd.spec.room_for_database()),
+        ("RESTORE_QUOTA", config.quota().ok()),
+        ("RESTORE_VOLUME_SIZE", etcd.spec.room_for_restore()),
     ];
     let sizes = sizes
         .into_iter()
-        .filter_map(|(name, bytes)| Some(env_var(name, &bytes.ok()?.to_string())));
+        .filter_map(|(name, bytes)| Some(env_var(name, &bytes?.to_string())));
     sizes
         .chain([env_var("RESTORE_CREDENTIALS", credentials)])
         .collect()
@@ -205,6 +205,27 @@ mod tests {
             let pod = json!(job(&prove, "pinned", &reports).into_pod());
             assert_eq!(pod["initContainers"][0]["image"], expected);
             assert_eq!(pod["containers"][0]["image"], "etcd");
+        }
+    }
+
+    #[test]
+    fn a_restore_needs_room_for_a_new_log_only() {
+        for (capacity, expected) in [
+            ("256Mi", Some(128 << 20)),
+            ("1Gi", Some(896 << 20)),
+            ("100Mi", None),
+        ] {
+            let etcd =
+                serde_json::json!({"metadata": {}, "spec": {"replicas": 1, "storageCapacity": capacity}});
+            let variables = destination(&serde_json::from_value(etcd).unwrap());
+            let room = variables
+                .into_iter()
+                .find(|variable| variable.name == "RESTORE_VOLUME_SIZE");
+            assert_eq!(
+                room.and_then(|room| room.value?.parse::<u64>().ok()),
+                expected,
+                "{capacity}"
+            );
         }
     }
 }

@@ -212,6 +212,10 @@ async fn what_is_proven_restores_and_what_a_restore_refuses_is_not_proven() -> a
     ] {
         let refused = prove_with(&rig, &etcd, revision, &[(limit, Path::new("4096"))]).await?;
         ensure!(refused["error"]["reason"] == reason, "{refused}");
+        ensure!(
+            refused["error"]["message"].to_string().contains(" 1 MiB, "),
+            "{refused}"
+        );
     }
     let proven = prove_with(&rig, &etcd, revision, &password).await?;
     rig.lose_all_volumes().await?;

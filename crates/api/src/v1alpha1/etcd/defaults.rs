@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     duration::{GoDuration, InvalidDuration},
-    labels::annotation::TRIAL_FOR,
     quantity::{self, InvalidQuantity},
     schedule::{CronSchedule, InvalidSchedule, Schedule},
     v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider},
@@ -35,15 +34,24 @@ const GIB: u64 = 1 << 30;
 impl EtcdSpec {
     /// What etcd's write-ahead log takes of a volume: five files of 64 MB, the next one, and those that wait to be purged.
     pub const LOG_SIZE: u64 = 512 * MIB;
+    /// What the log of a new data directory takes: its first file, and the next one.
+    pub const NEW_LOG_SIZE: u64 = 128 * MIB;
 
     /// The size of volumes for a quota. Defragmentations and restores write a second copy of the database.
     pub fn advised_storage_capacity(quota: u64) -> u64 {
         quota.saturating_mul(2).saturating_add(Self::LOG_SIZE)
     }
 
-    /// The bytes of each volume that the log leaves to the database. etcd stops if the database takes more.
+    /// The bytes of each volume that a full-grown log leaves to the database. etcd stops if the database takes more.
     pub fn room_for_database(&self) -> Result<u64, InvalidQuantity> {
         Ok(self.storage_capacity()?.saturating_sub(Self::LOG_SIZE))
+    }
+
+    /// The bytes of an empty volume on which a restored database starts. `None` if the spec's size wouldn't even hold a new log:
+    /// the volumes of a cluster that runs are then larger than requested, by an unknown amount.
+    pub fn room_for_restore(&self) -> Option<u64> {
+        let room = self.storage_capacity().ok()?.saturating_sub(Self::NEW_LOG_SIZE);
+        (room > 0).then_some(room)
     }
 
     /// Size of each volume in bytes.
@@ -125,13 +133,6 @@ impl Etcd {
     /// A condition in its status.
     pub fn condition(&self, type_: &str) -> Option<&crate::v1alpha1::Condition> {
         crate::v1alpha1::find_condition(&self.status.as_ref()?.conditions, type_)
-    }
-
-    /// The StatefulSet for whose move `druidctl adopt` tries this Etcd. Such an Etcd has no members, and must not change
-    /// anything that outlasts it.
-    pub fn trial_for(&self) -> Option<&String> {
-        let annotations = self.metadata.annotations.as_ref()?;
-        annotations.get(TRIAL_FOR).filter(|_| self.spec.replicas == 0)
     }
 
     /// Name of the volume claim template.

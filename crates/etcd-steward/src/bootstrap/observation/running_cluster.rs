@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use api::v1alpha1::EtcdSpec;
 use etcd_client::{Client, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
@@ -17,10 +18,6 @@ use crate::{
     etcd::{Connector, Consistency, EtcdError, hex_id, host_port, is_unstarted_learner, list_members},
     member::{MemberContext, view::MemberView},
 };
-
-/// What a new data directory needs in addition to the database, in bytes: two segments of the write-ahead
-/// log.
-const WAL_SIZE: u64 = 2 * (64 << 20);
 
 /// Asks all other members at once. Members at whose address nothing listens don't take up the time limit.
 pub(super) async fn query_peers(context: &MemberContext, limit: Duration) -> Vec<RunningCluster> {
@@ -224,7 +221,7 @@ impl RunningCluster {
 /// `None` if the volume has room for another copy of the database.
 fn missing_room(context: &MemberContext, others: &[StatusResponse]) -> Option<String> {
     let db_size = others.iter().map(StatusResponse::db_size).max().unwrap_or(0);
-    let needed = u64::try_from(db_size).unwrap_or(0) + WAL_SIZE;
+    let needed = u64::try_from(db_size).unwrap_or(0) + EtcdSpec::NEW_LOG_SIZE;
     let free = match statvfs(&context.volume) {
         Ok(stat) => stat.blocks_available().saturating_mul(stat.fragment_size()),
         Err(error) => {

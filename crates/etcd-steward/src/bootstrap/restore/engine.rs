@@ -27,7 +27,7 @@ use tracing::{info_span, warn};
 use super::{RestoreError, progress::RestoreProgress, rules::quota};
 use crate::{
     member::MemberContext,
-    volume::{self, RESERVED_BYTES, is_full},
+    volume::{self, is_full},
 };
 
 /// etcd can't write faster: each write is replicated and synced to disk.
@@ -147,7 +147,8 @@ pub(super) async fn write_on_trial(
             if is_full(&error)
                 || matches!(error.refusal(), Some(Refusal::Engine(assemble::Error::Stopped))) =>
         {
-            Err(Refusal::VolumeTooSmall(format!("a second database and {} MiB", RESERVED_BYTES >> 20)).into())
+            let reserve = volume::reserved_bytes(&context.volume) >> 20;
+            Err(Refusal::VolumeTooSmall(format!("a second database and {reserve} MiB for etcd's log")).into())
         }
         restored => Ok(NewDataDir {
             path,
