@@ -19,15 +19,16 @@ use crate::{
 /// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these options
 /// when they wake up, or with a new spec that sets one of the fields.
 pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied: Option<&ConfigMap>) {
-    let mut files = applied
+    let files = applied
         .into_iter()
         .flat_map(|config| config.data.iter().flatten());
-    let lacks_options = files.any(|(name, text)| {
-        name != FILE
-            && name != CONFIG_FILE
-            && text.contains("data-dir")
-            && !text.contains("backend-bbolt-freelist-type")
-    });
+    let of_members =
+        files.filter(|(name, text)| *name != FILE && *name != CONFIG_FILE && text.contains("data-dir"));
+    // While pods are replaced, only the files for the new template may have them.
+    let has_options: Vec<_> = of_members
+        .map(|(_, text)| text.contains("backend-bbolt-freelist-type"))
+        .collect();
+    let lacks_options = !has_options.is_empty() && !has_options.contains(&true);
     let is_set = etcd.spec.etcd.backend_bbolt_freelist_type.is_some() || options.serves_profiles;
     if lacks_options && (is_observed(etcd) || !is_set) {
         options.freelist_type = None;

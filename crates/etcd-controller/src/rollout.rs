@@ -117,8 +117,8 @@ impl Rollouts {
             return self.hold(ctx, etcd);
         }
         let began = Instant::now();
-        let rolled_back = match rollback::supervise(ctx, etcd).await {
-            Ok(cause) => cause.as_deref().map(obstacle::rolled_back),
+        let supervision = match rollback::supervise(ctx, etcd).await {
+            Ok(supervision) => supervision,
             Err(error) => {
                 return Rollout {
                     blockage: None,
@@ -148,16 +148,24 @@ impl Rollouts {
         let blockage = self.obstacles.record(etcd, obstacle, began);
         let next_step = pod.and_then(|pause| {
             let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
-            Ok(pause.into_iter().chain(volume?).min())
+            Ok(pause
+                .into_iter()
+                .chain(volume?)
+                .chain(supervision.recheck_after)
+                .min())
         });
-        let blockage = rolled_back.or(blockage);
+        let blockage = supervision
+            .failure
+            .as_deref()
+            .map(obstacle::rolled_back)
+            .or(blockage);
         Rollout { blockage, next_step }
     }
 
     /// While the spec fails, no pod is replaced for it. But an earlier edit must not keep a member down.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
-            if !may_roll_out(etcd) || rollback::supervise(ctx, etcd).await?.is_none() {
+            if !may_roll_out(etcd) || rollback::supervise(ctx, etcd).await?.failure.is_none() {
                 return Ok(None);
             }
             let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A pod reads the settings that were built together with its template ([`files`]).
-//! - From an edit until all members serve with it, the ConfigMap has the setup that served before ([`LastServed`]). It is
+//! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before ([`LastServed`]). It is
 //!   written together with the new settings and before the new template, so a crash can't lose it.
 //! - A setup that was rolled back isn't applied again while the spec asks for the same one.
 //!
@@ -12,6 +12,7 @@
 //! new pod starts with both. If etcd crashes there, template and options are those of before the edit again.
 
 mod files;
+mod service;
 
 use api::{
     AppliedState, labels::annotation::LAST_SERVED, names::STEWARD_CONTAINER, steward::POD_TEMPLATE_ENV,
@@ -26,7 +27,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::files::SettingsByTemplate;
-pub(crate) use self::files::{Settings, options_hash};
+pub(crate) use self::{
+    files::{Settings, options_hash},
+    service::{Members, announced_restart},
+};
 use crate::{error::EncodeError, observe::pods::container, pending_update::has_outdated_pods};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -99,8 +103,9 @@ impl LastServed {
 pub(crate) struct Applied<'a> {
     pub(crate) config: &'a ConfigMap,
     pub(crate) set: Option<&'a StatefulSet>,
-    /// Whether a quorum serves, and no member crashes. Otherwise an edit may be the repair, and is never rolled back.
-    pub(crate) serves: bool,
+    pub(crate) members: Members<'a>,
+    /// Whether the applied setup may be why members don't serve. An edit may be the repair then, and is never rolled back.
+    pub(crate) is_failing: bool,
     /// False if stewards would ignore the files for their template. All pods get the newest settings at once then.
     pub(crate) separates_templates: bool,
 }
@@ -137,26 +142,28 @@ pub(crate) fn carry_over(
     distribute(existing, applied.set, template_id(set), next.settings.clone()).write(config)?;
 
     let is_changed = current.as_ref().is_some_and(|current| !current.is_same_as(&next));
-    let record = match (rollback.cloned(), record) {
-        (Some(rollback), _) => Some(rollback),
-        (None, Some(record)) => Some(LastServed {
-            wanted_id: wanted_id.to_owned(),
-            changed_at: if is_changed { now } else { record.changed_at },
-            failure: None,
-            setup: record.setup,
-        }),
-        (None, None) => {
-            let has_served = applied.serves && applied.set.is_some_and(all_pods_have_template);
-            current
-                .filter(|_| is_changed && has_served)
-                .map(|setup| LastServed {
-                    setup,
-                    wanted_id: wanted_id.to_owned(),
-                    changed_at: now,
-                    failure: None,
-                })
-        }
+    let is_proven = || {
+        applied
+            .set
+            .is_some_and(|set| applied.members.all_serve_with(applied.config, set))
     };
+    let served = match &record {
+        // The previous edit is only on probation.
+        Some(_) if is_changed && is_proven() => current,
+        Some(record) => Some(record.setup.clone()),
+        None => current.filter(|_| is_changed && !applied.is_failing),
+    };
+    let record = rollback.cloned().or_else(|| {
+        Some(LastServed {
+            setup: served?,
+            wanted_id: wanted_id.to_owned(),
+            changed_at: record
+                .as_ref()
+                .filter(|_| !is_changed)
+                .map_or(now, |record| record.changed_at),
+            failure: None,
+        })
+    });
     LastServed::write(record.as_ref(), config);
     Ok(())
 }
@@ -175,12 +182,16 @@ pub(crate) fn roll_back(
     Ok(())
 }
 
-/// Forgets earlier setups. To be called when all members serve with the one that is applied.
-pub(crate) fn forget_earlier(config: &mut ConfigMap, set: &StatefulSet) -> Result<(), EncodeError> {
+/// Forgets earlier setups, but for that of `kept`. To be called when all members serve with the one that is applied.
+pub(crate) fn forget_earlier(
+    config: &mut ConfigMap,
+    set: &StatefulSet,
+    kept: Option<&LastServed>,
+) -> Result<(), EncodeError> {
     if let Some(settings) = Settings::read(config, template_id(set)) {
         SettingsByTemplate::all(settings).write(config)?;
     }
-    LastServed::write(None, config);
+    LastServed::write(kept, config);
     Ok(())
 }
 

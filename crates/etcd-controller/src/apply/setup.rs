@@ -1,17 +1,17 @@
 //! Writes the two objects that have the members' [setup](crate::setup): the ConfigMap first, then the StatefulSet.
 
 use api::{
-    AppliedState,
+    AppliedState, MemberOrders,
     capability::Capability,
     conditions::member_fault::{CONTAINER_FAILING, ETCD_FAILING},
     labels::annotation::{APPLIED_HASH, LAST_SERVED},
     names,
     quorum::majority,
-    v1alpha1::Etcd,
+    v1alpha1::{Etcd, LastError},
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
-use operator::{RequestError, apply::Change, children::is_controlled_by};
+use operator::{RequestError, apply::Change, cache::decoded, children::is_controlled_by};
 use service::clock;
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     error::ReconcileError,
     observe::stateful_set::{has_template_of_etcd_druid, replicas},
     requests::get,
-    setup::{self, Applied},
+    setup::{self, Applied, Members},
 };
 
 /// Adapts the built objects to the pods that exist, and to an earlier rollback. An outdated cache could lose the setup that has
@@ -44,12 +44,17 @@ pub(super) async fn carry_over(
     if is_applied(&objects.config_map, &objects.stateful_set) {
         return Ok(());
     }
+    let records = decoded(ctx.caches.members_of(etcd));
     let adapt = |config: &ConfigMap, set: Option<&StatefulSet>| {
         let (mut wanted_config, mut wanted_set) = (objects.config_map.clone(), objects.stateful_set.clone());
         let applied = Applied {
             config,
             set,
-            serves: set.is_some_and(|set| serves(ctx, etcd, set)),
+            members: Members {
+                etcd,
+                records: &records,
+            },
+            is_failing: set.is_none_or(|set| is_failing(ctx, etcd, set)),
             separates_templates: separates_templates(ctx, etcd),
         };
         setup::carry_over(
@@ -69,7 +74,22 @@ pub(super) async fn carry_over(
         adapted = adapt(&config, set.as_ref())?;
     }
     (objects.config_map, objects.stateful_set) = adapted;
+    let (config, template) = (&objects.config_map, setup::template_id(&objects.stateful_set));
+    for member in &mut objects.members {
+        order_options(member, config, template);
+    }
+    for lease in &mut objects.leases {
+        order_options(lease, config, template);
+    }
     Ok(())
+}
+
+/// Orders the options that the newest pods get. After a rollback those aren't the spec's, and a switch of TLS would wait for ever.
+fn order_options(record: &mut impl Resource, config: &ConfigMap, template: Option<&str>) {
+    let hash = setup::options_hash(config, template, &record.name_any());
+    if MemberOrders::of(record).config_hash.is_some() && hash.is_some() {
+        MemberOrders::edit(record, |orders| orders.config_hash = hash);
+    }
 }
 
 /// The ConfigMap and the StatefulSet as the API server has them now.
@@ -125,7 +145,8 @@ async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), Re
         .map_err(|error| ReconcileError::Child(error.into()))
 }
 
-fn serves(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
+/// A cluster that has no quorum and no fault is starting.
+fn is_failing(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
     let has_quorum =
         usize::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready >= majority(replicas(set) as usize));
@@ -134,7 +155,12 @@ fn serves(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
     let mut reports = members.iter().filter_map(|member| member.status.as_ref());
     let crashes = errors.any(|error| [ETCD_FAILING, CONTAINER_FAILING].contains(&error.code.as_str()))
         || reports.any(|status| status.crash_loop.is_some());
-    has_quorum && !crashes && !has_template_of_etcd_druid(set)
+    let has_fault = etcd
+        .status
+        .iter()
+        .flat_map(|status| &status.last_errors)
+        .any(LastError::is_member_fault);
+    members.is_empty() || crashes || (has_fault && !has_quorum) || has_template_of_etcd_druid(set)
 }
 
 fn separates_templates(ctx: StepContext<'_>, etcd: &Etcd) -> bool {

@@ -44,7 +44,7 @@ pub(super) enum Verdict {
     Clear,
     Pending,
     Failed(String),
-    /// A quota or a policy doesn't admit the preflight pod, which says nothing about the new pod.
+    /// A quota, a policy or a full node doesn't admit the preflight pod, which says nothing about the new pod.
     Refused(String),
 }
 
@@ -116,7 +116,13 @@ pub(super) async fn check(
         return Ok(Verdict::Clear);
     }
     let fault = pod_fault(client, &pod, now).await;
-    Ok(fault.map_or(Verdict::Pending, |fault| Verdict::Failed(fault.description)))
+    // The successor needs no further place among a node's pods.
+    let lacks_place = misfit.is_some_and(|cause| cause.contains("Too many pods"));
+    Ok(match fault {
+        Some(fault) if lacks_place => Verdict::Refused(fault.description),
+        Some(fault) => Verdict::Failed(fault.description),
+        None => Verdict::Pending,
+    })
 }
 
 /// Deletes the pod of a template that was taken back. Otherwise it goes with the member's old pod, which owns it.

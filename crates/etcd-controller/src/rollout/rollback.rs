@@ -3,14 +3,17 @@
 //! This works on the applied objects alone. So it goes on while the spec is invalid, or waits for a request.
 
 mod decision;
+mod sources;
+
+use std::time::Duration;
 
 use api::{AppliedState, names::ETCD_CONTAINER, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use operator::{apply::hash, cache::decoded};
-use service::clock;
+use service::{backoff, clock};
 use tracing::warn;
 
-use self::decision::{Members, all_serve, failure};
+use self::decision::failure;
 use crate::{
     apply::setup::{read, rewrite_config, rewrite_set},
     context::StepContext,
@@ -18,59 +21,113 @@ use crate::{
     etcd_version::{EtcdVersion, MemberVersions},
     observe::{pods::list_pods, stateful_set::replicas},
     plan::version::template_image,
-    setup::{self, LastServed, Setup},
+    setup::{self, LastServed, Members, Setup},
 };
 
-/// Returns why the wanted setup was rolled back, if it was. Makes no request unless the caches show something to do.
-pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<String>, ReconcileError> {
+/// How long all members have to serve with a new setup before the old one is forgotten. An etcd with too little memory answers at
+/// first, and is killed when its clients are back.
+const PROBATION: Duration = Duration::from_mins(2);
+
+#[derive(Default)]
+pub(super) struct Supervision {
+    /// Why the wanted setup was rolled back, if it was.
+    pub(super) failure: Option<String>,
+    /// When the probation of the new setup ends.
+    pub(super) recheck_after: Option<Duration>,
+}
+
+/// Makes no request unless the caches show something to do.
+pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Supervision, ReconcileError> {
     let (Some(config), Some(set)) = (ctx.caches.applied_config(etcd), ctx.caches.stateful_set(etcd)) else {
-        return Ok(None);
+        return Ok(Supervision::default());
     };
     if !setup::has_earlier(&config) || replicas(&set) == 0 {
-        return Ok(None);
+        return Ok(Supervision::default());
     }
     let records = decoded(ctx.caches.members_of(etcd));
     let members = Members {
         etcd,
         records: &records,
     };
-    let record = LastServed::of(&config);
-    let is_due = match &record {
-        // The spec may have changed in this reconcile, which ends the rollback.
-        Some(record) if record.failure.is_some() => true,
-        Some(_) if members.may_fail(&set) => true,
-        _ => all_serve(members, &config, &set),
-    };
-    if !is_due {
-        return Ok(None);
+    let may_have_failed =
+        LastServed::of(&config).is_some_and(|record| record.failure.is_some() || members.is_any_down(&set));
+    let (settled, recheck_after) = settle(members, &config, &set)?;
+    if !may_have_failed && settled == config {
+        return Ok(Supervision {
+            failure: None,
+            recheck_after,
+        });
     }
 
     let (Some(config), Some(set)) = read(ctx, etcd).await? else {
-        return Ok(None);
+        return Ok(Supervision::default());
     };
-    let mut record = LastServed::of(&config);
-    if record.as_ref().is_none_or(|record| record.failure.is_none()) && all_serve(members, &config, &set) {
-        let mut settled = config.clone();
-        setup::forget_earlier(&mut settled, &set)?;
-        return rewrite_config(ctx, etcd, &config, settled).await.map(|()| None);
-    }
-    if let Some(record) = record.as_mut().filter(|record| record.failure.is_none()) {
-        let pods = list_pods(ctx.client(), etcd).await?;
-        if let Some(cause) = failure(members, record, (&config, &set), &pods, clock::now()) {
-            warn!(cause, "rolling back to the setup that has served");
-            let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
-            record.failure = Some(match keep_version(&mut record.setup, &set, versions.as_ref()) {
-                Some(version) => format!("{cause}. The members stay on etcd {version}, whose data they have"),
-                None => cause,
-            });
+    let record = match LastServed::of(&config) {
+        Some(record) if record.failure.is_none() && members.is_any_down(&set) => {
+            Some(judge(ctx, members, record, &config, &set).await?)
         }
+        record => record,
+    };
+    if let Some(record) = record.filter(|record| record.failure.is_some()) {
+        roll_back(ctx, etcd, &record, &config, &set).await?;
+        return Ok(Supervision {
+            failure: record.failure,
+            recheck_after: None,
+        });
     }
-    match record.filter(|record| record.failure.is_some()) {
-        Some(record) => roll_back(ctx, etcd, &record, &config, &set)
-            .await
-            .map(|()| record.failure),
-        None => Ok(None),
+    let (settled, recheck_after) = settle(members, &config, &set)?;
+    rewrite_config(ctx, etcd, &config, settled).await?;
+    Ok(Supervision {
+        failure: None,
+        recheck_after,
+    })
+}
+
+/// The ConfigMap without what is left of earlier setups, as far as the members have proven the applied one. Also returns the rest
+/// of its probation.
+fn settle(
+    members: Members<'_>,
+    config: &ConfigMap,
+    set: &StatefulSet,
+) -> Result<(ConfigMap, Option<Duration>), ReconcileError> {
+    let (mut settled, record) = (config.clone(), LastServed::of(config));
+    if record.as_ref().is_some_and(|record| record.failure.is_some()) || !members.all_serve_with(config, set)
+    {
+        return Ok((settled, None));
     }
+    let since = record.as_ref().map(|record| {
+        members
+            .last_transition(set)
+            .map_or(record.changed_at, |at| at.max(record.changed_at))
+    });
+    let end = since
+        .map(|since| since + PROBATION)
+        .filter(|end| clock::now() < *end);
+    setup::forget_earlier(&mut settled, set, record.as_ref().filter(|_| end.is_some()))?;
+    Ok((settled, end.map(backoff::until)))
+}
+
+/// Adds the failure to `record`, if a member has failed and the earlier setup could do better.
+async fn judge(
+    ctx: StepContext<'_>,
+    members: Members<'_>,
+    mut record: LastServed,
+    config: &ConfigMap,
+    set: &StatefulSet,
+) -> Result<LastServed, ReconcileError> {
+    let (etcd, pods) = (members.etcd, list_pods(ctx.client(), members.etcd).await?);
+    if let Some(cause) = failure(members, &record, (config, set), &pods, clock::now())
+        && let Some(applied) = &set.spec
+        && sources::still_exist(ctx.client(), etcd, &record.setup.template, &applied.template).await?
+    {
+        warn!(cause, "rolling back to the setup that has served");
+        let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
+        record.failure = Some(match keep_version(&mut record.setup, set, versions.as_ref()) {
+            Some(version) => format!("{cause}. The members stay on etcd {version}, whose data they have"),
+            None => cause,
+        });
+    }
+    Ok(record)
 }
 
 /// Also completes a rollback that a crash has interrupted between its two writes.
@@ -101,14 +158,16 @@ fn keep_version(
     let etcd = containers
         .iter_mut()
         .find(|container| container.name == ETCD_CONTAINER)?;
-    let (before, lowest) = (
-        EtcdVersion::of_image(etcd.image.as_deref()?)?,
-        running?.lowest.release(),
-    );
-    if lowest <= before.release() {
+    let (before, running) = (EtcdVersion::of_image(etcd.image.as_deref()?)?, running?);
+    // The last member may have started the next version, and have crashed before it could report that.
+    let of_data = running
+        .oldest_data
+        .map_or(running.lowest, |data| data.max(running.lowest))
+        .release();
+    if of_data <= before.release() {
         return None;
     }
     etcd.image = template_image(applied);
     served.template_hash = Some(hash(&served.template));
-    Some(lowest)
+    Some(of_data)
 }

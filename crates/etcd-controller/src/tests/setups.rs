@@ -103,6 +103,7 @@ impl Cluster {
             },
             "spec": set["spec"]["template"]["spec"],
             "status": {
+                "startTime": created,
                 "initContainerStatuses": [container("etcd-steward", true)],
                 "containerStatuses": [container("etcd", serves)],
                 "conditions": [ready],
@@ -119,6 +120,15 @@ impl Cluster {
 
     fn options_hash(&self) -> String {
         options_hash(&self.config_map(), template_id(&self.set()), "main-0").unwrap()
+    }
+
+    /// The last edit was made an hour ago.
+    fn age_the_edit(&self) {
+        let mut record = LastServed::of(&self.config_map()).unwrap();
+        record.changed_at -= SignedDuration::from_hours(1);
+        let annotations = json!({annotation::LAST_SERVED: json!(record).to_string()});
+        self.server
+            .patch::<ConfigMap>("main-config", &json!({"metadata": {"annotations": annotations}}));
     }
 
     /// etcd keeps crashing with the newest options.
@@ -161,11 +171,15 @@ async fn settings_reach_only_the_pods_that_were_built_with_them() {
     cluster.create_pod(true, SignedDuration::ZERO);
     cluster.reconcile().await;
     let config = cluster.config_map();
-    assert!(LastServed::of(&config).is_none());
     let files = config.data.unwrap();
     assert_eq!(files.len(), 2, "{files:?}");
     assert_eq!(files[FILE], of_new_pods[0], "the steward would restart");
     assert!(files[OPTIONS].contains("/mnt/jwt/key"));
+
+    assert!(LastServed::of(&cluster.config_map()).is_some(), "on probation");
+    cluster.age_the_edit();
+    cluster.reconcile().await;
+    assert!(LastServed::of(&cluster.config_map()).is_none());
 }
 
 #[tokio::test]
@@ -229,17 +243,12 @@ async fn a_rollback_needs_no_spec_that_can_be_applied() {
 }
 
 #[tokio::test]
-async fn a_pod_that_cannot_start_is_given_up_two_minutes_after_the_stop() {
+async fn a_pod_that_cannot_start_is_given_up_after_two_minutes() {
     for (seconds, is_rolled_back) in [(100, false), (130, true)] {
         let cluster = Cluster::start().await;
         let served = cluster.template();
         cluster.edit(&json!({"labels": {"a": "b"}})).await;
-        let mut record = LastServed::of(&cluster.config_map()).unwrap();
-        record.changed_at -= SignedDuration::from_hours(1);
-        let annotations = json!({annotation::LAST_SERVED: json!(record).to_string()});
-        cluster
-            .server
-            .patch::<ConfigMap>("main-config", &json!({"metadata": {"annotations": annotations}}));
+        cluster.age_the_edit();
         cluster.create_pod(false, SignedDuration::from_secs(seconds));
         cluster.reconcile().await;
         assert_eq!(
@@ -249,6 +258,45 @@ async fn a_pod_that_cannot_start_is_given_up_two_minutes_after_the_stop() {
             cluster.error()
         );
     }
+}
+
+#[tokio::test]
+async fn a_rollback_goes_to_the_last_setup_that_has_served_also_if_that_is_on_probation() {
+    let cluster = Cluster::start().await;
+    cluster.edit(&json!({"labels": {"a": "b"}})).await;
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.reconcile().await;
+    let served = (cluster.template(), cluster.options_hash());
+    cluster.edit(&jwt()).await;
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.reconcile().await;
+    cluster.crash();
+    cluster.reconcile().await;
+    cluster.reconcile().await;
+    assert_eq!((cluster.template(), cluster.options_hash()), served);
+    let member: EtcdMember = cluster.server.get("main-0").unwrap();
+    assert!(member.wants_config(&served.1), "a switch of TLS would wait");
+}
+
+#[tokio::test]
+async fn there_is_no_rollback_to_a_template_whose_secret_is_gone() {
+    let cluster = Cluster::start().await;
+    cluster.edit(&jwt()).await;
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.reconcile().await;
+    cluster
+        .edit(&json!({"volumes": [{"name": "jwt", "secret": {"secretName": "renamed"}}]}))
+        .await;
+    let wanted = cluster.template();
+    cluster.create_pod(false, SignedDuration::ZERO);
+    cluster.crash();
+    cluster.reconcile().await;
+    assert_eq!(cluster.template(), wanted);
+    cluster
+        .server
+        .put::<Secret>(json!({"kind": "Secret", "metadata": {"name": "jwt", "namespace": "ns"}}));
+    cluster.reconcile().await;
+    assert_ne!(cluster.template(), wanted);
 }
 
 #[tokio::test]

@@ -32,13 +32,14 @@ fn too_low(member: &EtcdMember, size: u64, wanted: u64) -> ValidateError {
     }
 }
 
-/// The quota in the configuration that was last applied, the same for all members.
+/// The quota in the configuration that was last applied. While pods are replaced, the highest that a member may have.
 fn applied_quota(config: &ConfigMap) -> Option<u64> {
-    let mut files = config.data.as_ref()?.values();
-    files.find_map(|text| {
+    let files = config.data.as_ref()?.values();
+    let quotas = files.filter_map(|text| {
         let options: Map<String, Value> = serde_saphyr::from_str(text).ok()?;
         options.get("quota-backend-bytes")?.as_u64()
-    })
+    });
+    quotas.max()
 }
 
 #[cfg(test)]

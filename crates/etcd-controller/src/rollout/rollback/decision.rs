@@ -1,17 +1,17 @@
-//! Decides whether a new setup has proven itself, or has failed. Pure.
+//! Decides whether a new setup has failed. Pure.
 //!
 //! A setup has failed if a member crashes repeatedly with it, or if a member that was stopped for it isn't back in time. A
 //! member that is down for another cause says nothing about the setup.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use api::{
     AppliedState,
     conditions::{member as condition, member_fault},
-    labels, names,
-    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus, find_condition},
+    labels,
+    v1alpha1::{Condition, EtcdMember, find_condition},
 };
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
@@ -22,78 +22,22 @@ use crate::{
     diagnose::pod::fault,
     observe::{
         member_objects::is_restoring,
-        pods::{container_statuses, pod_of},
+        pods::{container_statuses, is_ready, pod_condition, pod_of, runs_steward},
         stateful_set::replicas,
     },
     rollout::member::has_been_ready,
-    setup::{LastServed, all_pods_have_template, options_hash, template_id},
+    setup::{LastServed, Members, announced_restart, options_hash, template_id},
 };
 
-/// How long a member may be down for a new setup if the cause is known.
+/// How long a known fault may keep a member down.
 const FAULT_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long it may be down otherwise. An autoscaler may add a node, a volume may be attached to another node, and etcd may open a
 /// large database.
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
+/// A pod that is created later than this after an announcement doesn't follow the announced stop.
+const REPLACEMENT_TIME: SignedDuration = SignedDuration::from_mins(2);
 /// A container that has been restarted so often is in a crash loop.
 const CRASH_LOOP_RESTARTS: i32 = 2;
-
-/// The members' records.
-#[derive(Clone, Copy)]
-pub(super) struct Members<'a> {
-    pub(super) etcd: &'a Etcd,
-    pub(super) records: &'a [Arc<EtcdMember>],
-}
-
-impl<'a> Members<'a> {
-    fn name(self, ordinal: u32) -> String {
-        names::member(
-            &self.etcd.name_any(),
-            self.etcd.spec.member_name_prefix.as_deref(),
-            ordinal,
-        )
-    }
-
-    fn record(self, ordinal: u32) -> Option<&'a EtcdMember> {
-        let name = self.name(ordinal);
-        self.records
-            .iter()
-            .find(|record| record.name_any() == name)
-            .map(|record| &**record)
-    }
-
-    fn status(self, ordinal: u32) -> Option<&'a EtcdMemberStatus> {
-        self.record(ordinal)?.status.as_ref()
-    }
-
-    /// False if [`failure`] would find nothing, so that the pods needn't be read.
-    pub(super) fn may_fail(self, set: &StatefulSet) -> bool {
-        let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
-        i64::from(ready.unwrap_or(0)) < i64::from(replicas(set))
-            || !(0..replicas(set)).all(|ordinal| self.status(ordinal).is_some_and(serves))
-    }
-}
-
-fn serves(status: &EtcdMemberStatus) -> bool {
-    find_condition(&status.conditions, condition::READY).is_some_and(Condition::is_true)
-        && restart(status).is_none()
-}
-
-/// The condition by which a steward has announced that it restarts its etcd for other options.
-fn restart(status: &EtcdMemberStatus) -> Option<&Condition> {
-    find_condition(&status.conditions, condition::RESTARTING)
-        .filter(|restart| restart.is_true() && restart.reason == condition::CONFIGURATION_CHANGED)
-}
-
-/// Whether each member serves in a pod of the applied template, with the options for that template.
-pub(super) fn all_serve(members: Members<'_>, config: &ConfigMap, set: &StatefulSet) -> bool {
-    let has_options = |ordinal| {
-        let observed = members
-            .status(ordinal)
-            .and_then(|status| status.observed_config_hash.clone());
-        observed.is_some() && observed == options_hash(config, template_id(set), &members.name(ordinal))
-    };
-    all_pods_have_template(set) && !members.may_fail(set) && (0..replicas(set)).all(has_options)
-}
 
 /// Why the applied setup has to be rolled back to that of `record`, if it has to.
 pub(super) fn failure(
@@ -170,60 +114,107 @@ impl Member<'_> {
     }
 
     fn overdue_stop(&self, now: Timestamp) -> Option<String> {
-        let down_for = now.duration_since(self.stopped_at()?.max(self.changed_at));
-        let status = self.record.status.as_ref();
-        let not_ready = status
-            .and_then(|status| find_condition(&status.conditions, condition::READY))
-            .filter(|ready| !ready.is_true());
-        // Data takes as long as its size requires, with any setup.
-        let waits_for_data = self.record.orders().joins_as_learner
-            || status.is_some_and(is_restoring)
-            || not_ready.is_some_and(|ready| {
-                [condition::VALIDATING, condition::LEARNER].contains(&ready.reason.as_str())
-            });
-        let (timeout, cause) = match (self.pod.and_then(|pod| fault(pod, now)), not_ready) {
-            (Some(fault), _) if fault.code == member_fault::NODE_NOT_READY => return None,
-            _ if waits_for_data => return None,
-            (Some(fault), _) if fault.code == member_fault::UNSCHEDULABLE => {
-                (STOP_TIMEOUT, fault.description)
-            }
-            (Some(fault), _) => (FAULT_TIMEOUT, fault.description),
-            // etcd has started and answers, but doesn't get along with the other members.
-            (None, Some(ready))
-                if [condition::NO_LEADER, condition::NO_QUORUM].contains(&ready.reason.as_str()) =>
-            {
-                (FAULT_TIMEOUT, ready.message.clone())
-            }
-            (None, Some(ready)) => (STOP_TIMEOUT, ready.message.clone()),
-            (None, None) => (STOP_TIMEOUT, "its pod hasn't become ready".to_owned()),
+        let reports = self.pod.is_some_and(runs_steward);
+        let ready = self.condition(condition::READY).filter(|_| reports);
+        if ready.is_some_and(Condition::is_true) || self.waits_for_data() {
+            return None;
+        }
+        let fault = self.pod.and_then(|pod| fault(pod, now));
+        let overdue = |since: Option<Timestamp>, timeout: Duration, cause: &str| {
+            let lasted = now.duration_since(since?.max(self.changed_at));
+            (lasted.is_positive() && lasted.unsigned_abs() >= timeout).then(|| {
+                format!(
+                    "{} hasn't come back within {} minutes: {cause}",
+                    self.record.name_any(),
+                    timeout.as_secs() / 60
+                )
+            })
         };
-        (down_for.is_positive() && down_for.unsigned_abs() >= timeout).then(|| {
-            format!(
-                "{} isn't back {} minutes after its stop: {cause}",
-                self.record.name_any(),
-                timeout.as_secs() / 60
+        let of_fault = match &fault {
+            Some(fault) if fault.code == member_fault::NODE_NOT_READY => return None,
+            // Also a pod that somebody else has deleted gets the new template.
+            Some(fault) if fault.code != member_fault::UNSCHEDULABLE => overdue(
+                self.new_pod().and_then(started_at),
+                FAULT_TIMEOUT,
+                &fault.description,
+            ),
+            // etcd passes the kubelet's probe, but not its steward's: clients fare no better.
+            None if let Some(ready) = ready => {
+                overdue(self.ready_since_stop(), FAULT_TIMEOUT, &ready.message)
+            }
+            _ => None,
+        };
+        // The time for the member's data doesn't count.
+        let initialized = self
+            .condition(condition::INITIALIZED)
+            .filter(|initialized| reports && initialized.is_true());
+        let stopped_at = self
+            .stopped_at()
+            .map(|at| transition(initialized).map_or(at, |since| since.max(at)));
+        let cause = fault
+            .as_ref()
+            .map(|fault| &fault.description)
+            .or_else(|| ready.map(|ready| &ready.message));
+        of_fault.or_else(|| {
+            overdue(
+                stopped_at,
+                STOP_TIMEOUT,
+                cause.map_or("its pod hasn't become ready", String::as_str),
             )
         })
     }
 
-    /// When the member was stopped for the new setup, if it hasn't served since.
+    /// Data takes as long as its size requires, with any setup.
+    fn waits_for_data(&self) -> bool {
+        let has_reason = |type_, reason| self.condition(type_).is_some_and(|found| found.reason == reason);
+        self.record.orders().joins_as_learner
+            || self.record.status.as_ref().is_some_and(is_restoring)
+            || has_reason(condition::INITIALIZED, condition::VALIDATING)
+            || has_reason(condition::READY, condition::LEARNER)
+    }
+
+    fn condition(&self, type_: &str) -> Option<&Condition> {
+        find_condition(&self.record.status.as_ref()?.conditions, type_)
+    }
+
+    /// The pod, if it has a new template with which it has never been ready.
+    fn new_pod(&self) -> Option<&Pod> {
+        self.pod
+            .filter(|pod| self.has_new_template && !has_been_ready(pod))
+    }
+
+    /// Since when the pod is ready, or since the stop if the kubelet has missed that.
+    fn ready_since_stop(&self) -> Option<Timestamp> {
+        let ready = pod_condition(self.pod.filter(|pod| is_ready(pod))?, "Ready")?;
+        Some(ready.last_transition_time.as_ref()?.0.max(self.stopped_at()?))
+    }
+
+    /// When Druid has stopped the member for the new setup, if it hasn't served since. The announcement of a replacement stays
+    /// on the record, so it may be that of an earlier pod.
     fn stopped_at(&self) -> Option<Timestamp> {
         let announced = self
             .record
             .orders()
             .pod_replaced_at
             .filter(|at| *at >= self.changed_at);
-        match self.pod {
-            None => announced,
-            Some(pod) if self.has_new_template && !has_been_ready(pod) => {
-                announced.or_else(|| pod.creation_timestamp().map(|created| created.0))
+        match (self.pod, self.new_pod()) {
+            (None, _) => {
+                announced.filter(|at| transition(self.condition(condition::INITIALIZED)) < Some(*at))
             }
-            Some(_) => Some(
-                restart(self.record.status.as_ref()?)?
-                    .last_transition_time
-                    .as_ref()?
-                    .0,
-            ),
+            (_, Some(new)) => {
+                let created = new.creation_timestamp()?.0;
+                announced.filter(|at| created.duration_since(*at) < REPLACEMENT_TIME)
+            }
+            (Some(_), None) => transition(announced_restart(self.record.status.as_ref()?)),
         }
     }
+}
+
+fn transition(condition: Option<&Condition>) -> Option<Timestamp> {
+    Some(condition?.last_transition_time.as_ref()?.0)
+}
+
+/// When a kubelet has accepted the pod.
+fn started_at(pod: &Pod) -> Option<Timestamp> {
+    Some(pod.status.as_ref()?.start_time.as_ref()?.0)
 }
