@@ -1,10 +1,13 @@
 //! Tracks attempts at the snapshot that is required before hibernation or a change of version.
 
+pub(crate) mod failed_stop;
+
 use std::time::Duration;
 
 use steward_client::backup_owner::StartedSnapshot;
 use tokio::time::Instant;
 
+use self::failed_stop::{FailedStop, StopFailure, StopInputs};
 use crate::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
 /// The attempts at a required snapshot, by the UID of the Etcd. After a restart of this controller, the steward
@@ -23,6 +26,9 @@ struct Attempts {
     failures: u32,
     /// When the last attempt failed, and why.
     last_failure: Option<(Instant, String)>,
+    /// When a hibernation last took the members from their clients.
+    stopped_at: Option<Instant>,
+    failed_stop: Option<FailedStop>,
 }
 
 impl SnapshotAttempts {
@@ -93,6 +99,27 @@ impl SnapshotAttempts {
         let attempts = attempts.entry(uid.to_owned()).or_default();
         attempts.failures += 1;
         attempts.last_failure = Some((Instant::now(), message.to_owned()));
+    }
+
+    /// Records that a hibernation takes the members from their clients now.
+    pub(crate) fn begin_stop(&self, uid: &str) {
+        self.0.lock().entry(uid.to_owned()).or_default().stopped_at = Some(Instant::now());
+    }
+
+    /// Records that the members are given back to their clients without a final snapshot.
+    pub(crate) fn fail_stop(&self, uid: &str, inputs: StopInputs, failure: StopFailure) {
+        let mut attempts = self.0.lock();
+        let attempts = attempts.entry(uid.to_owned()).or_default();
+        let lasted = attempts
+            .stopped_at
+            .take()
+            .map_or(Duration::ZERO, |at| at.elapsed());
+        let previous = attempts.failed_stop.as_ref();
+        attempts.failed_stop = Some(FailedStop::new(previous, inputs, failure, lasted, Instant::now()));
+    }
+
+    pub(crate) fn failed_stop(&self, uid: &str) -> Option<FailedStop> {
+        self.0.lock().get(uid)?.failed_stop.clone()
     }
 
     /// Forgets the attempts of a deleted Etcd.

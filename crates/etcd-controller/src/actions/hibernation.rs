@@ -6,7 +6,8 @@
 //!    to the store go first, so that none of them ends with the newest database.
 //! 4. The member with the newest database stores it as the final snapshot, and the pods are deleted.
 //!
-//! After a failure, or when the stop has lasted too long, the members serve again, and it begins anew.
+//! After a failure, or when the stop has lasted too long, the members serve again.
+//! [`failed_stop`](crate::snapshot_attempts::failed_stop) decides when it begins anew.
 
 mod hold;
 
@@ -23,6 +24,7 @@ use steward_client::{
     store_check::{StoreCheck, check_store},
 };
 use steward_proto::v1::{CreateSnapshotRequest, HoldAction};
+use tokio::time::Instant;
 
 use self::hold::{Hold, change_hold, stop_members};
 use crate::{
@@ -33,6 +35,7 @@ use crate::{
     pending_update::has_outdated_pods,
     progress::Progress,
     snapshot::{Purpose, require_snapshot, required_store, while_snapshot_runs},
+    snapshot_attempts::failed_stop::{StopFailure, StopInputs},
 };
 
 /// The description of the last step.
@@ -40,6 +43,8 @@ pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
+/// The code of a hibernation that isn't tried again by itself.
+const TIMED_OUT: &str = "FinalSnapshotTimedOut";
 /// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
 const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
 
@@ -56,6 +61,12 @@ pub(crate) async fn hibernate(
         blocked
     } else if required_store(etcd).is_none() {
         Progress::Done
+    } else if let Some(failure) = obstacle_to_stop(ctx, etcd).await? {
+        if !has_clients {
+            // The reconcile that found the failure may have ended early.
+            resume(ctx, etcd).await?;
+        }
+        blocked_by(failure)
     } else if let Some(cause) = ctx.attempts.recent_failure(&uid) {
         failed(&cause)
     } else if has_clients && awaits_new_pods(ctx, etcd) {
@@ -68,10 +79,13 @@ pub(crate) async fn hibernate(
     } else {
         match take_final_snapshot(ctx, etcd).await? {
             Ok(progress) => progress,
-            Err(cause) => {
-                ctx.attempts.fail(&uid, &cause);
-                change_hold(ctx, etcd, HoldAction::Release).await?;
-                failed(&cause)
+            Err(failure) => {
+                let (StopFailure::Failed(cause) | StopFailure::TimedOut(cause)) = &failure;
+                ctx.attempts.fail(&uid, cause);
+                ctx.attempts
+                    .fail_stop(&uid, stop_inputs(ctx, etcd).await?, failure.clone());
+                resume(ctx, etcd).await?;
+                blocked_by(failure)
             }
         }
     };
@@ -81,12 +95,39 @@ pub(crate) async fn hibernate(
         }
         Ok(progress)
     } else if has_clients {
+        ctx.attempts.begin_stop(&uid);
         layout.client_endpoints = ClientEndpoints::None;
         Ok(Progress::Preparing("clients are disconnected".to_owned()))
     } else {
         (layout.replicas, layout.voters) = (0, 0);
         Ok(Progress::UnderWay(PODS_TERMINATE.to_owned()))
     }
+}
+
+/// The failure of an earlier stop, if it forbids another one now.
+async fn obstacle_to_stop(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<StopFailure>, RequestError> {
+    let uid = etcd.uid().unwrap_or_default();
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    if ctx.attempts.failed_stop(&uid).is_none()
+        && let Some(reported) = errors.find(|error| error.code == TIMED_OUT)
+    {
+        // This controller has restarted. The status doesn't say for which inputs the stop failed, so only later changes count.
+        let failure = StopFailure::TimedOut(reported.description.clone());
+        ctx.attempts
+            .fail_stop(&uid, stop_inputs(ctx, etcd).await?, failure);
+    }
+    let Some(stop) = ctx.attempts.failed_stop(&uid) else {
+        return Ok(None);
+    };
+    let inputs = stop_inputs(ctx, etcd).await?;
+    Ok(stop.obstacle(&inputs, Instant::now()).cloned())
+}
+
+async fn stop_inputs(ctx: StepContext<'_>, etcd: &Etcd) -> Result<StopInputs, RequestError> {
+    Ok(StopInputs {
+        generation: etcd.metadata.generation,
+        secrets: read_backup_secrets(ctx.client(), etcd).await?.fingerprint(),
+    })
 }
 
 /// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to change that.
@@ -152,9 +193,10 @@ async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
 async fn take_final_snapshot(
     ctx: StepContext<'_>,
     etcd: &Etcd,
-) -> Result<Result<Progress, String>, RequestError> {
+) -> Result<Result<Progress, StopFailure>, RequestError> {
     let purpose = match stop_members(ctx, etcd).await? {
-        Hold::Failed(cause) => return Ok(Err(cause)),
+        Hold::Failed(cause) => return Ok(Err(StopFailure::Failed(cause))),
+        Hold::TimedOut(limit) => return Ok(Err(timed_out(limit))),
         Hold::Running => {
             return Ok(Ok(Progress::Preparing(
                 "etcd stops for the final snapshot".to_owned(),
@@ -183,9 +225,9 @@ async fn take_final_snapshot(
             events.normal(etcd, "Scale", "Hibernating", note).await;
             Ok(Progress::Done)
         }
-        Ok(Some(SnapshotProgress::Failed(cause))) => Err(cause),
+        Ok(Some(SnapshotProgress::Failed(cause))) => Err(StopFailure::Failed(cause)),
         Err(error) if error.is_unsupported() => Ok(await_periodic_delta(ctx, etcd).await),
-        Err(error) => Err(error_chain(&error)),
+        Err(error) => Err(StopFailure::Failed(error_chain(&error))),
     })
 }
 
@@ -215,6 +257,25 @@ async fn warn_of_old_stewards(ctx: StepContext<'_>, etcd: &Etcd, ability: &str) 
     );
     let events = &ctx.operator.events;
     events.warning(etcd, "Scale", "FinalSnapshotUnproven", note).await;
+}
+
+fn timed_out(limit: Duration) -> StopFailure {
+    StopFailure::TimedOut(format!(
+        "the members serve again, because the final snapshot wasn't stored within {} seconds after etcd was stopped. Druid \
+         doesn't stop them again by itself. To try again, change the spec: for example, set spec.replicas back, and then to 0. \
+         To hibernate without a final snapshot, set the annotation druid.gardener.cloud/skip-snapshot",
+        limit.as_secs()
+    ))
+}
+
+fn blocked_by(failure: StopFailure) -> Progress {
+    match failure {
+        StopFailure::Failed(cause) => failed(&cause),
+        StopFailure::TimedOut(description) => Progress::Blocked {
+            code: TIMED_OUT,
+            description,
+        },
+    }
 }
 
 fn failed(cause: &str) -> Progress {

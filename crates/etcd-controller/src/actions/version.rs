@@ -3,17 +3,21 @@
 use api::{
     Namespaced,
     capability::Capability,
+    labels::annotation::SKIP_SNAPSHOT,
     names,
+    quorum::majority,
     v1alpha1::{Etcd, MemberStatus},
 };
 use futures::future::join_all;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
 use steward_client::{
+    StewardError,
     backup_owner::SnapshotProgress,
     locator,
     members::{cancel_downgrade, enable_downgrade},
 };
+use steward_proto::v1::GetV2DataResponse;
 
 use crate::{
     cluster::Layout,
@@ -86,28 +90,34 @@ pub(crate) async fn change_version(
     progress
 }
 
-/// Done unless a member has data on which `wanted` wouldn't start. Only the answers of members that serve are waited for:
-/// stewards of earlier releases can't search, and the new version may be the repair for a member that is down.
+/// The name of a pod, and what its steward has answered.
+type Search<'a> = (&'a str, Result<GetV2DataResponse, StewardError>);
+
+/// Done once it is known that the members have no data on which `wanted` wouldn't start.
 async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     if wanted.release() != WITHOUT_V2 {
         return Progress::Done;
     }
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    let answers = stewards
+        .iter()
+        .map(|steward| ctx.stewards.v2_data(&steward.target));
+    let pods = stewards.iter().map(|steward| steward.pod.as_str());
+    let answers = join_all(answers).await;
+    judge_searches(etcd, wanted, &pods.zip(answers).collect::<Vec<_>>())
+}
+
+/// Each member that serves has to be searched, and a majority of all: after a wake-up, none serves yet. The others have the same
+/// log, and the new version may be their repair. Stewards of earlier releases can't search, and aren't waited for.
+fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> Progress {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let serves = |pod: &str| {
         let summaries = etcd.status.iter().flat_map(|status| &status.members);
         let mut ready = summaries.filter(|summary| summary.status == MemberStatus::Ready);
         ready.any(|summary| names::ordinal(&name, prefix, &summary.name) == names::ordinal(&name, None, pod))
     };
-    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
-    let answers = join_all(
-        stewards
-            .iter()
-            .map(|steward| ctx.stewards.v2_data(&steward.target)),
-    )
-    .await;
-    let mut progress = Progress::Done;
-    for (steward, answer) in stewards.iter().zip(answers) {
-        let pod = &steward.pod;
+    let (mut progress, mut unsearched) = (Progress::Done, Vec::new());
+    for (pod, answer) in searches {
         progress = progress.and(match answer {
             Ok(answer) if !answer.found.is_empty() => {
                 return refused_for_v2_data(etcd, wanted, pod, &answer.found);
@@ -117,12 +127,25 @@ async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersi
             )),
             Err(error) if !error.is_unsupported() && serves(pod) => Progress::blocked_by(
                 &format!("the members don't change to etcd {wanted} until {pod} was searched for v2 data"),
-                &error,
+                error,
             ),
+            Err(error) if !error.is_unsupported() => {
+                unsearched.push(*pod);
+                Progress::Done
+            }
             _ => Progress::Done,
         });
     }
-    progress
+    let has_majority = searches.len() - unsearched.len() >= majority(searches.len());
+    if has_majority || etcd.annotations().contains_key(SKIP_SNAPSHOT) {
+        return progress;
+    }
+    unsearched.sort_unstable();
+    progress.and(Progress::UnderWay(format!(
+        "the members change to etcd {wanted} when {} can be searched for v2 data. If they can't start with their old version, \
+         set the annotation {SKIP_SNAPSHOT}",
+        unsearched.join(", ")
+    )))
 }
 
 fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str) -> Progress {
@@ -218,5 +241,51 @@ async fn cancel_conversion(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     match cancel_downgrade(ctx.stewards, &stewards).await {
         Ok(()) => Progress::Done,
         Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tonic::{Code, Status};
+
+    use super::*;
+
+    #[test]
+    fn members_that_do_not_serve_yet_are_searched_too() {
+        let (searched, silent, old) = (None, Some(Code::Unavailable), Some(Code::Unimplemented));
+        for (errors, is_skipped, goes_on) in [
+            (&[silent, silent, silent][..], false, false),
+            (&[silent], false, false),
+            (&[searched, silent, silent], false, false),
+            (&[searched, searched, silent], false, true),
+            (&[old, old, old], false, true),
+            (&[silent, silent, silent], true, true),
+        ] {
+            let manifest = json!({"metadata": {"name": "main"}, "spec": {"replicas": errors.len()}});
+            let mut etcd: Etcd = serde_json::from_value(manifest).unwrap();
+            let waiver = is_skipped.then(|| (SKIP_SNAPSHOT.to_owned(), String::new()));
+            etcd.annotations_mut().extend(waiver);
+            let answer = |error: &Option<Code>| match error {
+                Some(code) => Err(StewardError::Call {
+                    address: String::new(),
+                    status: Box::new(Status::new(*code, "")),
+                }),
+                None => Ok(GetV2DataResponse {
+                    done: true,
+                    found: String::new(),
+                }),
+            };
+            let pods = ["main-0", "main-1", "main-2"].into_iter();
+            let searches: Vec<_> = pods.zip(errors.iter().map(answer)).collect();
+            match judge_searches(&etcd, WITHOUT_V2, &searches) {
+                Progress::Done => assert!(goes_on, "{errors:?}"),
+                // A wake-up causes no error.
+                waiting => assert!(
+                    !goes_on && matches!(waiting, Progress::UnderWay(_)),
+                    "{errors:?}: {waiting:?}"
+                ),
+            }
+        }
     }
 }

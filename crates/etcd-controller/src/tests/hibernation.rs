@@ -109,6 +109,59 @@ async fn members_serve_again_if_the_final_snapshot_takes_too_long() {
     }
     let (_, description) = last_operation(&server);
     assert!(description.contains("within 300 seconds"), "{description}");
+
+    *stewards.holds.held_seconds.lock().unwrap() = 0;
+    let request = json!({"annotations": {annotation::OPERATION_LEGACY: "reconcile"}});
+    server.patch::<Etcd>("main", &json!({"metadata": request}));
+    for _ in 0..3 {
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await,
+            (true, 0, 3)
+        );
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        assert_eq!(status.last_errors[0].code, "FinalSnapshotTimedOut");
+    }
+
+    for (wanted, expected) in [(3, (true, 0, 3)), (0, (false, 0, 3))] {
+        want(&server, wanted, |_| ());
+        assert_eq!(
+            advance(&server, &stewards, OperationState::Succeeded).await,
+            expected
+        );
+    }
+}
+
+/// Reconciles once after each of `pauses`, with one controller. Returns whether clients are led to the members then.
+async fn serves_after(server: &Arc<Server>, controller: &mut EtcdController, pauses: &[u64]) -> bool {
+    for seconds in pauses {
+        tokio::time::advance(std::time::Duration::from_secs(*seconds)).await;
+        controller.caches = caches::of(server);
+        let etcd: Etcd = server.get("main").unwrap();
+        controller.reconcile(Arc::new(etcd)).await.unwrap();
+    }
+    service(server).selector == Some(labels::of_member_pods("main"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_stop_is_repeated_after_a_pause_and_one_that_timed_out_after_an_edit() {
+    let (server, stewards) = (hibernating("new").await, Arc::<FakeStewards>::default());
+    let mut controller = controller(&server, Config::default(), Arc::clone(&stewards)).await;
+    let snapshots = |state| *stewards.snapshot_state.lock().unwrap() = state;
+    snapshots(OperationState::Succeeded);
+    assert!(!serves_after(&server, &mut controller, &[0]).await);
+    snapshots(OperationState::Failed);
+    assert!(serves_after(&server, &mut controller, &[100]).await);
+    snapshots(OperationState::Succeeded);
+    assert!(serves_after(&server, &mut controller, &[190]).await);
+    assert!(!serves_after(&server, &mut controller, &[20]).await);
+
+    snapshots(OperationState::Running);
+    *stewards.holds.held_seconds.lock().unwrap() = 301;
+    assert!(serves_after(&server, &mut controller, &[0, 301]).await);
+    snapshots(OperationState::Succeeded);
+    assert!(serves_after(&server, &mut controller, &[7200]).await);
+    want(&server, 0, |_| ());
+    assert!(!serves_after(&server, &mut controller, &[0]).await);
 }
 
 #[tokio::test]

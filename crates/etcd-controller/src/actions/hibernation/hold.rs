@@ -25,6 +25,8 @@ pub(super) enum Hold {
     Stopped { ordinal: u32, applied_index: u64 },
     /// A steward is too old to stop its etcd.
     Unsupported,
+    /// The members have been stopped for longer than this limit.
+    TimedOut(Duration),
     /// Holds the cause.
     Failed(String),
 }
@@ -50,14 +52,11 @@ pub(super) async fn change_hold(
 /// Takes the next step towards [`Hold::Stopped`], or renews the holds. No member stops unless all can.
 pub(super) async fn stop_members(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Hold, RequestError> {
     let answers = ask(ctx, etcd, |_| HoldAction::Unspecified).await?;
+    if let Some(limit) = exceeded_limit(&answers) {
+        return Ok(Hold::TimedOut(limit));
+    }
     if let impossible @ (Hold::Unsupported | Hold::Failed(_)) = assess(&answers) {
         return Ok(impossible);
-    }
-    if let Some(limit) = exceeded_limit(&answers) {
-        return Ok(Hold::Failed(format!(
-            "it wasn't done within {} seconds after etcd was stopped",
-            limit.as_secs()
-        )));
     }
     let first = first_to_stop(&answers);
     let action = |ordinal| {
