@@ -40,13 +40,14 @@ use operator::{
 use service::{Reason, backoff, clock};
 
 use crate::{
+    announced::{self, HeldWarnings},
     cluster::{Caches, trim_pod, trim_stateful_set},
     config::Config,
     heartbeats::Heartbeats,
     member::Thresholds,
     metrics::StatusCollector,
     report::{self, Report, STATUS_FIELDS},
-    transitions,
+    transitions::{self, Transition},
 };
 
 /// The etcd-controller has this time to create the objects of a new Etcd, before it is reported that they are missing.
@@ -193,6 +194,7 @@ struct LastReport {
     status: EtcdStatus,
     /// The newest leader; kept while there is none.
     leader: Option<String>,
+    held: HeldWarnings,
 }
 
 struct Custodian {
@@ -228,10 +230,21 @@ impl Reconciler for Custodian {
         };
         let Report { status, valid_until } = Report::new(&cluster, &last.status, thresholds, clock::now());
         let change = self.write_status(&etcd, &status).await?;
-        self.remember(&etcd, &last, &status);
-        if change != Change::None {
-            self.publish_events(&etcd, &last, &status).await;
-        }
+        let mut events = if change == Change::None {
+            Vec::new()
+        } else {
+            transitions::between(&last.status, &status, last.leader.as_deref())
+        };
+        let change = announced::Change {
+            cluster: &cluster,
+            before: &last.status,
+            after: &status,
+            now: clock::now(),
+        };
+        let held = last.held.review(change, &mut events);
+        let valid_until = valid_until.into_iter().chain(held.deadline()).min();
+        self.remember(&etcd, &last, &status, held);
+        self.publish_events(&etcd, events).await;
         Ok(valid_until.map_or_else(Action::await_change, |time| {
             Action::requeue(backoff::until(time).saturating_add(EXPIRY_DELAY))
         }))
@@ -275,11 +288,11 @@ impl Custodian {
     }
 
     /// Members of an Etcd that is being deleted stop because they have to.
-    async fn publish_events(&self, etcd: &Etcd, last: &LastReport, status: &EtcdStatus) {
+    async fn publish_events(&self, etcd: &Etcd, transitions: Vec<Transition>) {
         if etcd.metadata.deletion_timestamp.is_some() {
             return;
         }
-        for event in transitions::between(&last.status, status, last.leader.as_deref()) {
+        for event in transitions {
             let events = match event.member {
                 Some(member) => self.context.events.related_to(member_reference(etcd, member)),
                 None => self.context.events.clone(),
@@ -299,12 +312,14 @@ impl Custodian {
             LastReport {
                 leader: report::leader(&status).map(str::to_owned),
                 status,
+                held: HeldWarnings::default(),
             }
         })
     }
 
-    fn remember(&self, etcd: &Etcd, last: &LastReport, status: &EtcdStatus) {
+    fn remember(&self, etcd: &Etcd, last: &LastReport, status: &EtcdStatus, held: HeldWarnings) {
         let report = LastReport {
+            held,
             status: status.clone(),
             leader: report::leader(status)
                 .map(str::to_owned)

@@ -99,9 +99,12 @@ pub(crate) fn data_volumes_ready(
 /// What the claim doesn't show: its volume is another member's, out of reach, or deleted on purpose.
 fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
     let claim = member.observed.claim.as_ref();
-    if member.is_leaving()
-        && claim.is_some_and(|claim| claim.annotations().contains_key(annotation::REPLACEMENT))
-    {
+    // The member is told to join again while its old claim still terminates.
+    let is_replaced = |claim: &PersistentVolumeClaim| {
+        let is_deleted = member.joins_as_learner() && claim.metadata.deletion_timestamp.is_some();
+        claim.annotations().contains_key(annotation::REPLACEMENT) && (member.is_leaving() || is_deleted)
+    };
+    if claim.is_some_and(|claim| is_replaced(claim)) {
         return Some((Finding::Different, "it gets a new volume".to_owned()));
     }
     let initialized = member.condition(member_condition::INITIALIZED);

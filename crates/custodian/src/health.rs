@@ -4,8 +4,11 @@
 use std::collections::BTreeSet;
 
 use api::{
-    AppliedState,
-    conditions::{all_members_ready, all_members_updated, cluster_id_mismatch, member_summary, ready},
+    AppliedState, RecoveryOrder,
+    conditions::{
+        all_members_ready, all_members_updated, cluster_id_mismatch, member as member_condition,
+        member_summary, ready,
+    },
     labels,
     v1alpha1::{Condition, ConditionStatus, LastError, MemberStatus},
 };
@@ -150,6 +153,11 @@ pub fn cluster_id_mismatch(members: &[AssessedMember<'_>]) -> Condition {
             cluster_id_mismatch::NONE,
             "all members belong to one cluster".to_owned(),
         ),
+        _ if is_joining_one_cluster(members) => condition(
+            ConditionStatus::False,
+            cluster_id_mismatch::NONE,
+            "no member runs on the data of another cluster".to_owned(),
+        ),
         _ => {
             let memberships: Vec<_> = members_with_cluster_id(members)
                 .map(|(name, id)| format!("{name} to {id}"))
@@ -162,6 +170,23 @@ pub fn cluster_id_mismatch(members: &[AssessedMember<'_>]) -> Condition {
             condition(ConditionStatus::True, cluster_id_mismatch::MULTIPLE, message)
         }
     }
+}
+
+/// Whether the IDs differ only because of members whose etcd is stopped until they join the cluster, as after a rewind.
+fn is_joining_one_cluster(members: &[AssessedMember<'_>]) -> bool {
+    let is_stopped = |member: &AssessedMember<'_>| {
+        let waits = matches!(
+            member.reason.as_str(),
+            member_condition::RECOVERING | member_condition::VALIDATING | member_condition::WAITING_TO_JOIN
+        );
+        waits || (!member.is_ready() && member.orders().recovery != RecoveryOrder::None)
+    };
+    let others: Vec<_> = members
+        .iter()
+        .filter(|member| !is_stopped(member))
+        .cloned()
+        .collect();
+    cluster_ids(&others).len() <= 1
 }
 
 /// The cluster IDs of the members whose status isn't Unknown.

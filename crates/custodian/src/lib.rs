@@ -2,8 +2,10 @@
 //! their heartbeats and their pods. It writes nothing else.
 //!
 //! `cluster` gathers the objects of an Etcd from the caches. `report` builds the status: `member` assesses
-//! each member, `ready`, `health` and `backup` the conditions. `transitions` builds the Events for what has changed.
+//! each member, `ready`, `health` and `backup` the conditions. `transitions` builds the Events for what has changed,
+//! and `announced` holds back the Warnings about planned stops.
 
+mod announced;
 pub mod backup;
 pub mod client_tls;
 pub mod cluster;

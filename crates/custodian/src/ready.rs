@@ -101,7 +101,7 @@ fn is_unready_follower(member: &AssessedMember<'_>) -> bool {
 }
 
 /// Whether the etcd-controller has begun to hibernate or to delete the Etcd.
-fn is_stopping(cluster: &ObservedCluster) -> bool {
+pub(crate) fn is_stopping(cluster: &ObservedCluster) -> bool {
     let hibernates = cluster.etcd.spec.replicas == 0 && cluster.current_step().is_some();
     hibernates || cluster.etcd.metadata.deletion_timestamp.is_some()
 }

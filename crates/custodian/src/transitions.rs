@@ -4,6 +4,7 @@ use api::{
     conditions::{backup_ready, cluster_id_mismatch, ready, shared},
     v1alpha1::{Condition, ConditionStatus, EtcdMemberSummary, EtcdStatus, MemberStatus, find_condition},
 };
+use jiff::Timestamp;
 
 use crate::report::leader;
 
@@ -43,7 +44,7 @@ impl Transition {
 /// The changes from `before` to `after`. `last_leader` is the newest leader up to `before`, which itself may
 /// have none.
 pub fn between(before: &EtcdStatus, after: &EtcdStatus, last_leader: Option<&str>) -> Vec<Transition> {
-    let is_hibernated = find_condition(&after.conditions, ready::TYPE).is_none_or(is_unchecked);
+    let is_hibernated = is_hibernated(after);
     let members = after.members.iter().filter_map(|member| {
         let old = before.members.iter().find(|old| old.name == member.name);
         member_transition(old, member).filter(|transition| !(is_hibernated && transition.is_warning))
@@ -60,21 +61,55 @@ pub fn between(before: &EtcdStatus, after: &EtcdStatus, last_leader: Option<&str
         .collect()
 }
 
+/// The Warnings for what is still down in this status, each with the time when that began. Members come first.
+pub(crate) fn outages(status: &EtcdStatus) -> Vec<(Transition, Timestamp)> {
+    let members = status
+        .members
+        .iter()
+        .filter(|member| member.status == MemberStatus::NotReady && !is_hibernated(status))
+        .map(|member| (not_ready(member), &member.last_transition_time));
+    let quorum = find_condition(&status.conditions, ready::TYPE)
+        .filter(|ready| ready.reason == ready::QUORUM_LOST)
+        .map(|ready| (quorum_lost(ready), &ready.last_transition_time));
+    let backups = find_condition(&status.conditions, backup_ready::TYPE)
+        .filter(|ready| ready.is_false())
+        .map(|ready| (backup_failed(ready), &ready.last_transition_time));
+    members
+        .chain(quorum)
+        .chain(backups)
+        .filter_map(|(warning, since)| Some((warning, since.as_ref()?.0)))
+        .collect()
+}
+
+fn not_ready(member: &EtcdMemberSummary) -> Transition {
+    let note = format!("member {} doesn't serve: {}", member.name, member.reason);
+    warning(event::MEMBER_NOT_READY, note).related_to(&member.name)
+}
+
+fn quorum_lost(ready: &Condition) -> Transition {
+    warning(event::QUORUM_LOST, ready.message.clone())
+}
+
+fn backup_failed(ready: &Condition) -> Transition {
+    warning(
+        event::BACKUP_FAILED,
+        format!("{}: {}", ready.reason, ready.message),
+    )
+}
+
 fn member_transition(old: Option<&EtcdMemberSummary>, new: &EtcdMemberSummary) -> Option<Transition> {
     if old.is_some_and(|old| old.status == new.status) {
         return None;
     }
     let name = &new.name;
-    let transition = match new.status {
-        MemberStatus::Ready => normal(event::MEMBER_READY, format!("member {name} serves")),
-        // A new member hasn't served before.
-        MemberStatus::NotReady if old.is_some() => {
-            let note = format!("member {name} doesn't serve: {}", new.reason);
-            warning(event::MEMBER_NOT_READY, note)
+    match new.status {
+        MemberStatus::Ready => {
+            Some(normal(event::MEMBER_READY, format!("member {name} serves")).related_to(name))
         }
-        _ => return None,
-    };
-    Some(transition.related_to(name))
+        // A new member hasn't served before.
+        MemberStatus::NotReady if old.is_some() => Some(not_ready(new)),
+        _ => None,
+    }
 }
 
 fn leader_transition(old: Option<&str>, new: Option<&str>) -> Option<Transition> {
@@ -88,7 +123,7 @@ fn quorum_transition(old: Option<&Condition>, new: &Condition) -> Option<Transit
         let is_new = old.is_none_or(|old| old.reason != new.reason);
         is_new.then(|| warning(event::CLIENT_TLS_MISMATCH, new.message.clone()))
     } else if new.reason == ready::QUORUM_LOST && old.is_some_and(|old| old.reason != new.reason) {
-        Some(warning(event::QUORUM_LOST, new.message.clone()))
+        Some(quorum_lost(new))
     } else if new.is_true() && !is_unchecked(new) && old.is_none_or(|old| !old.is_true()) {
         Some(normal(event::QUORATE, new.message.clone()))
     } else {
@@ -110,15 +145,16 @@ fn cluster_id_transition(old: Option<&Condition>, new: &Condition) -> Option<Tra
 fn backup_transition(old: Option<&Condition>, new: &Condition) -> Option<Transition> {
     match (old.map(|old| &old.status), &new.status) {
         (Some(ConditionStatus::False), ConditionStatus::False) => None,
-        (_, ConditionStatus::False) => Some(warning(
-            event::BACKUP_FAILED,
-            format!("{}: {}", new.reason, new.message),
-        )),
+        (_, ConditionStatus::False) => Some(backup_failed(new)),
         (Some(ConditionStatus::False), ConditionStatus::True) => {
             Some(normal(event::BACKUP_RECOVERED, new.message.clone()))
         }
         _ => None,
     }
+}
+
+fn is_hibernated(status: &EtcdStatus) -> bool {
+    find_condition(&status.conditions, ready::TYPE).is_none_or(is_unchecked)
 }
 
 fn is_unchecked(condition: &Condition) -> bool {

@@ -1,5 +1,6 @@
 //! From the objects of a cluster to its status and Events.
 
+mod announced;
 mod backup_access;
 mod backups;
 mod causes;

@@ -1,0 +1,105 @@
+//! Stops that Druid has announced.
+
+use api::labels::annotation;
+
+use super::*;
+use crate::announced::{Change, HeldWarnings};
+
+/// The Warnings for each state, which has its time in seconds. The first one is an hour old.
+fn warnings(first: &TestCluster, states: &[(i64, &TestCluster)]) -> Vec<Vec<&'static str>> {
+    let mut before = first.report(&EtcdStatus::default(), in_secs(-3600)).status;
+    let mut held = HeldWarnings::default();
+    let mut found = Vec::new();
+    for (second, cluster) in states {
+        let (now, mut cluster) = (in_secs(*second), (*cluster).clone());
+        for member in &mut cluster.members {
+            member["lease"]["spec"]["renewTime"] = json!(ago(-second));
+        }
+        let after = cluster.report(&before, now).status;
+        let mut events = transitions::between(&before, &after, None);
+        let change = Change {
+            cluster: &cluster.observed(),
+            before: &before,
+            after: &after,
+            now,
+        };
+        held = held.review(change, &mut events);
+        events.retain(|event| event.is_warning);
+        found.push(events.iter().map(|event| event.reason).collect());
+        before = after;
+    }
+    found
+}
+
+fn ordered(cluster: TestCluster, ordinal: usize, key: &str, value: &str) -> TestCluster {
+    cluster.set(ordinal, "/etcdMember/metadata/annotations", json!({key: value}))
+}
+
+fn replaced(replicas: i32) -> TestCluster {
+    let cluster = TestCluster::new(replicas).set(0, POD, Value::Null);
+    ordered(cluster, 0, annotation::POD_REPLACED_AT, &ago(1))
+}
+
+fn not_ready(cluster: TestCluster, ordinal: usize, reason: &str) -> TestCluster {
+    let conditions = json!([{"type": "Ready", "status": "False", "reason": reason}]);
+    cluster.set(ordinal, "/etcdMember/status/conditions", conditions)
+}
+
+const BOTH: [&str; 2] = [event::MEMBER_NOT_READY, event::QUORUM_LOST];
+
+#[test]
+fn an_announced_stop_becomes_a_warning_once_if_it_lasts() {
+    let (healthy, down) = (TestCluster::new(1), replaced(1));
+    let states = [(0, &down), (299, &down), (300, &down), (400, &down)];
+    assert_eq!(warnings(&healthy, &states), [&[][..], &[], &BOTH, &[]]);
+    let states = [(0, &down), (20, &healthy), (400, &healthy)];
+    assert!(warnings(&healthy, &states).concat().is_empty());
+}
+
+#[test]
+fn a_fault_ends_the_wait() {
+    let (down, mut failing) = (replaced(3), replaced(3));
+    failing.etcd_status["lastErrors"] = json!([{"code": "ImageNotPulled"}]);
+    let found = warnings(&TestCluster::new(3), &[(0, &down), (30, &failing)]);
+    assert_eq!(found, [&[][..], &[event::MEMBER_NOT_READY]]);
+}
+
+#[test]
+fn an_announcement_excuses_neither_other_members_nor_later_stops() {
+    let two_down = replaced(3).set(1, POD, Value::Null);
+    assert_eq!(warnings(&TestCluster::new(3), &[(0, &two_down)]), [BOTH]);
+    assert_eq!(warnings(&TestCluster::new(1), &[(200, &replaced(1))]), [BOTH]);
+}
+
+#[test]
+fn planned_stops_and_their_effects_are_no_warnings() {
+    let restarting = json!([
+        {"type": "Ready", "status": "False", "reason": "NotServing"},
+        {"type": "Restarting", "status": "True", "reason": "ConfigurationChanged"},
+    ]);
+    let leaving = ordered(TestCluster::new(3), 2, annotation::LEAVES_CLUSTER, "");
+    let rewound = TestCluster::new(3).set(0, "/etcdMember/status/clusterID", json!("c2"));
+    let rewound =
+        [(1, "Recovering"), (2, "WaitingToJoin")]
+            .into_iter()
+            .fold(rewound, |cluster, (ordinal, reason)| {
+                ordered(
+                    not_ready(cluster, ordinal, reason),
+                    ordinal,
+                    annotation::RECOVERY,
+                    "{}",
+                )
+            });
+    for (replicas, stopped) in [
+        (
+            1,
+            TestCluster::new(1).set(0, "/etcdMember/status/conditions", restarting),
+        ),
+        (2, not_ready(replaced(2), 1, "NoLeader")),
+        (3, not_ready(leaving, 2, "ScaledIn")),
+        (3, rewound),
+    ] {
+        let found = warnings(&TestCluster::new(replicas), &[(0, &stopped)]);
+        assert_eq!(found, [[""; 0]], "{:?}", stopped.members);
+    }
+}
