@@ -22,6 +22,7 @@ use crate::{
     listing::{Layout, Listing, StoredSnapshot},
     manifest::{self, Attestation, Keyring, Manifest, SignaturePolicy, SnapshotMetadata},
     name::SnapshotName,
+    probe::LeftProbe,
     reading_thread::ReadingThread,
     store::{ByteStream, Object, ObjectStore},
 };
@@ -37,6 +38,8 @@ pub struct SnapshotStore {
     accepts_unknown_keys: bool,
     /// Manifests that are still to be stored, by the names of their snapshots.
     pending_manifests: Mutex<HashMap<SnapshotName, PendingManifest>>,
+    /// The oldest first. Locked during a probe.
+    pub(crate) left_probes: tokio::sync::Mutex<Vec<LeftProbe>>,
 }
 
 /// The manifest of a snapshot that was uploaded.
@@ -58,6 +61,7 @@ impl SnapshotStore {
             writes_manifests: true,
             accepts_unknown_keys: false,
             pending_manifests: Mutex::default(),
+            left_probes: tokio::sync::Mutex::default(),
         }
     }
 

@@ -39,7 +39,6 @@ impl Api {
     pub(super) async fn probe_store(&self, snapshot: &CreateSnapshotRequest) -> CheckStoreResponse {
         let probe = async {
             self.check_store(snapshot)?;
-            // With the same name each time, a bucket that locks its objects keeps only one for each member.
             Box::pin(self.backups()?.store.probe(&self.context.member.name)).await?;
             Ok::<_, ApiError>(())
         };

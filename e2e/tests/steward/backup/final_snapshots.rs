@@ -87,7 +87,14 @@ async fn a_steward_shows_whether_it_can_write_to_the_store_before_it_is_held() -
     ensure!(!can_write().await?);
     rig.unblock_store()?;
     ensure!(can_write().await?);
-    ensure!(!rig.store().join("probe-t1-0").exists(), "the object stays");
+    for entry in std::fs::read_dir(rig.store())? {
+        let name = entry?.file_name();
+        ensure!(
+            !name.to_string_lossy().starts_with("probe-"),
+            "{} stays",
+            name.display()
+        );
+    }
     Ok(())
 }
 
