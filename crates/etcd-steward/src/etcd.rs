@@ -181,7 +181,6 @@ impl Connector {
         if tls.is_some() && matches!(self.user.proven(), Some(Login::Certificate { .. })) {
             return connect(urls, options, tls.as_ref()).await;
         }
-        let may_be_certificate = tls.is_some() && !self.has_named_user();
         let mut refusal = None;
         for (user, password) in self.passwords() {
             let login = options.clone().with_user(user, password);
@@ -195,7 +194,8 @@ impl Connector {
             }
         }
         match refusal {
-            Some(error) if !may_be_certificate => Err(error),
+            Some(error) if tls.is_none() => Err(error),
+            // The certificate may get in. A member that joins has no database yet that would prove it.
             _ => connect(urls, options, tls.as_ref()).await,
         }
     }

@@ -4,6 +4,7 @@
 mod access;
 mod changes;
 mod login_check;
+mod other_stewards;
 pub mod switch;
 mod unlock;
 

@@ -97,6 +97,52 @@ pub struct Permission {
     pub range_end: Vec<u8>,
 }
 
+/// A [`User`] as it is stored. etcd accepts names that aren't UTF-8.
+#[derive(Message)]
+struct StoredUser {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    password: Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    options: Option<UserOptions>,
+}
+
+impl From<StoredUser> for User {
+    fn from(stored: StoredUser) -> Self {
+        Self {
+            name: text(&stored.name),
+            password: text(&stored.password),
+            roles: stored.roles.iter().map(Vec::as_slice).map(text).collect(),
+            options: stored.options,
+        }
+    }
+}
+
+/// A [`Role`] as it is stored.
+#[derive(Message)]
+struct StoredRole {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(message, repeated, tag = "2")]
+    permissions: Vec<Permission>,
+}
+
+impl From<StoredRole> for Role {
+    fn from(stored: StoredRole) -> Self {
+        Self {
+            name: text(&stored.name),
+            permissions: stored.permissions,
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
 /// The state of authentication with all users and roles, each by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
@@ -111,8 +157,8 @@ impl Accounts {
         read_beside_etcd(data_dir, |db| {
             Ok(Self {
                 state: AuthState::read(db)?,
-                users: records(db, bucket::AUTH_USERS)?,
-                roles: records(db, bucket::AUTH_ROLES)?,
+                users: by_name(records::<StoredUser>(db, bucket::AUTH_USERS)?),
+                roles: by_name(records::<StoredRole>(db, bucket::AUTH_ROLES)?),
             })
         })
     }
@@ -144,27 +190,27 @@ impl WantedAuth {
         let Self::On { user, password } = self else {
             return Ok([(bucket::AUTH, state)].into());
         };
-        let mut users = records::<User>(db, bucket::AUTH_USERS)?;
-        let own = User {
-            password: password.clone(),
-            ..User::default()
+        let mut users = records::<StoredUser>(db, bucket::AUTH_USERS)?;
+        let own = StoredUser {
+            password: password.clone().into_bytes(),
+            ..StoredUser::default()
         };
-        users.insert(user.clone(), own);
+        users.insert(user.clone().into_bytes(), own);
         // etcd revokes expired leases in the name of `root`.
-        for name in [user.as_str(), ROOT] {
-            let user = users.entry(name.to_owned()).or_default();
+        let root = ROOT.as_bytes();
+        for name in [user.as_bytes(), root] {
+            let user = users.entry(name.to_vec()).or_default();
             name.clone_into(&mut user.name);
-            if let Err(position) = user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)) {
-                user.roles.insert(position, ROOT.to_owned());
+            if let Err(position) = user.roles.binary_search_by(|role| role.as_slice().cmp(root)) {
+                user.roles.insert(position, root.to_vec());
             }
         }
-        let users = users.into_iter();
-        let users = users.map(|(name, user)| (name.into_bytes(), user.encode_to_vec()));
+        let users = users.into_iter().map(|(name, user)| (name, user.encode_to_vec()));
         Ok([(bucket::AUTH, state), (bucket::AUTH_USERS, users.collect())].into())
     }
 }
 
-fn records<T: Message + Default>(db: &Db, name: &[u8]) -> Result<BTreeMap<String, T>, bolt::Error> {
+fn records<T: Message + Default>(db: &Db, name: &[u8]) -> Result<BTreeMap<Vec<u8>, T>, bolt::Error> {
     let mut records = BTreeMap::new();
     if let Some(bucket) = db.bucket(name)? {
         let mut cursor = bucket.cursor(db);
@@ -173,10 +219,17 @@ fn records<T: Message + Default>(db: &Db, name: &[u8]) -> Result<BTreeMap<String
                 page: bucket.root_page(),
                 what: "is the root of a bucket with a user or a role that can't be decoded",
             })?;
-            records.insert(String::from_utf8_lossy(entry.key).into_owned(), record);
+            records.insert(entry.key.to_vec(), record);
         }
     }
     Ok(records)
+}
+
+fn by_name<S, T: From<S>>(records: BTreeMap<Vec<u8>, S>) -> BTreeMap<String, T> {
+    let records = records.into_iter();
+    records
+        .map(|(name, record)| (text(&name), record.into()))
+        .collect()
 }
 
 fn read_beside_etcd<T>(data_dir: &Path, read: impl Fn(&Db) -> Result<T, bolt::Error>) -> io::Result<T> {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use etcd_storage::{
-    auth::Accounts,
+    auth::{Accounts, AuthState},
     object::{Chain, RestoreTarget},
     restore::Restored,
 };
@@ -253,6 +253,8 @@ impl Backups {
         };
         if let Some(destination) = &self.rules.destination
             && destination.logins.is_some()
+            // `restored.auth` is that of the snapshot, and the restore may have switched it.
+            && AuthState::of_data_dir(&data.path).map_err(Refusal::UsersUnreadable)?.enabled
         {
             let accounts = Accounts::of_data_dir(&data.path).map_err(Refusal::UsersUnreadable)?;
             destination.check_logins(&accounts)?;

@@ -10,13 +10,14 @@ use api::{
     v1alpha1::{ConditionStatus, find_condition},
 };
 use etcd_backup::{
-    restore::{Backups, Destination, OnDamage, Plan, Purpose, Refusal, Replaces, Rules},
+    restore::{Backups, Credentials, Destination, OnDamage, Plan, Purpose, Refusal, Replaces, Rules},
     verify::Verdict,
 };
+use etcd_storage::auth::Accounts;
 use service::{Backoff, error_chain};
 use snapstore::{Error, ErrorKind, Listing, StoredSnapshot};
 use tokio::{
-    task::JoinError,
+    task::{JoinError, spawn_blocking},
     time::{Instant, sleep, timeout},
 };
 use tracing::{debug, warn};
@@ -65,7 +66,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
     let (mut was_unfit, mut backoff) = (false, Backoff::new(FIRST_RETRY, INTERVAL));
     loop {
         let full = state.borrow().chain.full.as_ref().map(|full| full.name.clone());
-        let login = context.connector.login();
+        let login = (context.connector.login(), context.connector.next_logins());
         let verdict = verify_newest_chain(context).await;
         let is_unknown = matches!(verdict, ChainVerdict::Unknown(_));
         let is_unfit = verdict.needs_new_chain();
@@ -93,7 +94,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
         });
         // Other credentials may begin or end a refusal, and cause no snapshot.
         let new_login = async {
-            while context.connector.login() == login {
+            while (context.connector.login(), context.connector.next_logins()) == login {
                 sleep(secrets::CHECK_INTERVAL).await;
             }
         };
@@ -148,9 +149,27 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
         replaces: Replaces::LostData,
         ..Destination::default()
     };
-    Ok(destination
-        .admit(&plan)
-        .map_or_else(ChainVerdict::Refused, |()| ChainVerdict::Intact(plan.revision)))
+    let data_dir = context.settings.data_dir.clone();
+    let verdict = spawn_blocking(move || {
+        let accounts = data_dir.and_then(|data_dir| Accounts::of_data_dir(&data_dir).ok());
+        admit(destination, &plan, accounts)
+            .map_or_else(ChainVerdict::Refused, |()| ChainVerdict::Intact(plan.revision))
+    });
+    Ok(verdict
+        .await
+        .unwrap_or_else(|error| ChainVerdict::Unknown(error.to_string())))
+}
+
+/// Decides as a restore would, without one. The running database has `accounts`, which are those of the full snapshot if the
+/// revisions of their authentication are equal. Otherwise a new full snapshot is due, and only the kind of the logins is checked.
+fn admit(mut destination: Destination, plan: &Plan, accounts: Option<Accounts>) -> Result<(), Refusal> {
+    match accounts.filter(|accounts| Some(accounts.state) == plan.auth()) {
+        // The restore would make the stewards' user.
+        _ if destination.credentials == Some(Credentials::Own) => {}
+        Some(accounts) => destination.check_logins(&accounts)?,
+        None => destination.logins = None,
+    }
+    destination.admit(plan)
 }
 
 /// Of the snapshots without a manifest, only the full one is looked at.

@@ -108,7 +108,11 @@ impl Api {
             ..GetRecoveryStateResponse::default()
         };
         state.auth_revision = AuthState::of_data_dir(&context.data_dir).map_or(0, |auth| auth.revision);
-        if revision.as_ref().is_err_and(etcd::EtcdError::is_unauthenticated) {
+        // With TLS, the certificate is tried after the passwords, and etcd refuses that with another error.
+        let has_refused_password = |error: &etcd::EtcdError| {
+            error.is_unauthenticated() || (error.is_login_refused() && context.connector.authenticates())
+        };
+        if revision.as_ref().is_err_and(has_refused_password) {
             let message = "etcd refuses the password in spec.etcd.authSecretRef: restored data needs the one that it had then";
             let refused = Condition::new(
                 condition::READY,

@@ -58,10 +58,10 @@ impl LoginCheck {
         }
     }
 
-    /// For how long no login has worked. `None` if one does, or that isn't known.
-    pub(super) fn locked_out_for(&self) -> Option<Duration> {
-        let (reason, since) = self.refusal?;
-        (reason == condition::LOCKED_OUT).then(|| since.elapsed())
+    /// Whether it is known that no login works.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.refusal
+            .is_some_and(|(reason, _)| reason == condition::LOCKED_OUT)
     }
 
     /// Keeps the login of `spec.etcd.authSecretRef` on the volume for as long as the steward depends on it.

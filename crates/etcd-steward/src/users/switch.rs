@@ -1,5 +1,6 @@
 //! Follows `spec.etcd.authentication`. Each steward reports what its database has, and the leader's switches. All state is in
-//! the database, so another steward can go on after any step. With `true`, a steward that is locked out lets itself in again.
+//! the database, so another steward can go on after any step. With `true`, a steward that is locked out lets itself in again,
+//! unless [another one](super::other_stewards) gets in.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -19,6 +20,7 @@ use super::{
     changes::{self, Password},
     check_own_cluster,
     login_check::LoginCheck,
+    other_stewards::{OtherStewards, may_unlock, must_stand_in},
     unlock::unlock,
 };
 use crate::{
@@ -29,8 +31,8 @@ use crate::{
 /// etcd has no watch for users. A check reads a few pages of the local database.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(30);
-/// Longer than a kubelet takes to bring a changed Secret to a pod.
-const SECRET_DELAY: Duration = Duration::from_mins(2);
+/// So many checks in a row may fail without a Warning: a restart of etcd or an election interrupts them.
+const USUAL_FAILURES: u32 = 3;
 /// The pause after a look at the others' records, or after proposals, during a lock-out.
 const UNLOCK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -41,6 +43,7 @@ pub struct Switch {
     wanted: Option<bool>,
     passwords: PasswordChecks,
     logins: LoginCheck,
+    others: OtherStewards,
 }
 
 impl Switch {
@@ -50,6 +53,7 @@ impl Switch {
             context,
             passwords: PasswordChecks::default(),
             logins: LoginCheck::default(),
+            others: OtherStewards::default(),
         }
     }
 
@@ -61,9 +65,11 @@ impl Switch {
             if let Err(error) = Box::pin(self.check(has_led)).await {
                 let note = error_chain(&error);
                 warn!(error = note, "failed to follow spec.etcd.authentication");
-                self.context
-                    .warning_event("Authenticate", error.reason(), &note)
-                    .await;
+                if retries.failures() >= USUAL_FAILURES {
+                    self.context
+                        .warning_event("Authenticate", error.reason(), &note)
+                        .await;
+                }
                 sleep(retries.next_wait()).await;
             } else {
                 retries.reset();
@@ -106,24 +112,23 @@ impl Switch {
             Ok(())
         };
         let recorded = recorded.and_then(|()| self.logins.record(&self.context));
-        if let Some(lasted) = self.logins.locked_out_for() {
+        if self.logins.is_locked_out() {
             if password.is_some() {
-                self.end_lock_out(&accounts, change, lasted).await?;
+                self.end_lock_out(&accounts, change).await?;
             }
-        } else if leads && check_own_cluster(&self.context).is_ok() {
-            self.switch(&accounts, password.is_some().then_some(change))
-                .await?;
+        } else if check_own_cluster(&self.context).is_ok() {
+            let change = password.is_some().then_some(change);
+            if leads {
+                self.switch(&accounts, change).await?;
+            } else if let Some(change) = change {
+                Box::pin(self.stand_in(&accounts, change)).await?;
+            }
         }
         Ok(recorded?)
     }
 
     /// Any steward may do this: without a login, it may not know whether it leads.
-    async fn end_lock_out(
-        &self,
-        accounts: &Accounts,
-        password: Password<'_>,
-        lasted: Duration,
-    ) -> Result<(), UsersError> {
+    async fn end_lock_out(&mut self, accounts: &Accounts, password: Password<'_>) -> Result<(), UsersError> {
         let context = &self.context;
         if !context
             .status
@@ -131,27 +136,25 @@ impl Switch {
         {
             return Ok(());
         }
-        // The leader may have set a password that hasn't reached this pod yet.
-        if lasted >= SECRET_DELAY || !self.may_leader_get_in().await {
+        if may_unlock(&self.others.read(context).await) {
             Box::pin(unlock(context, accounts, password)).await?;
         }
         sleep(UNLOCK_INTERVAL).await;
         Ok(())
     }
 
-    async fn may_leader_get_in(&self) -> bool {
-        let Some(kubernetes) = &self.context.kubernetes else {
-            return false;
-        };
-        let records = kubernetes.member_statuses().await;
-        let mut others = records
-            .iter()
-            .filter(|(name, _)| *name != self.context.member.name);
-        others.any(|(_, record)| match record {
-            Ok(Some(status)) => leads(status) && !is_locked_out(status),
-            Ok(None) => false,
-            Err(_) => true,
-        })
+    /// Repairs the stewards' user if the leader's steward is locked out, and this one still has a login.
+    async fn stand_in(&mut self, accounts: &Accounts, password: Password<'_>) -> Result<(), UsersError> {
+        let context = &self.context;
+        let gets_in = context.connector.user.proven().is_some() && context.status.read(is_ready);
+        if !gets_in || changes::to_enabled(accounts, password, []).is_empty() {
+            return Ok(());
+        }
+        if must_stand_in(&self.others.read(context).await) {
+            self.switch(accounts, Some(password)).await?;
+        }
+        sleep(UNLOCK_INTERVAL).await;
+        Ok(())
     }
 
     /// `password` is `None` while this steward has none.

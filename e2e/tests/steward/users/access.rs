@@ -117,6 +117,107 @@ async fn only_data_that_the_steward_gets_into_is_restored() -> anyhow::Result<()
     rig.wait_for_condition("BackupReady", "BackupSucceeded").await
 }
 
+#[tokio::test]
+async fn members_join_restored_data_that_only_the_certificate_gets_into() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::default()).await?;
+    for member in &rig.members {
+        member.set_etcd_user("root", "secret")?;
+    }
+    let mut client = rig.client().await?;
+    client.user_add("root", "secret", None).await?;
+    client.user_grant_role("root", "root").await?;
+    client.auth_enable().await?;
+    rig.wait_until("a full snapshot has the users", async || {
+        for member in &rig.members {
+            if member.call("POST", "/snapshot/full").await?.0 == 200 {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("no steward takes one")
+    })
+    .await?;
+    expect_backups(&rig, "root", "secret").await?;
+    rig.kill_all();
+    for member in &mut rig.members {
+        member.wipe_volume()?;
+        member.client_tls = true;
+        member.set_etcd_user("root", "wrong")?;
+    }
+    write_certificates(&rig, "root")?;
+    rig.reconfigure()?;
+    rig.start_all()?;
+    rig.wait_until("all members are voters that get in", async || {
+        for member in &rig.members {
+            let (reason, message) = member.condition("LoginAccepted").await?;
+            ensure!(reason == "LoginRefused", "{message}");
+            let (reason, message) = member.condition("Ready").await?;
+            ensure!(reason == "Serving", "{message}");
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn backups_that_no_login_of_the_spec_gets_into_are_not_verified() -> anyhow::Result<()> {
+    let mut rig = start_protected().await?;
+    rig.kill_all();
+    rig.members[0].client_tls = true;
+    write_certificates(&rig, "nobody")?;
+    let user = rig.members[0]
+        .volume()
+        .with_file_name("tls")
+        .join("etcd-username");
+    std::fs::remove_file(user)?;
+    rig.reconfigure()?;
+    rig.start_all()?;
+    rig.wait_for_condition("BackupVerified", "CredentialsMissing")
+        .await?;
+    rig.members[0].set_etcd_user("root", "secret")?;
+    rig.wait_for_condition("BackupVerified", "is whole up to revision")
+        .await
+}
+
+#[tokio::test]
+async fn names_that_are_not_utf_8_hold_up_no_restore() -> anyhow::Result<()> {
+    const NAME: &str = "the-caf~";
+    let mut rig = start_protected().await?;
+    let mut root = log_in(&rig, "root", "secret").await?;
+    root.role_add(NAME).await?;
+    root.user_add(NAME, "other", None).await?;
+    root.user_grant_role("root", NAME).await?;
+    rig.take_full_snapshot().await?;
+    rig.kill_all();
+    // The client library only sends UTF-8, so the names become Latin-1 in the database.
+    let path = rig.members[0].data_dir().join("member/snap/db");
+    let mut database = std::fs::read(&path)?;
+    let windows = database.windows(NAME.len()).enumerate();
+    let found: Vec<_> = windows
+        .filter(|(_, bytes)| *bytes == NAME.as_bytes())
+        .map(|(at, _)| at)
+        .collect();
+    ensure!(!found.is_empty());
+    for at in found {
+        database[at + NAME.len() - 1] = 0xe9;
+    }
+    std::fs::write(&path, database)?;
+    rig.start_all()?;
+    rig.take_full_snapshot().await?;
+    expect_backups(&rig, "root", "secret").await?;
+
+    rig.kill_all();
+    rig.members[0].wipe_volume()?;
+    rig.start_all()?;
+    rig.wait_for_condition("Ready", "Serving").await?;
+    let accounts = etcd_storage::auth::Accounts::of_data_dir(&rig.members[0].data_dir())?;
+    ensure!(
+        accounts.users.contains_key("the-caf\u{fffd}"),
+        "{:?}",
+        accounts.users.keys()
+    );
+    Ok(())
+}
+
 async fn ends_lock_outs(size: usize, etcd: &'static str, peer_tls: bool) -> anyhow::Result<()> {
     let mut rig = Rig::new(Setup {
         size,

@@ -29,6 +29,14 @@ use crate::{
 /// Limits how long the start of a member waits for its Lease.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The last renewal of a member's Lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// By the clock of that member.
+    pub sent_at: Timestamp,
+    pub valid_for: Duration,
+}
+
 impl Kubernetes {
     /// Renews the Lease every `period` while `alive` is true, and as soon as it becomes true.
     pub async fn send_heartbeats(&self, period: Duration, alive: watch::Receiver<bool>, status: Status) {
@@ -75,6 +83,18 @@ impl Kubernetes {
                 warn!(error = error_chain(&error), "failed to renew the member's Lease");
             }
         }
+    }
+
+    /// `None` if the member has sent none.
+    pub async fn last_heartbeat(&self, member: &str) -> kube::Result<Option<Heartbeat>> {
+        let lease = self.leases.get_opt(member).await?;
+        Ok(lease.and_then(|lease| {
+            let spec = lease.spec?;
+            Some(Heartbeat {
+                sent_at: spec.renew_time?.0,
+                valid_for: Duration::from_secs(spec.lease_duration_seconds?.try_into().ok()?),
+            })
+        }))
     }
 
     /// The index up to which a member's log was stored, by its last heartbeat. `None` if there is none, or
