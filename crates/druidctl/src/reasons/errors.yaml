@@ -114,6 +114,9 @@ sections:
   - reasons: [FinalSnapshotFailed]
     meaning: The Etcd doesn't hibernate, because its final snapshot failed, or because the members still don't have the store in the spec after 5 minutes. They keep serving.
     next: Repair the backups, as the message says. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
+  - reasons: [FinalSnapshotTimedOut]
+    meaning: The Etcd doesn't hibernate, because its final snapshot took longer than the members may be stopped. They serve again, and Druid doesn't stop them again by itself.
+    next: Find out why the store is slow, and [try again](../usage/hibernation.md#if-the-final-snapshot-fails) with a change of the spec. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
   - reasons: [SnapshotBeforeUpdateFailed]
     meaning: The members don't change to another minor version of etcd yet, because the snapshot before the change failed. All other changes are applied.
     next: Repair the backups, as the message says. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
