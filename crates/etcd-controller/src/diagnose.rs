@@ -10,7 +10,7 @@ use api::{
     Namespaced,
     conditions::{member::READY, member_fault},
     names,
-    v1alpha1::{Condition, Etcd, EtcdMemberStatus, find_condition},
+    v1alpha1::{Condition, Etcd, EtcdMemberStatus, LastOperationState, find_condition},
 };
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -30,6 +30,9 @@ use crate::{
     observe::{pods::read_pods, stateful_set::replicas},
     progress::{Blockage, RETRY_AFTER},
 };
+
+/// How long a deleted claim may keep the StatefulSet controller from creating its pod again.
+const CLAIM_DELETION_TIME: Duration = Duration::from_mins(2);
 
 /// What keeps the members of an Etcd from serving.
 #[derive(Debug, Default)]
@@ -99,20 +102,38 @@ pub(crate) async fn diagnose(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Diagno
         .filter_map(|pod| pod::overdue_termination(pod, now))
         .map(Finding::Fault)
         .collect();
+    let circumstances = member::Circumstances {
+        last_arrival: reports
+            .iter()
+            .filter_map(|report| readiness(*report).filter(|ready| ready.is_true()))
+            .filter_map(|ready| ready.last_transition_time.as_ref())
+            .max(),
+        hibernates: is_hibernating(etcd),
+    };
     for (ordinal, report) in (0..).zip(reports) {
+        let claim = names::volume_claim(etcd.volume_claim_template(), &name, ordinal);
         let name = names::pod(&name, ordinal);
         findings.extend(match pods.iter().find(|pod| pod.name_any() == name) {
-            None => creation_fault(ctx.client(), &set, &name)
+            None => creation_fault(ctx.client(), &set, &name, &claim, now)
                 .await
                 .map(Finding::Fault),
             Some(pod) if pod.metadata.deletion_timestamp.is_some() => None,
             Some(pod) => pod_fault(ctx.client(), pod, now)
                 .await
                 .map(Finding::Fault)
-                .or_else(|| member::finding(pod, report, now)),
+                .or_else(|| member::finding(pod, report, circumstances, now)),
         });
     }
     Ok(summarize(findings))
+}
+
+/// Whether the steps of a hibernation are under way, in which etcd is stopped for the final snapshot.
+fn is_hibernating(etcd: &Etcd) -> bool {
+    let last = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.last_operation.as_ref());
+    etcd.spec.replicas == 0 && last.is_some_and(|last| last.state == LastOperationState::Processing)
 }
 
 fn summarize(findings: Vec<Finding>) -> Diagnosis {
@@ -135,18 +156,41 @@ fn summarize(findings: Vec<Finding>) -> Diagnosis {
 }
 
 /// Why the StatefulSet controller can't create a pod or its claim. Only its Events say that.
-async fn creation_fault(client: &Client, set: &StatefulSet, pod: &str) -> Option<Blockage> {
+async fn creation_fault(
+    client: &Client,
+    set: &StatefulSet,
+    pod: &str,
+    claim: &str,
+    now: Timestamp,
+) -> Option<Blockage> {
     let selector = format!("involvedObject.uid={}", set.uid()?);
     let events = events(client, &set.namespace()?, &selector).await;
     let about_pod = format!(" Pod {pod} ");
     let last = events.iter().rfind(|event| message(event).contains(&about_pod))?;
     let (_, refusal) = message(last).split_once(" failed error: ")?;
+    if refusal.contains("is being deleted") {
+        let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &set.namespace()?);
+        return overdue_deletion(&claims.get_opt(claim).await.ok()??, pod, now);
+    }
     // A single failure is usual, for example while the ServiceAccount is new. It is retried within milliseconds.
     (last.count > Some(1)).then(|| Blockage {
         code: member_fault::POD_NOT_CREATED,
         description: format!(
             "pod {pod} can't be created ({}): correct the spec, or the policy or quota",
             excerpt(refusal)
+        ),
+    })
+}
+
+/// Each replacement of a volume has the pod wait for a moment until its old claim is gone.
+fn overdue_deletion(claim: &PersistentVolumeClaim, pod: &str, now: Timestamp) -> Option<Blockage> {
+    has_lasted(claim.metadata.deletion_timestamp.as_ref(), CLAIM_DELETION_TIME, now).then(|| Blockage {
+        code: member_fault::POD_NOT_CREATED,
+        description: format!(
+            "pod {pod} can't be created before PersistentVolumeClaim {} is gone: delete other pods that use it, or \
+             have its finalizers removed ({})",
+            claim.name_any(),
+            claim.finalizers().join(", ")
         ),
     })
 }

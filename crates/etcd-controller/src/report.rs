@@ -69,7 +69,10 @@ pub(crate) async fn report(
     let delay = async {
         let mut diagnosis = diagnose(ctx, etcd).await?;
         let has_new_spec = is_due && !is_observed(etcd);
-        let of_rollout = || stage::description(etcd, &ctx.caches.stateful_set(etcd)?, has_new_spec);
+        let of_rollout = || {
+            let (set, config) = (ctx.caches.stateful_set(etcd)?, ctx.caches.applied_config(etcd));
+            stage::description(etcd, &set, config.as_ref(), has_new_spec)
+        };
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
         if let Some((code, description)) = outcome.error() {
             report_error(ctx.operator, etcd, code, description).await;

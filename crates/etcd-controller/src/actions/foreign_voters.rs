@@ -14,7 +14,7 @@ use api::{
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 use operator::RequestError;
-use service::{clock, error_chain};
+use service::{Reason as _, clock, error_chain};
 use steward_client::{
     locator,
     members::{list_members, remove_member},
@@ -62,18 +62,18 @@ fn with_advice(etcd: &Etcd, cause: &str) -> String {
 }
 
 /// Whether a deletion that gets no answer goes on waiting. Each silence counts from its report in the status, so a voter may
-/// restart late in a long deletion. If the status can't be written, it counts from the deletion.
+/// restart late in a long deletion. If the status can't be written, it counts from the deletion. No other error of a deletion has
+/// this code.
 fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
     let of_deletion = etcd.status.as_ref().filter(|status| {
         let operation = status.last_operation.as_ref();
         operation.is_some_and(|operation| operation.type_ == LastOperationType::Delete)
     });
     let since = of_deletion.map_or(etcd.metadata.deletion_timestamp.as_ref(), |status| {
-        let silent = with_advice(etcd, SILENT);
         let error = status
             .last_errors
             .iter()
-            .find(|error| error.description == silent)?;
+            .find(|error| error.code == IN_EXISTING_CLUSTER)?;
         error.observed_at.as_ref()
     });
     since.is_none_or(|since| now.duration_since(since.0).abs() < PATIENCE)
@@ -151,7 +151,9 @@ fn leaving_order(member: &Member) -> (bool, bool) {
 /// Removes the next member of a deleted Etcd from its cluster.
 pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let members = ctx.caches.formed_members(etcd);
-    if members.is_empty() || !may_have_any(etcd, &members) {
+    // Only this function orders all members to leave.
+    let is_leaving = !voters::are_ignored(etcd) && members.iter().all(|member| member.orders().leaves);
+    if members.is_empty() || !(is_leaving || may_have_any(etcd, &members)) {
         return Ok(Progress::Done);
     }
     let stewards = locator::by_rank(etcd, &members);
@@ -176,13 +178,14 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
         .await?;
     }
     if let Err(error) = remove_member(ctx.stewards, &stewards, &name).await {
-        return Ok(blocked(
-            etcd,
-            &format!(
-                "the cluster goes on with other voters, and {name} can't leave it: {}",
-                error_chain(&error)
-            ),
-        ));
+        let cause = format!(
+            "the cluster goes on with other voters, and {name} can't leave it: {}",
+            error_chain(&error)
+        );
+        return Ok(Progress::Blocked {
+            code: error.reason(),
+            description: with_advice(etcd, &cause),
+        });
     }
     let note = format!("member {name} has left the cluster, which goes on with other voters");
     let events = &ctx.operator.events;
@@ -223,19 +226,19 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut etcd = Etcd::new("a", EtcdSpec::default());
         etcd.metadata.deletion_timestamp = from_value(json!(at(0))).unwrap();
-        for (operation, cause, reported, now, expected) in [
-            ("Reconcile", "b-0 votes", 0, 59, true),
-            ("Reconcile", "b-0 votes", 0, 60, false),
-            ("Delete", "a-0 can't leave", 0, 600, true),
-            ("Delete", SILENT, 600, 659, true),
-            ("Delete", SILENT, 600, 660, false),
+        for (operation, code, reported, now, expected) in [
+            ("Reconcile", IN_EXISTING_CLUSTER, 0, 59, true),
+            ("Reconcile", IN_EXISTING_CLUSTER, 0, 60, false),
+            ("Delete", "StewardFailed", 0, 600, true),
+            ("Delete", IN_EXISTING_CLUSTER, 600, 659, true),
+            ("Delete", IN_EXISTING_CLUSTER, 600, 660, false),
         ] {
             let status = json!({
                 "lastOperation": {"type": operation, "state": "Error"},
-                "lastErrors": [{"description": with_advice(&etcd, cause), "observedAt": at(reported)}],
+                "lastErrors": [{"code": code, "observedAt": at(reported)}],
             });
             etcd.status = from_value(status).unwrap();
-            assert_eq!(awaits_answer(&etcd, at(now)), expected, "{cause} at {now}");
+            assert_eq!(awaits_answer(&etcd, at(now)), expected, "{code} at {now}");
         }
     }
 

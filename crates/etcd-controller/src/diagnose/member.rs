@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use api::{
+    capability::Capability,
     conditions::{member as reason, member_fault},
     names::ETCD_CONTAINER,
     takeover::is_pod_of_etcd_druid,
     v1alpha1::{Alarm, Condition, EtcdMemberStatus, find_condition},
 };
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 use kube::ResourceExt as _;
 
 use super::{Finding, excerpt, has_lasted, readiness};
@@ -24,8 +25,39 @@ use crate::{
 /// Longer than the 30 seconds for which DNS caches hide a new pod from the other members.
 const PATIENCE: Duration = Duration::from_secs(35);
 
+/// What a member reports while its etcd starts or stops.
+const STARTING: [&str; 4] = [
+    reason::NOT_SERVING,
+    reason::NO_LEADER,
+    reason::NO_QUORUM,
+    reason::QUORUM_MISSING,
+];
+/// What a member reports until the others let it join or start.
+const WAITING: [&str; 7] = [
+    reason::DATA_OF_OTHER_CLUSTER,
+    reason::DATA_UNCONFIRMED,
+    reason::FIRST_MEMBER_RESTORING,
+    reason::MEMBERS_UNKNOWN,
+    reason::NO_CLUSTER_TO_JOIN,
+    reason::PEERS_UNREACHABLE,
+    reason::WAITING_TO_JOIN,
+];
+
+/// What happens to the cluster as a whole.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances<'a> {
+    /// When the last of the serving members began to serve.
+    pub(super) last_arrival: Option<&'a Time>,
+    pub(super) hibernates: bool,
+}
+
 /// `None` if the member serves, or has been missing only for a moment.
-pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timestamp) -> Option<Finding> {
+pub(super) fn finding(
+    pod: &Pod,
+    report: Option<&EtcdMemberStatus>,
+    circumstances: Circumstances<'_>,
+    now: Timestamp,
+) -> Option<Finding> {
     // Without a steward in the pod, a report is missing or outdated.
     if is_pod_of_etcd_druid(pod) {
         return None;
@@ -55,6 +87,18 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
         .into_iter()
         .chain(ready)
         .find(|condition| !condition.is_true());
+    let why = cause.map_or("", |cause| cause.reason.as_str());
+    let crashes = report.and_then(|report| report.crash_loop.as_ref());
+    // Between two crashes, the steward checks the data.
+    if let Some(crashes) = crashes.filter(|_| [reason::NOT_SERVING, reason::VALIDATING].contains(&why)) {
+        return Some(Finding::Fault(Blockage {
+            code: member_fault::ETCD_FAILING,
+            description: format!(
+                "the etcd of {name} crashes at each start, with {}",
+                excerpt(&crashes.message)
+            ),
+        }));
+    }
     let is_failing = cause.is_some_and(|cause| {
         matches!(
             cause.reason.as_str(),
@@ -72,6 +116,15 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
             ),
         }));
     }
+    if circumstances.hibernates && STARTING.contains(&why) {
+        return Some(Finding::Delay(format!(
+            "{name} is stopped for the final snapshot"
+        )));
+    }
+    let progress = last_progress(pod, report, why, circumstances);
+    if progress.is_some() && !has_lasted(progress, PATIENCE, now) {
+        return Some(Finding::Delay(format!("{name} is starting")));
+    }
     Some(match cause {
         Some(cause) => of_condition(&name, cause),
         None => Finding::NeedsOthers(Blockage {
@@ -82,6 +135,30 @@ pub(super) fn finding(pod: &Pod, report: Option<&EtcdMemberStatus>, now: Timesta
             ),
         }),
     })
+}
+
+/// When the member last came closer to serving. A restore or a join has several steps, and each of them gets its own time.
+fn last_progress<'a>(
+    pod: &'a Pod,
+    report: Option<&'a EtcdMemberStatus>,
+    why: &str,
+    circumstances: Circumstances<'a>,
+) -> Option<&'a Time> {
+    let first_start = running_container(pod, ETCD_CONTAINER)
+        .filter(|container| container.restart_count == 0)
+        .and_then(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    // Stewards of earlier releases report no crash loop, so each of its restarts would look like progress.
+    let data_ready = report
+        .filter(|report| report.reports(Capability::ReadTemplateFiles) && report.crash_loop.is_none())
+        .and_then(|report| find_condition(&report.conditions, reason::INITIALIZED))
+        .and_then(|initialized| initialized.last_transition_time.as_ref());
+    if STARTING.contains(&why) {
+        first_start.max(data_ready)
+    } else if WAITING.contains(&why) {
+        first_start.max(circumstances.last_arrival)
+    } else {
+        first_start.filter(|_| why.is_empty())
+    }
 }
 
 fn of_condition(name: &str, condition: &Condition) -> Finding {

@@ -91,7 +91,7 @@ impl Obstacle {
         };
         let name = &member.name;
         let description = format!(
-            "outdated pods aren't replaced before member {name} serves ({state}): correct the spec, or repair the member"
+            "outdated pods aren't replaced before member {name} serves ({state}): remove that cause, or take the change back"
         );
         Self::new(
             format!("{name} {patience:?}"),

@@ -1,6 +1,10 @@
 //! The writes of a move. Each can be repeated, and the record comes before those that depend on it.
 
-use api::{Namespaced, labels::annotation, v1alpha1::Etcd};
+use api::{
+    Namespaced,
+    labels::annotation,
+    v1alpha1::{Etcd, LastOperationState},
+};
 use kube::ResourceExt as _;
 use operator::children::{delete, is_controlled_by};
 use serde_json::{Map, Value, json};
@@ -111,7 +115,7 @@ impl Move {
             .status
             .as_ref()
             .and_then(|status| status.last_operation.as_ref());
-        if reported.is_none_or(|last| last.description != HANDING_BACK) {
+        if reported.is_none_or(|last| last.state != LastOperationState::Processing) {
             delete(ctx.client(), &self.record.config_map(etcd)).await?;
         }
         Ok(Progress::Done)

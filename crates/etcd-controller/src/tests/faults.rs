@@ -178,3 +178,62 @@ async fn nothing_is_listed_for_a_pod_that_only_lacks_a_node() {
         assert!(!path.ends_with("/pods") && !path.ends_with("/events"), "{path}");
     }
 }
+
+async fn error_codes(server: &Arc<Server>) -> Vec<String> {
+    reconcile(server, "main", Config::default()).await.unwrap();
+    let errors = server.get::<Etcd>("main").unwrap().status.unwrap().last_errors;
+    errors.into_iter().map(|error| error.code).collect()
+}
+
+#[tokio::test]
+async fn a_claim_that_terminates_is_only_a_fault_if_that_lasts() {
+    let server = with_pod(&json!({})).await;
+    server.remove::<Pod>("main-2");
+    server.put::<Event>(json!({
+        "metadata": {"name": "e", "namespace": "ns"}, "involvedObject": {}, "type": "Warning", "count": 5,
+        "message": "create Pod main-2 in StatefulSet main failed error: pvc main-main-2 is being deleted",
+    }));
+    let delete_at = |time: Value| {
+        let metadata = json!({"name": "main-main-2", "namespace": "ns", "deletionTimestamp": time});
+        server.put::<PersistentVolumeClaim>(json!({"metadata": metadata}));
+    };
+    delete_at(json!(service::clock::now()));
+    assert_eq!(error_codes(&server).await, [""; 0]);
+    delete_at(json!(LONG_AGO));
+    assert_reported(&server, "PodNotCreated", "delete other pods that use it").await;
+}
+
+/// The pod isn't ready from the stop for a rewind until its member has joined.
+#[tokio::test]
+async fn each_step_of_a_join_gets_its_own_time() {
+    let now = json!(service::clock::now());
+    for (reason, progress, expected) in [
+        ("WaitingToJoin", &now, None),
+        ("WaitingToJoin", &json!(LONG_AGO), Some("MemberNotServing")),
+        ("NotServing", &now, None),
+        ("NotServing", &json!(LONG_AGO), Some("EtcdFailing")),
+    ] {
+        let server = with_pod(&etcd_in(&json!({"running": {}}))).await;
+        let since = |type_| json!({"type": type_, "status": "True", "lastTransitionTime": progress});
+        server.patch::<EtcdMember>("main-0", &json!({"status": {"conditions": [since("Ready")]}}));
+        let conditions =
+            json!([since("Initialized"), {"type": "Ready", "status": "False", "reason": reason}]);
+        let status =
+            json!({"conditions": conditions, "capabilities": api::capability::Capability::reported()});
+        server.patch::<EtcdMember>("main-2", &json!({"status": status}));
+        assert_eq!(error_codes(&server).await, Vec::from_iter(expected), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn a_crash_loop_is_one_fault_also_between_two_starts() {
+    for reason in ["NotServing", "Validating"] {
+        let server = with_pod(&etcd_in(&json!({"running": {}}))).await;
+        let status = json!({
+            "conditions": [{"type": "Ready", "status": "False", "reason": reason}],
+            "crashLoop": {"configHash": "a", "lastCrashTime": LONG_AGO, "message": "a panic"},
+        });
+        server.patch::<EtcdMember>("main-2", &json!({"status": status}));
+        assert_reported(&server, "EtcdFailing", "crashes at each start, with a panic").await;
+    }
+}

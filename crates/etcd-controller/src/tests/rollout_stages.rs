@@ -8,6 +8,8 @@ async fn the_operation_lasts_until_the_last_new_pod_is_ready() {
     let server = cluster([("new", true); 3]).await;
     let edit = json!({"metadata": {"generation": 3}, "spec": {"annotations": {"new": "template"}}});
     server.patch::<Etcd>("main", &edit);
+    // With the strategy `OnDelete`, the current revision stays the first one.
+    server.patch::<StatefulSet>("main", &json!({"status": {"currentRevision": "old"}}));
     for (updated, ready, state) in [
         // The cache has the StatefulSet from before the edit.
         (3, 3, "Processing"),
