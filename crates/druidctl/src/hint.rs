@@ -52,17 +52,20 @@ pub(crate) fn fill(advice: &str, etcd: &Etcd, message: &str) -> String {
     )
 }
 
+/// Whether `message` has the name of this member, of its pod or of its claim.
+pub(crate) fn names_member(message: &str, member: &str, etcd: &Etcd) -> bool {
+    Member::find(etcd, member).is_some_and(|member| is_named(&member, message))
+}
+
+fn is_named(member: &Member, message: &str) -> bool {
+    let mut words = message.split(|char: char| !char.is_alphanumeric() && char != '-');
+    words.any(|word| word == member.name || word == member.pod || word == member.claim)
+}
+
 fn members_in(message: &str, etcd: &Etcd) -> Vec<Member> {
-    let words: Vec<_> = message
-        .split(|char: char| !char.is_alphanumeric() && char != '-')
-        .collect();
     let known = summaries(etcd).count().max(etcd.intended_members().len());
     let (named, others): (Vec<_>, Vec<_>) = (0..u32::try_from(known).unwrap_or(0).max(1))
         .filter_map(|ordinal| Member::find(etcd, &names::pod(&etcd.name_any(), ordinal)))
-        .partition(|member| {
-            [&member.name, &member.pod, &member.claim]
-                .iter()
-                .any(|name| words.contains(&name.as_str()))
-        });
+        .partition(|member| is_named(member, message));
     if named.is_empty() { others } else { named }
 }

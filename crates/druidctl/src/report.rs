@@ -1,5 +1,6 @@
 //! The state of an Etcd, from its status and that of its members. Pure.
 
+mod effects;
 mod planned;
 mod problems;
 #[cfg(test)]
@@ -12,8 +13,8 @@ use api::{
     conditions::{all_members_ready, all_members_updated, backup_ready, member_fault, ready, tls_ready},
     labels, quantity,
     v1alpha1::{
-        BackupProof, Condition, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastOperationState,
-        MemberRole, MemberSnapshots, MemberStatus, find_condition,
+        BackupProof, Condition, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastError,
+        LastOperationState, MemberRole, MemberSnapshots, MemberStatus, find_condition,
     },
 };
 use jiff::Timestamp;
@@ -199,7 +200,15 @@ impl Report {
         let near_quota = problems::near_quota(etcd, report.quota_percent(), &report.problems);
         report.warnings.extend(near_quota);
         report.mark_expected(etcd);
+        report.mark_effects(etcd);
         report
+    }
+
+    fn mark_effects(&mut self, etcd: &Etcd) {
+        let warnings = self.warnings.clone();
+        for problem in self.problems.iter_mut().chain(&mut self.warnings) {
+            problem.is_effect = effects::is_effect(problem, &warnings, etcd);
+        }
     }
 
     fn mark_expected(&mut self, etcd: &Etcd) {
@@ -258,8 +267,11 @@ impl Report {
     /// All that a finding stands for: each member, error or alarm with its reason has a message of its own.
     pub(crate) fn instances(&self, finding: &Problem) -> Vec<&Problem> {
         let all = self.warnings.iter().chain(&self.problems);
-        all.filter(|other| other.reason == finding.reason)
-            .filter(|other| other.about == finding.about || self.is_of_member(other))
+        // `Ready` may have the code of an error as its reason, without the description.
+        let adds_error =
+            |other: &Problem| other.about == problems::ERROR && !finding.message.contains(&other.message);
+        all.filter(|other| other.reason == finding.reason && !other.is_effect)
+            .filter(|other| other.about == finding.about || self.is_of_member(other) || adds_error(other))
             .collect()
     }
 
@@ -283,15 +295,17 @@ impl Report {
     }
 
     /// Problems and warnings for people: first what clients notice, then causes before their effects, and each reason once.
-    /// What belongs to the planned change is left out.
+    /// What belongs to the planned change is left out, and so is what an error explains.
     pub(crate) fn findings(&self) -> Vec<&Problem> {
         let mut all: Vec<_> = self.warnings.iter().chain(&self.problems).collect();
-        all.retain(|problem| !problem.expected);
+        all.retain(|problem| !problem.expected && !problem.is_effect);
         all.sort_by_key(|problem| {
             (
                 problem.about != ready::TYPE,
                 problem.about != problems::ALARM,
                 !problem.certain,
+                // A rollout may be blocked by the fault of a member.
+                problem.reason == LastError::ROLLOUT_BLOCKED,
             )
         });
         let mut shown = BTreeSet::new();

@@ -96,9 +96,9 @@ impl TaskArgs {
     /// Like [`Self::look`], with the whole task.
     async fn look_task(&self, target: &Target, config: &Value) -> Result<Option<EtcdOpsTask>> {
         let created = create(target, &manifest(&target.name, "look", config, self.timeout)?).await?;
-        let ended = follow(target, &created.name_any()).await?;
+        let (ended, shown) = follow(target, &created.name_any()).await?;
         if outcome(&ended) != Some(Outcome::Success) {
-            show_end(target, &ended);
+            show_end(target, &ended, &shown);
             return Ok(None);
         }
         Ok(Some(ended))
@@ -128,8 +128,9 @@ async fn submit(target: &Target, mut task: EtcdOpsTask, mode: Mode) -> Result<Ou
             output::print(&format!("etcdopstask/{} created\n", task.name_any()))?;
         }
         if !mode.no_wait {
-            task = follow(target, &task.name_any()).await?;
-            show_end(target, &task);
+            let (ended, shown) = follow(target, &task.name_any()).await?;
+            show_end(target, &ended, &shown);
+            task = ended;
         }
     }
     let outcome = outcome(&task).unwrap_or(Outcome::Success);
@@ -145,10 +146,10 @@ async fn create(target: &Target, task: &EtcdOpsTask) -> Result<EtcdOpsTask> {
     )))
 }
 
-/// Shows the steps and errors of a task, and returns it when it has ended.
-async fn follow(target: &Target, name: &str) -> Result<EtcdOpsTask> {
-    let (progress, mut shown) = (Progress::start(), BTreeSet::new());
-    watch(&target.scope, name, |task: Option<EtcdOpsTask>| {
+/// Shows the steps and errors of a task, and returns it when it has ended, with the last error that was shown.
+async fn follow(target: &Target, name: &str) -> Result<(EtcdOpsTask, String)> {
+    let (progress, mut shown, mut last_error) = (Progress::start(), BTreeSet::new(), String::new());
+    let ended = watch(&target.scope, name, |task: Option<EtcdOpsTask>| {
         let Some(task) = task else {
             return refuse(format!("EtcdOpsTask {name} was deleted before its end"));
         };
@@ -171,6 +172,7 @@ async fn follow(target: &Target, name: &str) -> Result<EtcdOpsTask> {
                     error.description
                 ),
             );
+            last_error.clone_from(&error.description);
             // The status repeats the error, and needs no line of its own.
             progress.show_on_terminal(&status_line(&task));
         }
@@ -178,15 +180,25 @@ async fn follow(target: &Target, name: &str) -> Result<EtcdOpsTask> {
         progress.show(&status_line(&task));
         Ok(None)
     })
-    .await
+    .await?;
+    Ok((ended, last_error))
+}
+
+/// The end of a task in one line, which doesn't repeat the error that was `shown` last. That begins with its reason.
+fn end_line(task: &EtcdOpsTask, shown: &str) -> String {
+    let line = status_line(task);
+    match shown.split_once(": ").filter(|(_, message)| !message.is_empty()) {
+        Some((_, message)) => line.replacen(message, "the error above", 1),
+        None => line,
+    }
 }
 
 /// Shows how a task has ended, and what the user can do next.
-fn show_end(target: &Target, task: &EtcdOpsTask) {
+fn show_end(target: &Target, task: &EtcdOpsTask, shown: &str) {
     let (Some(outcome), Some(status)) = (outcome(task), &task.status) else {
         return;
     };
-    Progress::start().record(outcome, &status_line(task));
+    Progress::start().record(outcome, &end_line(task, shown));
     if let Some(result) = &status.result.restore_keys {
         let mut page = Page::for_stderr();
         restore_keys::add_left_alone(&mut page, result);
@@ -251,6 +263,19 @@ mod tests {
     fn the_name_of_a_task_leaves_room_for_its_job() {
         let task = manifest(&"a".repeat(names::MAX_ETCD_NAME), "copy", &json!({}), None).unwrap();
         assert_eq!(task.metadata.generate_name.unwrap().len(), 51);
+    }
+
+    #[test]
+    fn the_end_repeats_no_error() {
+        let mut task = manifest("main", "full", &json!({}), None).unwrap();
+        let last =
+            json!({"type": "Execution", "state": "Failed", "description": "no bucket. No data was changed"});
+        task.status = serde_json::from_value(json!({"state": "Failed", "lastOperation": last})).unwrap();
+        assert_eq!(end_line(&task, ""), "Failed: no bucket. No data was changed");
+        assert_eq!(
+            end_line(&task, "BucketNotFound: no bucket"),
+            "Failed: the error above. No data was changed"
+        );
     }
 
     #[test]

@@ -221,7 +221,8 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
         let Some(pod) = pod else {
             return refuse(format!("pod {name} was deleted"));
         };
-        state = obstacle(&pod).unwrap_or_else(|| "starting".to_owned());
+        let obstacle = obstacle(&pod);
+        state = obstacle.clone().unwrap_or_else(|| "starting".to_owned());
         if pod
             .status
             .as_ref()
@@ -231,7 +232,12 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
                 "pod {name} has ended: {state}\nIf Druid was updated and this Etcd wasn't, reconcile the Etcd first."
             ));
         }
-        progress.show_on_terminal(&format!("pod {name}: {state}"));
+        let line = format!("pod {name}: {state}");
+        // An obstacle may last until the timeout, so it is printed without a terminal too.
+        match obstacle {
+            Some(_) => progress.show(&line),
+            None => progress.show_on_terminal(&line),
+        }
         Ok(is_running(&pod, CONTAINER).then_some(()))
     });
     let result = tokio::time::timeout(START_TIMEOUT, running).await;

@@ -64,12 +64,16 @@ sections:
     with: Normal
     meaning: A member serves, another member leads, the quorum is back, all members belong to one cluster again, or backups work again.
   - reasons: [MemberNotReady]
+    with: Normal, Warning
+    meaning: An existing member doesn't serve. If Druid has announced the stop, the Event is Normal. A Warning follows when a fault is found, or after 5 minutes, or after 30 if a database is copied or rewritten.
+    next: After a Warning, run `druidctl status NAME`.
+  - reasons: [QuorumLost, BackupFailed]
+    with: Normal, Warning
+    meaning: The condition Ready or BackupReady has become unhealthy. If a planned change is the cause, the Event is Normal at first, like `MemberNotReady`.
+    next: After a Warning, run `druidctl status NAME`.
+  - reasons: [ClientTLSMismatch, ClusterIDMismatch]
     with: Warning
-    meaning: An existing member doesn't serve.
-    next: Run `druidctl status NAME`.
-  - reasons: [QuorumLost, ClientTLSMismatch, ClusterIDMismatch, BackupFailed]
-    with: Warning
-    meaning: The condition Ready, ClusterIDMismatch or BackupReady has become unhealthy.
+    meaning: The condition Ready or ClusterIDMismatch has become unhealthy.
     next: Run `druidctl status NAME`.
   - reasons: [CompactionStarted, SnapshotsCompacted, FullSnapshotTakenSuccessfully]
     with: Normal
@@ -92,7 +96,7 @@ sections:
 
 - title: Events of an EtcdMember
   subject: Event
-  about: A member also gets a warning with the reason of [Initialized](../reference/conditions.md#initialized-of-an-etcdmember) after it has waited for 20 s, and one for each reason for which [backups fail](../reference/conditions.md#backupready-of-an-etcdmember). A [reason of a store](../reference/errors.md#reasons-of-stores) with the action `Retention` means that old backups can't be deleted, and with `CopyBackups` that they can't be copied to the second store.
+  about: A member also gets a warning with the reason of [Initialized](../reference/conditions.md#initialized-of-an-etcdmember) after it has waited for 20 s. If it waits for other members or a task, the Event is Normal, and the warning follows after 30 minutes. It gets one for each reason for which [backups fail](../reference/conditions.md#backupready-of-an-etcdmember), except that `EtcdUnreachable` is Normal. A [reason of a store](../reference/errors.md#reasons-of-stores) with the action `Retention` means that old backups can't be deleted, and with `CopyBackups` that they can't be copied to the second store.
   entries:
   - reasons: [Initialized]
     with: Normal

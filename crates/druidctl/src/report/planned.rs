@@ -1,10 +1,7 @@
 //! Tells a change that somebody has asked for from a fault. Both take members down, and make conditions false. Pure.
 
 use api::{
-    conditions::{
-        all_members_ready, all_members_updated, backup_ready, bootstrapped_with_existing_cluster,
-        cluster_id_mismatch, data_volumes_ready, member, member_fault, member_summary, ready, shared,
-    },
+    conditions::{all_members_updated, member, ready, shared},
     takeover::taken_over,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastOperationState, MemberStatus,
@@ -15,58 +12,13 @@ use jiff::SignedDuration;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use crate::target::{is_suspended, summaries};
+use crate::{
+    reasons::{self, Passing},
+    target::{is_suspended, summaries},
+};
 
 /// A member that goes down this close to the announced replacement of its pod goes down because of that.
 const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(2);
-
-/// What an Etcd and its members report while pods stop, start and join. If one of these lasts, the etcd-controller
-/// reports an error.
-const PASSING: &[&str] = &[
-    all_members_ready::NOT_ALL_READY,
-    all_members_updated::NOT_ALL_UPDATED,
-    all_members_updated::STATEFUL_SET_NOT_FOUND,
-    backup_ready::PENDING,
-    bootstrapped_with_existing_cluster::PENDING,
-    bootstrapped_with_existing_cluster::IN_PROGRESS,
-    cluster_id_mismatch::NO_CLUSTER_ID,
-    data_volumes_ready::CLAIM_NOT_FOUND,
-    data_volumes_ready::PENDING,
-    member::FIRST_MEMBER_RESTORING,
-    member::LEARNER,
-    member::NOT_SERVING,
-    member::NO_LEADER,
-    member::NO_QUORUM,
-    member::QUORUM_MISSING,
-    member::MEMBERS_UNKNOWN,
-    member::SCALED_IN,
-    member::VALIDATING,
-    member::WAITING_TO_JOIN,
-    member_summary::CONTAINERS_NOT_READY,
-    member_summary::NOT_REPORTED,
-    member_summary::NO_HEARTBEAT,
-    member_summary::POD_MISSING,
-    member_summary::POD_TERMINATING,
-    ready::NO_MEMBERS,
-    ready::STARTING,
-    ready::STOPPING,
-    shared::NOT_CHECKED,
-    taken_over::HANDING_BACK,
-    taken_over::TAKING_OVER,
-];
-
-/// What is reported while no member serves.
-const OUTAGE: &[&str] = &[ready::QUORUM_LOST, ready::NO_ENDPOINTS];
-
-/// What is reported until all members have joined a restored cluster. The usual remedies would do harm then.
-const NEW_CLUSTER: &[&str] = &[
-    cluster_id_mismatch::MULTIPLE,
-    member::DATA_OF_OTHER_CLUSTER,
-    member::DATA_UNCONFIRMED,
-    member::PEERS_UNREACHABLE,
-    member::RECOVERING,
-    member_fault::MEMBER_NOT_SERVING,
-];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum PlannedChange {
@@ -120,9 +72,17 @@ impl PlannedChange {
             }
             _ => {}
         }
+        let down = || summaries(etcd).filter(|summary| summary.status != MemberStatus::Ready);
+        // The planned stop of the leader, or of one of two voters, leaves the others without a leader.
+        let has_planned_stop = down().any(|summary| Self::of_member(summary, members).is_some());
+        let lacks_leader = |reason: &str| [member::NO_LEADER, member::NO_QUORUM].contains(&reason);
         // One member that is down for no planned cause makes it a fault.
-        let causes: Vec<_> = summaries(etcd)
-            .filter(|summary| summary.status != MemberStatus::Ready)
+        let causes: Vec<_> = down()
+            .filter(|summary| {
+                !(has_planned_stop
+                    && lacks_leader(&summary.reason)
+                    && Self::of_member(summary, members).is_none())
+            })
             .map(|summary| Self::of_member(summary, members).or_else(|| Self::of_latecomer(summary, etcd)))
             .collect::<Option<_>>()?;
         // Members join and leave for their new volumes too, and an only one gets a spare member.
@@ -196,9 +156,13 @@ impl PlannedChange {
     /// Whether this reason is a normal part of the change.
     pub(super) fn explains(self, reason: &str, etcd: &Etcd) -> bool {
         let restores = matches!(self, Self::Recovering | Self::Rewinding);
-        PASSING.contains(&reason)
-            || (OUTAGE.contains(&reason) && (restores || summaries(etcd).count() == 1))
-            || (NEW_CLUSTER.contains(&reason) && restores)
+        match reasons::passing(reason) {
+            Passing::Never => false,
+            Passing::Always => true,
+            // One of two voters has no quorum alone.
+            Passing::Outage => restores || summaries(etcd).count() <= 2,
+            Passing::Restore => restores,
+        }
     }
 
     pub(crate) fn as_str(self) -> &'static str {

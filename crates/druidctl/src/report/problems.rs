@@ -63,6 +63,9 @@ pub(crate) struct Problem {
     pub(crate) certain: bool,
     /// Whether it is a normal part of the planned change.
     pub(crate) expected: bool,
+    /// Whether it only follows from an error that is shown too.
+    #[serde(skip)]
+    pub(crate) is_effect: bool,
     pub(crate) reason: String,
     pub(crate) message: String,
     pub(crate) next_step: Option<String>,
@@ -105,6 +108,7 @@ impl Problem {
             about: about.to_owned(),
             certain: true,
             expected: false,
+            is_effect: false,
             reason: reason.to_owned(),
             message: message.to_owned(),
             next_step,

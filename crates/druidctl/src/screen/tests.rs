@@ -150,7 +150,7 @@ fn the_fleet_begins_with_the_worst() {
 
 NAMESPACE  NAME  QUORATE  MEMBERS  VERSION  DB   BACKUP  ATTENTION
 shop       main  False    0/3      3.6.6    2Gi  12s     QuorumLost +2
-shop       main  True     2/3      3.6.6    2Gi  12s     ImageNotPulled +1
+shop       main  True     2/3      3.6.6    2Gi  12s     ImageNotPulled
 shop       main  True     3/3      3.6.6    2Gi  12s     NOSPACE
 shop       main  True     2/3      3.6.6    2Gi  12s     (Updating)
 shop       main  True     3/3      3.6.6    2Gi  12s
@@ -207,6 +207,14 @@ fn a_planned_change_is_no_fault() {
         (
             "Updating",
             with(down("NotServing"), "/members/2/status/conditions", restarting),
+        ),
+        (
+            "Updating",
+            with(
+                with(rollout(), "/etcd/status/members/1/status", json!("NotReady")),
+                "/etcd/status/members/1/reason",
+                json!("NoLeader"),
+            ),
         ),
         ("Updating", with_false(single, "Ready", "QuorumLost")),
         (
@@ -302,5 +310,52 @@ fn the_backups_of_an_idle_cluster_lack_nothing() {
         cluster["etcd"]["status"]["conditions"][1] = json!({"type": "BackupReady", "status": ready});
         let screen = screen_of(&cluster);
         assert!(screen.contains(&format!("up to {reach}\n")), "{screen}");
+    }
+}
+
+#[test]
+fn an_error_is_shown_once_and_without_its_effects() {
+    let with_error = |cluster, code: &str, description: &str| {
+        let cluster = with(cluster, "/etcd/status/clusterID", json!("c1"));
+        with(
+            cluster,
+            "/etcd/status/lastErrors",
+            json!([{"code": code, "description": description}]),
+        )
+    };
+    let mut new = with_error(
+        with_members_down(&["PodMissing"]),
+        "SecretNotFound",
+        "no Secret s3",
+    );
+    new["etcd"]["status"]["clusterID"] = Value::Null;
+    for (type_, reason) in [
+        ("Ready", "SecretNotFound"),
+        ("AllMembersUpdated", "SecretNotFound"),
+        ("BackupReady", "CredentialsUnavailable"),
+        ("DataVolumesReady", "VolumeClaimNotFound"),
+        ("TLSReady", "CertificateMissing"),
+    ] {
+        new = with_false(new, type_, reason);
+    }
+    let crashing = with_error(
+        with_members_down(&["NotServing"]),
+        "EtcdFailing",
+        "the etcd of main-2 crashes",
+    );
+    let rolled_back = with_false(healthy(), "AllMembersUpdated", "RolloutBlocked");
+    let rolled_back = with_error(rolled_back, "RolloutBlocked", "the change is rolled back");
+    for (cluster, text, steps) in [
+        (new, "no Secret s3", 1),
+        (crashing, "crashes", 1),
+        (rolled_back, "rolled back", 0),
+    ] {
+        let screen = screen_of(&cluster);
+        let counts = ["✗", text, "→", "TLS", "Healthy"].map(|text| screen.matches(text).count());
+        assert_eq!(counts, [1, 1, steps, 0, 0], "{screen}");
+    }
+    for code in ["InvalidSpec", "EtcdFailing"] {
+        let screen = screen_of(&with_error(with_members_down(&["PodMissing"]), code, "main-0"));
+        assert!(screen.contains("✗ PodMissing  main-2"), "{screen}");
     }
 }

@@ -263,7 +263,7 @@ impl NextStatus {
         }
     }
 
-    /// Adds an error to `lastErrors`, in place of an identical earlier entry.
+    /// Adds an error to `lastErrors`, in place of an earlier entry that it repeats. The last one may add advice.
     fn add_error(&mut self, error: &TaskError) {
         let error = LastError {
             code: error.code.to_owned(),
@@ -273,9 +273,11 @@ impl NextStatus {
             ),
             observed_at: Some(Time(self.now)),
         };
-        self.status
-            .last_errors
-            .retain(|old| (&old.code, &old.description) != (&error.code, &error.description));
+        let is_repeated = |old: &LastError| {
+            let rest = error.description.strip_prefix(&old.description);
+            old.code == error.code && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(". "))
+        };
+        self.status.last_errors.retain(|old| !is_repeated(old));
         self.status.push_error(error);
     }
 }

@@ -1,0 +1,42 @@
+//! Finds the problems that only follow from an error of the etcd-controller, so that people see the cause alone. Pure.
+//!
+//! Invariant: a reason that says something of its own is never an effect, and neither is what clients notice.
+
+use api::{
+    conditions::{all_members_updated, backup_ready, member_fault, ready, tls_ready},
+    v1alpha1::Etcd,
+};
+
+use super::{Problem, problems::ERROR};
+use crate::{
+    hint::names_member,
+    reasons::{self, Passing},
+    target::summaries,
+};
+
+const SECRET_NOT_FOUND: &str = "SecretNotFound";
+
+/// Whether one of `warnings` is the cause of `problem`.
+pub(super) fn is_effect(problem: &Problem, warnings: &[Problem], etcd: &Etcd) -> bool {
+    let has_formed = etcd.status.iter().any(|status| status.cluster_id.is_some());
+    let is_of_member = summaries(etcd).any(|summary| summary.name == problem.about);
+    let is_unspecific = reasons::passing(&problem.reason) == Passing::Always;
+    let is_fault = |error: &Problem| member_fault::ALL.contains(&error.reason.as_str());
+    let causes = |error: &Problem| match problem.reason.as_str() {
+        tls_ready::MISSING => error.reason == SECRET_NOT_FOUND,
+        // Once there is data, it is news that its backups can't be restored.
+        backup_ready::CREDENTIALS_UNAVAILABLE => error.reason == SECRET_NOT_FOUND && !has_formed,
+        // This error only repeats the member's own reason.
+        _ if is_of_member && error.reason == member_fault::MEMBER_NOT_SERVING => false,
+        _ if is_of_member && is_fault(error) => {
+            is_unspecific && names_member(&error.message, &problem.about, etcd)
+        }
+        _ if is_fault(error) => is_unspecific,
+        // A spec that isn't applied takes nothing from a running cluster.
+        _ => is_unspecific && (!has_formed || problem.about == all_members_updated::TYPE),
+    };
+    let mut errors = warnings
+        .iter()
+        .filter(|warning| warning.about == ERROR && !warning.expected);
+    ![ready::TYPE, ERROR].contains(&problem.about.as_str()) && errors.any(causes)
+}
