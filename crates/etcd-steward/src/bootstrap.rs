@@ -62,6 +62,18 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// After this time without progress, an Event says what the member waits for.
 const PUBLISH_AFTER: Duration = Duration::from_secs(20);
+/// What a member waits for in a planned change. If that is stuck, the etcd-controller reports the cause within a minute.
+const USUAL_WAITS: [&str; 7] = [
+    condition::CONFIG_OUTDATED,
+    condition::DATA_UNCONFIRMED,
+    condition::FIRST_MEMBER_RESTORING,
+    condition::MEMBERS_UNKNOWN,
+    condition::RECOVERING,
+    condition::SCALED_IN,
+    condition::WAITING_TO_JOIN,
+];
+/// When a usual wait becomes a Warning. It may include the restore or the join of another member.
+const USUAL_WAIT_TIMEOUT: Duration = Duration::from_mins(30);
 /// For this time, a complete restore waits until it is clear whether it is still needed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -104,8 +116,22 @@ struct Attempts {
     /// Why the last attempt didn't succeed, and since when that is so.
     blocked_by: Option<&'static str>,
     blocked_since: Instant,
-    /// Whether an Event was published about it.
-    is_published: bool,
+    /// The last Event about it.
+    published: Option<Notice>,
+}
+
+/// The type of an Event about a wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Notice {
+    Normal,
+    Warning,
+}
+
+impl Notice {
+    fn after(waited: Duration, reason: &str) -> Option<Self> {
+        let is_usual = USUAL_WAITS.contains(&reason) && waited < USUAL_WAIT_TIMEOUT;
+        (waited >= PUBLISH_AFTER).then_some(if is_usual { Self::Normal } else { Self::Warning })
+    }
 }
 
 impl Attempts {
@@ -117,7 +143,7 @@ impl Attempts {
             pause: FIRST_PAUSE,
             blocked_by: None,
             blocked_since: Instant::now(),
-            is_published: false,
+            published: None,
         }
     }
 }
@@ -137,7 +163,7 @@ impl Bootstrap {
                         condition::DONE,
                         "the data directory is ready",
                     );
-                    if attempts.is_published {
+                    if attempts.published.is_some() {
                         let note = "the wait is over, etcd is started";
                         self.context.normal_event("Initialize", "Initialized", note).await;
                     }
@@ -366,11 +392,15 @@ impl Bootstrap {
         if attempts.blocked_by != Some(reason) {
             attempts.blocked_by = Some(reason);
             attempts.blocked_since = Instant::now();
-            attempts.is_published = false;
+            attempts.published = None;
         }
-        if !attempts.is_published && attempts.blocked_since.elapsed() >= PUBLISH_AFTER {
-            attempts.is_published = true;
-            self.context.warning_event("Initialize", reason, message).await;
+        let notice = Notice::after(attempts.blocked_since.elapsed(), reason);
+        if std::mem::replace(&mut attempts.published, notice) != notice {
+            match notice {
+                Some(Notice::Normal) => self.context.normal_event("Initialize", reason, message).await,
+                Some(Notice::Warning) => self.context.warning_event("Initialize", reason, message).await,
+                None => {}
+            }
         }
     }
 
@@ -429,4 +459,21 @@ fn with_notes(message: &impl ToString, observation: &Observation) -> String {
         text = format!("{text} ({note})");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_usual_wait_is_only_a_warning_if_it_lasts() {
+        for (seconds, reason, expected) in [
+            (19, condition::WRONG_VOLUME, None),
+            (20, condition::WRONG_VOLUME, Some(Notice::Warning)),
+            (20, condition::WAITING_TO_JOIN, Some(Notice::Normal)),
+            (1800, condition::WAITING_TO_JOIN, Some(Notice::Warning)),
+        ] {
+            assert_eq!(Notice::after(Duration::from_secs(seconds), reason), expected);
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use etcd_storage::chain::ChainPlan;
 
-use super::{Catalog, Unread};
+use super::{Catalog, RestorePoint, Unread};
 
 /// So many unknown objects are named. Messages have a limited length.
 const MAX_UNKNOWN: usize = 3;
@@ -77,9 +77,15 @@ impl Catalog {
             .collect()
     }
 
-    pub(crate) fn newest_of_other_clusters(&self) -> Option<PassedOver> {
+    /// Snapshots that were taken after the point don't count. They may be those of today's cluster, which a rewind has made.
+    pub(crate) fn newest_of_other_clusters(&self, point: &RestorePoint) -> Option<PassedOver> {
         let others = self.entries.iter().filter(|entry| entry.is_other_cluster);
-        let newest = others.max_by_key(|entry| entry.link.created_on)?;
+        let earlier = others.filter(|entry| match point {
+            RestorePoint::Time(time) => entry.link.created_on <= time.as_second(),
+            RestorePoint::Revision(revision) => entry.link.last <= *revision,
+            RestorePoint::Latest | RestorePoint::Snapshot(_) => true,
+        });
+        let newest = earlier.max_by_key(|entry| entry.link.created_on)?;
         Some(PassedOver::OtherCluster(newest.name.clone()))
     }
 

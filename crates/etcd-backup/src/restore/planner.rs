@@ -143,7 +143,7 @@ fn without_chain(catalog: &Catalog, rules: &Rules, cause: ChainError) -> Refusal
         return Refusal::PlanChanged(cause.to_string());
     }
     let mut passed_over = catalog.set_aside(0);
-    passed_over.extend(catalog.newest_of_other_clusters());
+    passed_over.extend(catalog.newest_of_other_clusters(&rules.point));
     let end = (rules.point == RestorePoint::Latest).then(|| catalog.last_revision());
     match rules.recorded.compare(end, None) {
         Err(behind) if !is_damage && passed_over.is_empty() => behind.into(),

@@ -84,6 +84,35 @@ fn an_idle_time_is_not_behind_what_was_stored_later() {
     assert_eq!(planned(&names, &json!({}), &rules).unwrap().mismatch, None);
 }
 
+#[test]
+fn a_time_before_all_backups_names_no_snapshot_of_the_rewound_cluster() {
+    let mut listing = listing(&[F8, "Full-00000000-1000000020-130.gz"]);
+    for stored in &mut listing.snapshots {
+        stored.manifest = Some(stored.object.clone());
+    }
+    let manifest_of = |stored: &StoredSnapshot| {
+        let lineage: &[&str] = if stored.name.last_revision == 8 {
+            &["a"]
+        } else {
+            &["b", "a"]
+        };
+        let manifest = json!({
+            "snapshot": stored.name.to_string(), "size": 1000, "sha256": "a",
+            "clusterID": lineage[0], "lineage": lineage, "etcdUID": "own", "etcd": "lab/main",
+        });
+        ReadManifest::Signed(serde_json::from_value(manifest).unwrap())
+    };
+    let rules = Rules {
+        etcd_uid: Some("own".to_owned()),
+        ..at(time(1))
+    };
+    let refusal = plan(listing, &rules, &[], manifest_of).unwrap_err().to_string();
+    assert!(
+        !refusal.contains("isn't known to be of this cluster"),
+        "{refusal}"
+    );
+}
+
 /// Cluster a was rewound to b. Then the Etcd was created again, and has restored c.
 #[test]
 fn a_recreated_etcd_goes_back_into_an_abandoned_history() {

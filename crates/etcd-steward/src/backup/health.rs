@@ -37,8 +37,13 @@ impl BackupContext {
         self.metrics.snapshot_failed(reason);
         if self.reported.is_new_failure(reason) {
             warn!(reason, message, "backups don't work, trying again and again");
-            if let Some(kubernetes) = &self.kubernetes {
-                kubernetes.warning_event("Backup", reason, &message).await;
+            match &self.kubernetes {
+                // Each restart of etcd ends the watch. The custodian warns if the restart wasn't announced, or this lasts.
+                Some(kubernetes) if reason == "EtcdUnreachable" => {
+                    kubernetes.normal_event("Backup", reason, &message).await;
+                }
+                Some(kubernetes) => kubernetes.warning_event("Backup", reason, &message).await,
+                None => {}
             }
         }
     }

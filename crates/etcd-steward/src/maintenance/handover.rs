@@ -1,7 +1,7 @@
 //! Moves the leadership, and with it the backups, from a member that can't reach the store to one that can.
 //!
 //! Both take the same test, a listing of the store. A fault that all members share fails it on both sides or on neither, so
-//! the leadership stays where it is.
+//! the leadership stays where it is. A wrong Secret reaches the pods at different times, so a refusal has to outlast that race.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use api::{
 };
 use futures::future::join_all;
 use service::error_chain;
+use snapstore::ErrorKind;
 use steward_proto::v1::{GetLatestSnapshotsRequest, snapshots_service_client::SnapshotsServiceClient};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -23,6 +24,8 @@ use crate::{backup_handle::BackupHandle, member::peer_stewards::connect};
 /// drops requests, or comes back.
 const ROUNDS: usize = 3;
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+/// As many rounds if the store refuses this member. They take longer than a kubelet to bring a changed Secret to a pod.
+const ROUNDS_AFTER_REFUSAL: usize = 25;
 /// The pause after a search without a result, and after a move that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A successor gets less time, so that a store which is slow for all moves nothing.
@@ -47,16 +50,24 @@ impl Maintenance {
     /// The members that reach the store while this one doesn't.
     async fn find_successors(&self, backups: &BackupHandle) -> Vec<&ClusterMember> {
         let mut successors: Vec<_> = self.context.other_members().collect();
-        for _ in 0..ROUNDS {
+        for round in 1..=ROUNDS_AFTER_REFUSAL {
             sleep(ROUND_INTERVAL).await;
-            if successors.is_empty() || matches!(timeout(OWN_TIMEOUT, backups.latest()).await, Ok(Ok(_))) {
-                return Vec::new();
+            if successors.is_empty() {
+                break;
             }
+            let is_refused = match timeout(OWN_TIMEOUT, backups.latest()).await {
+                Ok(Ok(_)) => return Vec::new(),
+                Ok(Err(error)) => is_refusal(error.kind()),
+                Err(_) => false,
+            };
             let tests = successors.iter().map(|member| self.reaches_store(member));
             let results = successors.iter().zip(join_all(tests).await);
             successors = results
                 .filter_map(|(member, passed)| passed.then_some(*member))
                 .collect();
+            if round >= ROUNDS && !is_refused {
+                break;
+            }
         }
         successors
     }
@@ -98,6 +109,17 @@ impl Maintenance {
             }
         }
     }
+}
+
+/// Whether the failure is one of the credentials or the address, which all members take from one Secret.
+fn is_refusal(kind: ErrorKind) -> bool {
+    matches!(
+        kind,
+        ErrorKind::AccessDenied
+            | ErrorKind::CredentialsUnavailable
+            | ErrorKind::BucketNotFound
+            | ErrorKind::InvalidConfig
+    )
 }
 
 /// The second store has a condition of its own, and moves nothing.

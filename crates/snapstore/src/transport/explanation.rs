@@ -70,6 +70,7 @@ impl Explanation {
             .or_else(|| region(request, headers, document));
         certain.unwrap_or_else(|| {
             let possible = [
+                credentials(document),
                 empty_response(request, status, document),
                 checksums(request, status, document),
             ];
@@ -192,6 +193,15 @@ fn wrong_region(
     let region = [in_header, &document.region].into_iter().find(is_name)?;
     (region != configured)
         .then(|| format!("the bucket lies in region {region}, and {configured} is configured: set `region`"))
+}
+
+/// These codes say that the store doesn't know the caller, so no permission would help.
+fn credentials(document: &ErrorDocument) -> Option<String> {
+    let is_unknown = matches!(
+        document.code.as_str(),
+        "AuthenticationFailed" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "invalid_grant"
+    );
+    is_unknown.then(|| "the store doesn't accept the key: correct it in the store's Secret".to_owned())
 }
 
 fn checksums(request: &RequestContext<'_>, status: StatusCode, document: &ErrorDocument) -> Option<String> {
@@ -405,6 +415,18 @@ mod tests {
             assert_eq!((is_named, found.kind), (expected, None), "{code}");
             let without = find(&REQUEST, status, &[], &document(code, message));
             assert!(!without.hint.contains("requestChecksumCalculation"), "{code}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_key_is_told_from_a_missing_permission() {
+        for (code, expected) in [
+            ("SignatureDoesNotMatch", true),
+            ("InvalidAccessKeyId", true),
+            ("AccessDenied", false),
+        ] {
+            let found = find(&REQUEST, 403, &[], &document(code, ""));
+            assert_eq!(found.hint.contains("accept the key"), expected, "{code}");
         }
     }
 }

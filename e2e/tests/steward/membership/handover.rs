@@ -76,6 +76,18 @@ async fn a_fault_that_all_members_share_moves_nothing() -> anyhow::Result<()> {
     tokio::try_join!(share(S3Fault::NotFound), share(S3Fault::PartialUploadError)).map(drop)
 }
 
+/// A wrong Secret may reach the leader's pod a minute before the others.
+#[tokio::test]
+async fn a_refusal_that_reaches_the_leader_first_moves_nothing() -> anyhow::Result<()> {
+    let mut rig = Rig::new(Setup::default().with_steady_leader())?;
+    let of_leader = S3Stub::start_for(&mut rig, Setup::default().backup).await?;
+    let _of_others = S3Stub::start_for(&mut rig, Setup::default().backup).await?;
+    set_store(&mut rig, 0, of_leader.store())?;
+    start(&mut rig).await?;
+    of_leader.set(S3Fault::NotFound);
+    keeps_leading_while_backups_fail(&rig).await
+}
+
 /// Each node has a folder of its own, so a successor would store the backups elsewhere.
 #[tokio::test]
 async fn a_local_store_is_not_handed_over() -> anyhow::Result<()> {
