@@ -17,6 +17,7 @@ pub mod namespace;
 pub mod network;
 pub mod node;
 pub mod probe;
+pub mod quiet;
 pub mod quorum_loss;
 pub mod simulation;
 pub mod slow_store;

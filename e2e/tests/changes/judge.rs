@@ -33,10 +33,11 @@ pub(crate) enum Seen {
     Hibernation,
     SpareMember,
     Rewind,
+    QuietChange,
 }
 
 impl Seen {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::AtSpec,
         Self::Refusal,
         Self::Rollback,
@@ -44,6 +45,7 @@ impl Seen {
         Self::Hibernation,
         Self::SpareMember,
         Self::Rewind,
+        Self::QuietChange,
     ];
 }
 
@@ -133,6 +135,19 @@ impl Judge {
             }
             service => service,
         };
+        Ok(())
+    }
+
+    /// For the end of a life with a single edit.
+    pub(crate) fn after_only_edit(&mut self, world: &World, spec: &Spec) -> Result<()> {
+        if !has_mistake(world, spec) && world.members.without_store.is_none() {
+            ensure!(
+                world.warnings.is_empty(),
+                "a good change isn't quiet: {:?}",
+                world.warnings
+            );
+            self.seen.insert(Seen::QuietChange);
+        }
         Ok(())
     }
 

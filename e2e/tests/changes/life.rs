@@ -22,8 +22,8 @@ use crate::{
 };
 
 const CONTROLLERS: [&str; 3] = ["etcd-controller", "custodian", "opstask-controller"];
-/// How long the controllers have to write nothing for a life to end. They look at a blocked change each minute.
-const QUIET_SECONDS: u32 = 70;
+/// How long the controllers have to write nothing for a life to end. A new setup is on probation for two minutes.
+const QUIET_SECONDS: u32 = 130;
 /// How long a life may go on after its last step.
 const MAX_SECONDS: u32 = 45 * 60;
 
@@ -55,7 +55,8 @@ impl Life {
         self.create().await?;
         let first = Step::Edit(self.specs[0].edited(&mut self.rng));
         self.take(first);
-        for _ in 0..self.rng.random_range(0..5) {
+        let further_steps = self.rng.random_range(0..5);
+        for _ in 0..further_steps {
             // Most steps come in the middle of a change.
             for _ in 0..*[0, 1, 2, 3, 5, 8, 13, 21, 40].choose(&mut self.rng).unwrap() {
                 self.second().await?;
@@ -64,6 +65,9 @@ impl Life {
             self.take(step);
         }
         self.settle().await?;
+        if further_steps == 0 {
+            self.judge.after_only_edit(&self.world.lock(), &self.specs[1])?;
+        }
         let corrected = self.spec().corrected(self.world.lock().members.crashing_version);
         if corrected != *self.spec() {
             self.take(Step::Edit(corrected));

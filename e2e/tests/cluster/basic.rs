@@ -8,6 +8,7 @@ use api::v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, RestorationTyp
 use e2e::{
     TestNamespace,
     namespace::{etcd, has, run},
+    quiet::run_quietly,
     store::Store,
 };
 use k8s_openapi::api::{
@@ -278,7 +279,7 @@ async fn objects_of_others_are_left_alone() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn three_members_with_tls() -> anyhow::Result<()> {
-    run("three-tls", |ns| async move {
+    run_quietly("three-tls", |ns| async move {
         ns.certificates("client", "t1").await?;
         ns.certificates("peer", "t1").await?;
         let tls = |surface: &str| {

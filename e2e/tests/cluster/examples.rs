@@ -2,7 +2,8 @@
 
 use api::v1alpha1::{Etcd, EtcdOpsTask};
 use e2e::{
-    namespace::{example, has, run},
+    namespace::{example, has},
+    quiet::run_quietly,
     store::Store,
 };
 use serde_json::json;
@@ -10,7 +11,7 @@ use serde_json::json;
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn the_smallest_example_runs() -> anyhow::Result<()> {
-    run("single", |ns| async move {
+    run_quietly("single", |ns| async move {
         let took = ns.start_etcd(&example("etcd-single.yaml", "Etcd")?).await?;
         eprintln!("one member without backups ready after {took:.1?}");
         ns.check_cluster("etcd-single", 1).await
@@ -22,7 +23,7 @@ async fn the_smallest_example_runs() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn the_example_of_a_local_store_is_backed_up() -> anyhow::Result<()> {
-    run("local", |ns| async move {
+    run_quietly("local", |ns| async move {
         let own = ns.backup(Store::Local).await?;
         let mut manifest = example("etcd-local-store.yaml", "Etcd")?;
         manifest["spec"]["backup"]["store"]["secretRef"] = own["store"]["secretRef"].clone();

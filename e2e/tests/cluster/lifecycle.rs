@@ -1,12 +1,14 @@
 //! A rewind, a hibernation and a takeover, each without faults.
 
 use anyhow::{Result, ensure};
-use e2e::{namespace::run, store::Store, takeover::stand_in::there_and_back, tasks::ABANDONED};
+use e2e::{
+    namespace::run, quiet::run_quietly, store::Store, takeover::stand_in::there_and_back, tasks::ABANDONED,
+};
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn a_rewind_discards_only_the_later_writes() -> Result<()> {
-    run("rewind-one", |ns| async move {
+    run_quietly("rewind-one", |ns| async move {
         ns.start_with_store(1, &ns.store(Store::S3, "s3").await?).await?;
         ns.put_keys("t1-0", "/kept/", 3).await?;
         ns.abandon_a_write("rewind").await?;
@@ -23,7 +25,7 @@ async fn a_rewind_discards_only_the_later_writes() -> Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn an_etcd_wakes_up_with_the_keys_of_its_final_snapshot() -> Result<()> {
-    run("hibernate-one", |ns| async move {
+    run_quietly("hibernate-one", |ns| async move {
         let awake = ns.start_with_store(1, &ns.store(Store::S3, "s3").await?).await?;
         ns.put_keys("t1-0", "/kept/", 3).await?;
         ns.hibernate().await?;

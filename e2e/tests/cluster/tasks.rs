@@ -9,6 +9,7 @@ use e2e::{
     TestNamespace,
     audit::NAMESPACE,
     namespace::{etcd, has, run},
+    quiet::run_quietly,
     store::Store,
     tasks::{snapshot, task},
 };
@@ -111,7 +112,7 @@ async fn check_metrics(ns: &TestNamespace, bytes: u64) -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn maintenance_reclaims_space() -> anyhow::Result<()> {
-    run("reclaim", |ns| async move {
+    run_quietly("reclaim", |ns| async move {
         ns.start_etcd(&etcd("t1", 1, &json!({}))).await?;
         ns.fill("/large/", 400, 10_000).await?;
         ns.etcd_client()
@@ -146,7 +147,7 @@ async fn make_chain(ns: &TestNamespace) -> anyhow::Result<serde_json::Value> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn snapshots_are_compacted_on_demand() -> anyhow::Result<()> {
-    run("compact", |ns| async move {
+    run_quietly("compact", |ns| async move {
         make_chain(&ns).await?;
         let keys = ns.restored_keys(Store::S3, None).await?;
         let result = ns
@@ -167,7 +168,7 @@ async fn snapshots_are_compacted_on_demand() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn backups_are_copied_to_another_account() -> anyhow::Result<()> {
-    run("copy", |ns| async move {
+    run_quietly("copy", |ns| async move {
         let (source, target) = (make_chain(&ns).await?, ns.store(Store::OtherS3, "other").await?);
         let config = json!({"etcdCopyBackups": {"sourceStore": source, "targetStore": target}});
         let result = ns

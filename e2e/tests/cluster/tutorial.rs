@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::Etcd;
 use e2e::{
+    TestNamespace,
     namespace::{WAIT_TIMEOUT, etcd, run},
     store::Store,
 };
@@ -39,11 +40,17 @@ async fn the_tutorial_gets_the_deleted_keys_back() -> Result<()> {
         // The tutorial borrows the store of the demo's Etcd, which needs no pods for that.
         let backup = json!({"store": ns.store(Store::S3, "demo-backup").await?});
         ns.apply::<Etcd>(&etcd("demo", 0, &backup)).await?;
+        let shop = TestNamespace {
+            name: format!("{}-shop", ns.name),
+            ..ns.clone()
+        };
         let page = TUTORIAL
-            .replace("shop", &format!("{}-shop", ns.name))
+            .replace("shop", &shop.name)
             .replace("-n default", &format!("-n {}", ns.name));
 
-        let commands: Vec<_> = steps(&page).map(|step| step.commands).collect();
+        let mut commands: Vec<_> = steps(&page).map(|step| step.commands).collect();
+        // The last step deletes the namespace with its Events.
+        let clean_up = commands.pop().context("the tutorial has no commands")?;
         let script = format!("{PRELUDE}\n{}", commands.join(&format!("echo {END_OF_STEP}\n")));
         let druidctl = built_binary("druidctl")?.display().to_string();
         let arguments = ["-euxo", "pipefail", "-c", &script, &druidctl];
@@ -63,7 +70,8 @@ async fn the_tutorial_gets_the_deleted_keys_back() -> Result<()> {
             last_answer == "/stock/apples\n12\n/stock/pears\n7",
             "after the rewind, the application reads {last_answer:?}"
         );
-        Ok(())
+        shop.check_quiet().await?;
+        execute("bash", &["-euc", clean_up]).await.map(drop)
     })
     .await
 }

@@ -4,6 +4,7 @@ use anyhow::ensure;
 use api::v1alpha1::Etcd;
 use e2e::{
     namespace::{etcd, has, observed, run},
+    quiet::run_quietly,
     store::Store,
     tasks::snapshot,
 };
@@ -56,7 +57,7 @@ async fn etcd_and_jobs_get_their_variables_and_volumes() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn members_advertise_client_urls_that_stewards_cant_reach() -> anyhow::Result<()> {
-    run("advertised", |ns| async move {
+    run_quietly("advertised", |ns| async move {
         let mut manifest = etcd("t1", 3, &json!({}));
         ns.start_etcd(&manifest).await?;
         let url = format!("http://nowhere.{}.svc:2379", ns.name);

@@ -4,7 +4,8 @@ use anyhow::ensure;
 use api::{labels::annotation, names, steward::tls as keys, v1alpha1::Etcd};
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{etcd, example, run},
+    namespace::{etcd, example},
+    quiet::run_quietly,
     tls::{has_valid_certificates, tls, value},
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret};
@@ -53,7 +54,7 @@ async fn replace(ns: &TestNamespace, port: &str, ca: &str, certificate: &str) ->
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<()> {
-    run("peer-rotation", |ns| async move {
+    run_quietly("peer-rotation", |ns| async move {
         start(&ns, "peer", "peerUrlTls").await?;
         let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(&ns, "t1").await?);
         replace(&ns, "peer", keys::PEER_CA, keys::PEER_CERT).await?;
@@ -68,7 +69,7 @@ async fn certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<(
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn certificates_for_clients_are_replaced_under_load() -> anyhow::Result<()> {
-    run("client-rotation", |ns| async move {
+    run_quietly("client-rotation", |ns| async move {
         start(&ns, "client", "clientUrlTls").await?;
         let (pods, probe) = (
             ns.pod_uids("t1").await?,
@@ -88,7 +89,7 @@ async fn certificates_for_clients_are_replaced_under_load() -> anyhow::Result<()
 #[ignore = "needs Druid in the dev cluster"]
 async fn managed_certificates_are_replaced_under_load() -> anyhow::Result<()> {
     const NAME: &str = "etcd-managed-tls";
-    run("managed-tls", |ns| async move {
+    run_quietly("managed-tls", |ns| async move {
         ns.apply::<Etcd>(&example("etcd-managed-tls.yaml", "Etcd")?)
             .await?;
         ns.wait_until_ready(NAME).await?;

@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 use e2e::{
     edits::{Edit, TestEtcd},
-    namespace::run,
     probe::client_address,
+    quiet::run_quietly,
 };
 use testkit::clients::Clients;
 
@@ -12,7 +12,7 @@ use testkit::clients::Clients;
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn only_handovers_lose_writes_in_a_rollout_and_in_scaling() -> anyhow::Result<()> {
-    run("clients", |ns| async move {
+    run_quietly("clients", |ns| async move {
         let mut etcd = TestEtcd::new(ns.clone()).await?;
         etcd.start(&[Edit::Replicas(3), Edit::PeerTls(true)]).await?;
         let url = format!("http://{}:2379", client_address(&ns, "t1").await?);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use api::v1alpha1::{Etcd, EtcdUser};
-use e2e::{TestNamespace, installation::CLUSTER_CHART, namespace::run, store::Store};
+use e2e::{TestNamespace, installation::CLUSTER_CHART, quiet::run_quietly, store::Store};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -53,7 +53,7 @@ fn values(store: &Value) -> Value {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn a_user_of_the_chart_logs_in() -> Result<()> {
-    run("chart", |ns| async move {
+    run_quietly("chart", |ns| async move {
         let (helm, file) = (tool("helm")?, NamedTempFile::new()?);
         std::fs::write(&file, values(&ns.store(Store::S3, "backup").await?).to_string())?;
         let values = format!("--values={}", file.path().display());

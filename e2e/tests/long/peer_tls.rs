@@ -4,7 +4,8 @@ use anyhow::{Context as _, ensure};
 use api::{labels::annotation::PEER_TLS_ENABLED, v1alpha1::Etcd};
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{etcd, has, is_processing, observed, run},
+    namespace::{etcd, has, is_processing, observed},
+    quiet::run_quietly,
     tls::tls,
 };
 use k8s_openapi::api::coordination::v1::Lease;
@@ -46,7 +47,7 @@ async fn wait_until_switched(ns: &TestNamespace, size: usize, on: bool) -> anyho
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn peer_tls_is_switched_under_load() -> anyhow::Result<()> {
-    run("peer-tls", |ns| async move {
+    run_quietly("peer-tls", |ns| async move {
         ns.certificates("peer", "t1").await?;
         let plain = etcd("t1", 3, &json!({}));
         ns.start_etcd(&plain).await?;
@@ -88,7 +89,7 @@ async fn peer_tls_is_switched_under_load() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn size_peer_tls_and_pod_template_change_together() -> anyhow::Result<()> {
-    run("peer-tls-pods", |ns| async move {
+    run_quietly("peer-tls-pods", |ns| async move {
         ns.certificates("peer", "t1").await?;
         let mut manifest = etcd("t1", 3, &json!({}));
         ns.start_etcd(&manifest).await?;

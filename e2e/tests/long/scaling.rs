@@ -6,7 +6,8 @@ use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdMember};
 use e2e::{
     TestNamespace, WriteProbe,
-    namespace::{etcd, has, observed, run},
+    namespace::{etcd, has, observed},
+    quiet::run_quietly,
     store::Store,
 };
 use k8s_openapi::{api::policy::v1::PodDisruptionBudget, apimachinery::pkg::util::intstr::IntOrString};
@@ -57,7 +58,7 @@ async fn cluster_id(ns: &TestNamespace) -> anyhow::Result<String> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
-    run("scale", |ns| async move {
+    run_quietly("scale", |ns| async move {
         ns.start_etcd(&etcd("t1", 1, &json!({}))).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;
         let id = cluster_id(&ns).await?;
@@ -97,7 +98,7 @@ async fn an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn an_etcd_hibernates_and_wakes_up() -> anyhow::Result<()> {
-    run("hibernate", |ns| async move {
+    run_quietly("hibernate", |ns| async move {
         let backup = ns.backup(Store::S3).await?;
         ns.apply::<Etcd>(&etcd("t1", 0, &backup)).await?;
         ns.wait_until("t1", "be reconciled", observed).await?;

@@ -10,6 +10,7 @@ use e2e::{
     installation::eventually,
     namespace::{etcd, has_no_errors, is_processing, observed, run},
     probe::{client_address, connect},
+    quiet::run_quietly,
     tls::value,
     users::user,
 };
@@ -86,7 +87,13 @@ async fn change_under_a_writer(ns: TestNamespace, replicas: u32) -> anyhow::Resu
     manifest["spec"]["storageClass"] = json!(ns.name);
     manifest["spec"]["storageCapacity"] = json!("1Gi");
     ns.apply::<Etcd>(&manifest).await?;
+    ns.wait_until("t1", "lose its error", |etcd: &Etcd| {
+        etcd.status.iter().all(|status| status.last_errors.is_empty())
+    })
+    .await?;
+    ns.forget_warnings().await?;
     check(&ns, &manifest, replicas as usize).await?;
+    ns.check_quiet().await?;
     probe.stop().await
 }
 
@@ -105,7 +112,7 @@ async fn three_members_change_their_class_under_a_writer() -> anyhow::Result<()>
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn an_only_member_with_tls_and_authentication_keeps_its_keys_and_users() -> anyhow::Result<()> {
-    run("class-users", |ns| async move {
+    run_quietly("class-users", |ns| async move {
         create_class(&ns).await?;
         let (mut manifest, managed) = (etcd("t1", 1, &json!({})), json!({"managed": {}}));
         manifest["spec"]["etcd"] =

@@ -83,6 +83,7 @@ async fn etcd_changes_its_version_under_load() -> anyhow::Result<()> {
         let probe = WriteProbe::start(&ns, "t1").await?;
         change(&ns, &mut manifest, "3.5", "3.6").await?;
         change(&ns, &mut manifest, "3.6", "3.7").await?;
+        ns.check_quiet().await?;
 
         let before: Vec<_> = ns.pods("t1").await?.iter().map(ResourceExt::uid).collect();
         want(&ns, &mut manifest, "3.5").await?;

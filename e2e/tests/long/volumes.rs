@@ -10,6 +10,7 @@ use api::{
 use e2e::{
     TestNamespace, WriteProbe,
     namespace::{WAIT_TIMEOUT, etcd, has, observed, run},
+    quiet::run_quietly,
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -38,7 +39,7 @@ async fn size_of_new_volumes(ns: &TestNamespace) -> anyhow::Result<Option<String
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn volumes_grow_without_a_restart() -> anyhow::Result<()> {
-    run("volumes", |ns| async move {
+    run_quietly("volumes", |ns| async move {
         let mut manifest = etcd("t1", 1, &json!({}));
         ns.start_etcd(&manifest).await?;
         let pod = ns.pods("t1").await?[0].uid();

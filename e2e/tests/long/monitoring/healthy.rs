@@ -7,7 +7,8 @@ use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
     installation::CHART,
-    namespace::{etcd, has, run},
+    namespace::{etcd, has},
+    quiet::run_quietly,
     store::Store,
     tls::tls,
 };
@@ -18,7 +19,7 @@ use super::prometheus::{Prometheus, items, text};
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn dashboards_have_data_and_planned_changes_raise_no_alert() -> Result<()> {
-    run("quiet", |ns| async move {
+    run_quietly("quiet", |ns| async move {
         // Only their `for` keeps EtcdMemberDown and EtcdRolloutStuck silent in a rollout, so they have their defaults.
         let at_once = json!({"for": "0s"});
         let rules = json!({

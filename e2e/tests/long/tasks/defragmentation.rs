@@ -10,6 +10,7 @@ use api::v1alpha1::{Etcd, EtcdMember, EtcdOpsTask, MemberRole, TaskState};
 use e2e::{
     TestNamespace,
     namespace::{etcd, run},
+    quiet::run_quietly,
 };
 use etcd_client::{CompactionOptions, DeleteOptions};
 use kube::{ResourceExt as _, api::ListParams};
@@ -35,7 +36,7 @@ async fn fragment(ns: &TestNamespace) -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn one_task_defragments_by_size_and_by_schedule() -> anyhow::Result<()> {
-    run("auto-defrag", |ns| async move {
+    run_quietly("auto-defrag", |ns| async move {
         let mut manifest = etcd("t1", 1, &json!({}));
         for (settings, reason) in [
             (

@@ -118,6 +118,7 @@ async fn maintenance_reclaims_space_without_an_outage() -> anyhow::Result<()> {
             result.members.len() == 3 && reclaimed > 3 * 3_500_000,
             "{result:?}"
         );
+        ns.check_quiet().await?;
         Box::pin(interruptions(&ns)).await?;
         Box::pin(corruption_is_refused(&ns)).await
     })

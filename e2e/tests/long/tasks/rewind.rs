@@ -122,6 +122,7 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
         wait_for_cache(&cache, &["precious"]).await?;
         create(&guest, "new").await?;
         wait_for_cache(&cache, &["new", "precious"]).await?;
+        ns.check_quiet().await?;
         expect_failure(&ns, "again", &config, "ConsentMismatch").await?;
 
         // The revisions of the abandoned history can still be chosen.
