@@ -118,6 +118,7 @@ fn is_refusal(kind: ErrorKind) -> bool {
         ErrorKind::AccessDenied
             | ErrorKind::CredentialsUnavailable
             | ErrorKind::BucketNotFound
+            | ErrorKind::NotFound
             | ErrorKind::InvalidConfig
     )
 }
