@@ -8,7 +8,7 @@ use e2e::{
     TestNamespace, WriteProbe,
     namespace::{etcd, has, observed, run},
 };
-use k8s_openapi::api::core::v1::{Event, Pod};
+use k8s_openapi::api::core::v1::{Event, Pod, Secret};
 use kube::{ResourceExt, api::ListParams};
 use serde_json::json;
 
@@ -93,6 +93,35 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
             "{victim} was broken: {order:?}, {events:?}"
         );
         probe.stop().await
+    })
+    .await
+}
+
+/// No preflight finds that a Secret lacks the key which an option names.
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn an_only_member_comes_back_from_an_option_on_which_etcd_crashes() -> anyhow::Result<()> {
+    run("rollback", |ns| async move {
+        let secret = |key: &str| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "jwt"}, "stringData": {key: "secret"}});
+        ns.apply::<Secret>(&secret("misspelled")).await?;
+        let mut manifest = etcd("t1", 1, &json!({}));
+        ns.start_etcd(&manifest).await?;
+
+        manifest["spec"]["volumes"] = json!([{"name": "jwt", "secret": {"secretName": "jwt"}}]);
+        manifest["spec"]["etcd"] = json!({
+            "volumeMounts": [{"name": "jwt", "mountPath": "/mnt/jwt"}],
+            "extraOptions": {"auth-token": "jwt,sign-method=HS256,priv-key=/mnt/jwt/key"},
+        });
+        ns.apply::<Etcd>(&manifest).await?;
+        ns.wait_for_error("t1", "rolled back").await?;
+        let is_back = |etcd: &Etcd| has(etcd, "AllMembersReady") && !has(etcd, "AllMembersUpdated");
+        ns.wait_until("t1", "serve with the old setup", is_back).await?;
+
+        ns.apply::<Secret>(&secret("key")).await?;
+        manifest["spec"]["annotations"] = json!({"attempt": "2"});
+        ns.apply::<Etcd>(&manifest).await?;
+        let is_updated = |etcd: &Etcd| observed(etcd) && has(etcd, "AllMembersUpdated") && has(etcd, "AllMembersReady");
+        ns.wait_until("t1", "serve with the new setup", is_updated).await.map(drop)
     })
     .await
 }

@@ -22,7 +22,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Api, ResourceExt as _};
 use operator::{children::is_controlled_by, job::Command, request_error};
-use service::job_report::{self, JobReport};
+use service::{
+    clock,
+    job_report::{self, JobReport},
+};
 use steward_client::{StewardError, TaskCalls, locator};
 use steward_proto::v1::{CreateSnapshotRequest, HashKeyspaceRequest, SnapshotType, operation};
 
@@ -75,12 +78,12 @@ impl Handler for VerifyBackups {
         check_undisturbed(context, etcd, result(progress))?;
         if progress.enter("HashCluster") {
             let hashed = self.hash_cluster(context, etcd, 0, progress).await;
-            return hashed.or_else(|error| retry_or_skip(error, progress, Timestamp::now()));
+            return hashed.or_else(|error| retry_or_skip(error, progress, clock::now()));
         }
         let hashed = result(progress).cluster.as_ref().map(|hash| hash.revision);
         if hashed.is_some() && progress.enter("StoreChanges") {
             let stored = self.store_changes(context, etcd, progress).await;
-            return stored.or_else(|error| retry_or_skip(error, progress, Timestamp::now()));
+            return stored.or_else(|error| retry_or_skip(error, progress, clock::now()));
         }
         if progress.enter("Restore") {
             // Without the cluster's hash, the members' records say how far the backups have to reach.
@@ -95,7 +98,7 @@ impl Handler for VerifyBackups {
             && progress.enter("HashClusterAgain")
         {
             let hashed = self.hash_cluster(context, etcd, restored, progress).await;
-            return hashed.or_else(|error| retry_or_skip(error, progress, Timestamp::now()));
+            return hashed.or_else(|error| retry_or_skip(error, progress, clock::now()));
         }
         let (verdict, end) = verdict::judge(result(progress));
         progress.message = verdict.to_string();
@@ -293,7 +296,7 @@ fn check_undisturbed(
     etcd: &Etcd,
     result: &VerifyBackupsResult,
 ) -> Result<(), TaskError> {
-    let started = lifecycle::started_at(&context.task, Timestamp::now());
+    let started = lifecycle::started_at(&context.task, clock::now());
     let is_restored = context
         .members
         .iter()
@@ -318,7 +321,7 @@ fn check_undisturbed(
 /// Fails if the Job may have read another node's folder than the one that got the hashed revision.
 fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
     let is_local = matches!(etcd.spec.backup_store(), Ok(Some((StoreProvider::Local, _))));
-    let started = lifecycle::started_at(&context.task, Timestamp::now());
+    let started = lifecycle::started_at(&context.task, clock::now());
     let has_new_leader = context
         .members
         .iter()

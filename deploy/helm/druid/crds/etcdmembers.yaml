@@ -216,6 +216,26 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              crashLoop:
+                description: Set while etcd keeps ending soon after its start.
+                properties:
+                  configHash:
+                    description: Hash of the configuration with which etcd was started last.
+                    maxLength: 128
+                    type: string
+                  lastCrashTime:
+                    description: When etcd has crashed last.
+                    format: date-time
+                    type: string
+                  message:
+                    description: How etcd has ended, with its last error.
+                    maxLength: 2048
+                    type: string
+                required:
+                - configHash
+                - lastCrashTime
+                - message
+                type: object
               dbSize:
                 description: Size of the database on disk, rounded.
                 x-kubernetes-int-or-string: true
@@ -406,6 +426,12 @@ spec:
                 description: Hash of the configuration that etcd runs with.
                 maxLength: 128
                 type: string
+              observedSecretHash:
+                description: >-
+                  Hash of the stewards' Secret, as the pod has it. When it changes, the
+                  etcd-controller checks that Secret.
+                maxLength: 128
+                type: string
               observedStewardTLSHash:
                 description: >-
                   Hash of the certificate authorities that the steward trusts. Its own
@@ -420,6 +446,19 @@ spec:
                 description: Hash of what the member's database has for EtcdUsers. Absent if that is nothing.
                 maxLength: 128
                 type: string
+              otherAlarms:
+                description: "Only for the leader: alarms that etcd has raised for other members, which may have been removed, or for none."
+                items:
+                  description: |-
+                    An alarm of etcd.
+
+                    - `NOSPACE`: The database has reached its quota; writes are refused. - `CORRUPT`: The member's data differs from the other members'.
+                  enum:
+                  - NOSPACE
+                  - CORRUPT
+                  type: string
+                maxItems: 8
+                type: array
               peerTLSEnabled:
                 description: Whether the member's etcd serves its peers with TLS, or did when it ran last.
                 type: boolean

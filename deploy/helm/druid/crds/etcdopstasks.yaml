@@ -1326,9 +1326,7 @@ spec:
                         maxLength: 16
                         type: string
                       failingSince:
-                        description: >-
-                          Since when the current step has failed without a break, while the members are
-                          stopped.
+                        description: When the current step failed for the first time.
                         format: date-time
                         type: string
                       keys:
@@ -1390,6 +1388,25 @@ spec:
                         - etcdUID
                         - lastRevision
                         type: object
+                      maxOutageSeconds:
+                        description: >-
+                          The longest time for which the members are stopped. After it, they start on
+                          what they had.
+                        format: int64
+                        type: integer
+                      restoringMember:
+                        description: The member that restores the state, on trial and then for good.
+                        maxLength: 253
+                        type: string
+                      savingMembers:
+                        description: >-
+                          The members that have shown that they can write to the store. One of them
+                          stores `undoSnapshot`.
+                        items:
+                          maxLength: 253
+                          type: string
+                        maxItems: 32
+                        type: array
                       undoSnapshot:
                         description: >-
                           The full snapshot with every write that the cluster had acknowledged. A rewind

@@ -1338,8 +1338,7 @@ spec:
                     description: >-
                       Secret with the name and the password of a user with the role `root` (keys
                       `username`, `password`), needed by Druid if somebody else has switched authentication
-                      on. A new password reaches the stewards within 30 minutes, or at the next
-                      requested reconcile.
+                      on. The stewards keep the login that has worked until etcd accepts the new one.
                     properties:
                       name:
                         description: Name of the Secret.
@@ -1362,7 +1361,7 @@ spec:
                         (has(self.name) && self.name != '') || !(has(oldSelf.name) && oldSelf.name !=
                         '')
                   authentication:
-                    description: "Switches etcd's authentication on or off. While it is on, each client needs a user, such as an EtcdUser, and Druid logs in as a user of its own. Default: Druid leaves authentication as it is."
+                    description: "Switches etcd's authentication on or off. While it is on, each client needs a user, such as an EtcdUser, and Druid logs in as a user of its own. `true` also ends a lock-out. Default: Druid leaves authentication as it is."
                     type: boolean
                   backendBboltFreelistType:
                     description: "How etcd's database keeps its list of free pages: `array` or `map`. Default: `array`, since `map` makes databases larger."
@@ -1675,6 +1674,9 @@ spec:
                       rule: >-
                         (!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)) ||
                         !(!has(oldSelf.additionalNames) || has(oldSelf.managed) || has(oldSelf.issuerRef))
+                  defragmentationRestart:
+                    description: "Whether a member with a large database restarts its etcd before it is defragmented, so that its clients move to the others instead of waiting. Default: true, but false with `clientUrlTls` and without `enableGRPCGateway`, where a restart fails the requests that are under way."
+                    type: boolean
                   defragmentationSchedule:
                     description: "When members are defragmented, one after the other, the leader last, if that reclaims space. Default: `0 0 */3 * *`."
                     maxLength: 128
@@ -4233,7 +4235,7 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               backupProof:
                 description: Whether the backups are proven to restore.
@@ -4572,6 +4574,30 @@ spec:
               hadQuorum:
                 description: Whether a majority has served since the cluster was created or woke up.
                 type: boolean
+              intendedMembers:
+                description: >-
+                  The members that are meant to run now, by ordinal. During a change, they differ
+                  from `spec.replicas`.
+                items:
+                  description: A member that the etcd-controller runs now.
+                  properties:
+                    name:
+                      description: Name of the member.
+                      maxLength: 253
+                      type: string
+                    role:
+                      description: "`Regular`, `Spare` or `Leaving`."
+                      enum:
+                      - Regular
+                      - Spare
+                      - Leaving
+                      type: string
+                  required:
+                  - name
+                  - role
+                  type: object
+                maxItems: 32
+                type: array
               knownRevisions:
                 description: >-
                   What the last `quorumLossRecovery` without a source has found. The next
@@ -5002,7 +5028,7 @@ spec:
                 type: integer
               retained:
                 description: >-
-                  Druid's labels and annotations of this Etcd, which are put back if a tool
+                  Druid's labels and annotations of this Etcd, which are put back if Gardener
                   replaces them.
                 properties:
                   annotations:
