@@ -121,8 +121,8 @@ impl Rollouts {
             Ok(supervision) => supervision,
             Err(error) => {
                 return Rollout {
-                    blockage: None,
                     next_step: Err(error),
+                    ..self.hold(ctx, etcd)
                 };
             }
         };
@@ -182,12 +182,14 @@ impl Rollouts {
         }
     }
 
-    /// Replaces nothing in this reconcile.
+    /// Replaces nothing in this reconcile. A rollback is still reported, or the Etcd would seem to be as its spec says.
     pub(crate) fn hold(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         pause_rollout(ctx.caches, &self.limit, etcd);
         self.obstacles.forget(&etcd.uid().unwrap_or_default());
         Rollout {
-            blockage: None,
+            blockage: rollback::known_failure(ctx, etcd)
+                .as_deref()
+                .map(obstacle::rolled_back),
             next_step: Ok(None),
         }
     }

@@ -20,6 +20,7 @@ use crate::{
     error::ReconcileError,
     etcd_version::{EtcdVersion, MemberVersions},
     observe::{pods::list_pods, stateful_set::replicas},
+    pending_update::is_marked,
     plan::version::template_image,
     setup::{self, LastServed, Members, Setup},
 };
@@ -36,7 +37,14 @@ pub(super) struct Supervision {
     pub(super) recheck_after: Option<Duration>,
 }
 
-/// Makes no request unless the caches show something to do.
+/// Why the wanted setup was rolled back, as far as the cache knows.
+pub(super) fn known_failure(ctx: StepContext<'_>, etcd: &Etcd) -> Option<String> {
+    LastServed::of(&ctx.caches.applied_config(etcd)?)?
+        .failure
+        .filter(|_| etcd.spec.replicas > 0)
+}
+
+/// Makes no request unless the caches show a change that is under way.
 pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Supervision, ReconcileError> {
     let (Some(config), Some(set)) = (ctx.caches.applied_config(etcd), ctx.caches.stateful_set(etcd)) else {
         return Ok(Supervision::default());
@@ -49,8 +57,9 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
         etcd,
         records: &records,
     };
-    let may_have_failed =
-        LastServed::of(&config).is_some_and(|record| record.failure.is_some() || members.is_any_down(&set));
+    // The cache may lack a rollback. Only an update of Druid that waits for its window is trusted to it: there may be thousands.
+    let may_have_failed = LastServed::of(&config)
+        .is_some_and(|record| record.failure.is_some() || members.is_any_down(&set) || !is_marked(&set));
     let (settled, recheck_after) = settle(members, &config, &set)?;
     if !may_have_failed && settled == config {
         return Ok(Supervision {
