@@ -142,8 +142,8 @@ sections:
     meaning: This member led, and couldn't reach the store. It has moved the leadership, and with it the backups, to a member that can.
     next: Check the network and the identity of its node.
   - reasons: [HistoryDiffers]
-    with: Warning
-    meaning: The newest backups belong to another cluster, or have data that this cluster no longer has. They aren't continued, and a full snapshot begins a new chain.
+    with: Normal, Warning
+    meaning: The newest backups belong to another cluster, or have data that this cluster no longer has. They aren't continued, and a full snapshot begins a new chain. It is Normal after a rewind or a recovery.
   - reasons: [HistoryUnproven]
     with: Warning
     meaning: "The newest backups may belong to another cluster: they have no manifest, like those of etcd-backup-restore, or etcd has compacted their last revision, or the store only lists their full snapshot. They aren't continued, and a full snapshot begins a new chain."

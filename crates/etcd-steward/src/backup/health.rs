@@ -78,6 +78,17 @@ impl BackupContext {
         }
     }
 
+    /// Like [`Self::report_warning`], for what a procedure causes that goes well.
+    pub(super) async fn report_expected(&self, reason: &'static str, note: &str) {
+        if !self.reported.is_new_failure(reason) {
+            return;
+        }
+        info!(reason, note, "backups go on");
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.normal_event("Backup", reason, note).await;
+        }
+    }
+
     /// Reports that a snapshot of this kind was stored, or that none had to be. A failure of the other kind
     /// stays reported.
     pub(super) async fn report_success(&self, kind: SnapshotKind) {

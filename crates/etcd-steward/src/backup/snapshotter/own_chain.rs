@@ -111,8 +111,18 @@ async fn check_history(
         ),
     };
     let note = format!("{why}; a full snapshot begins a new chain");
-    context.report_warning(reason, &note).await;
+    if is_of_replaced_cluster(context, full) {
+        context.report_expected(reason, &note).await;
+    } else {
+        context.report_warning(reason, &note).await;
+    }
     Ok(NewestChain::default())
+}
+
+/// Whether a rewind or a recovery has replaced the snapshot's cluster by this one. The other history was given up on purpose then.
+fn is_of_replaced_cluster(context: &BackupContext, full: &StoredSnapshot) -> bool {
+    let origins = context.origin().zip(context.origins.get(&full.name));
+    origins.is_some_and(|(own, other)| own.replaces(&other))
 }
 
 /// Whether the pod's keys open the chain, and it is encrypted if it has to be. The owner is about to record that. If the store
