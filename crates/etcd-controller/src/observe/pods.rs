@@ -2,6 +2,7 @@
 //! last deletion yet.
 
 use api::{labels, names, v1alpha1::Etcd};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSpec};
 use kube::{Client, ResourceExt as _};
 use operator::RequestError;
@@ -57,6 +58,14 @@ pub(crate) fn pod_condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCond
 /// Whether the pod counts for the client Service and the disruption budget.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod_condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
+/// Whether the pod has been ready for long enough that another member can leave: etcd refuses to remove one until the others
+/// have been connected for five seconds.
+pub(crate) fn is_settled(pod: &Pod, now: Timestamp) -> bool {
+    const SETTLED_AFTER: SignedDuration = SignedDuration::from_secs(7);
+    let since = pod_condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
+    is_ready(pod) && since.is_none_or(|since| now.duration_since(since.0) >= SETTLED_AFTER)
 }
 
 /// Whether the steward in a pod can be asked.

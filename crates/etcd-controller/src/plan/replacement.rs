@@ -5,8 +5,7 @@
 //! again. All state is in the marks, so this continues after a crash or a hibernation, and can be taken back at any time.
 
 use api::{capability::Capability, quantity, v1alpha1::EtcdSpec};
-use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::PodCondition;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::{Action, capabilities, volumes::ComparedClaim};
@@ -16,7 +15,7 @@ use crate::{
     observation::Observed,
     observe::{
         claims::Mark,
-        pods::{pod_condition, pod_of},
+        pods::{is_ready, is_settled, pod_of},
         stateful_set::{replicas, storage},
     },
     progress::Progress,
@@ -24,8 +23,6 @@ use crate::{
 
 /// The ordinal of the member that has the data while an only member gets its new volume.
 const SPARE: u32 = 1;
-/// etcd refuses to remove a member until the others have been connected for five seconds.
-const SETTLED_AFTER: SignedDuration = SignedDuration::from_secs(7);
 
 pub(super) struct Replacement<'a> {
     seen: &'a Observed<'a>,
@@ -109,21 +106,19 @@ impl<'a> Replacement<'a> {
             seen.claim(ordinal)
                 .filter(|claim| claim.metadata.deletion_timestamp.is_none())
         };
-        let is_settled = |ready: &PodCondition| {
-            let since = ready.last_transition_time.as_ref();
-            since.is_none_or(|since| seen.now.duration_since(since.0) >= SETTLED_AFTER)
-        };
-        let is_back =
-            self.cluster.has_formed && claim(0).is_some() && self.only_member_ready().is_some_and(is_settled);
+        let is_back = self.cluster.has_formed
+            && claim(0).is_some()
+            && self
+                .only_member_ready()
+                .is_some_and(|pod| is_settled(pod, seen.now));
         // Once the spare member leaves, the other's steward restarts, and its pod isn't ready for a moment.
         let is_relieved = is_back || seen.is_ordered_to_leave(&self.cluster.member_name(SPARE));
         claim(SPARE).and_then(Mark::of) == Some(Mark::Spare) && !is_relieved
     }
 
-    /// The condition `Ready` of the first member's pod, if it is true.
-    fn only_member_ready(&self) -> Option<&PodCondition> {
-        let pod = pod_of(self.seen.etcd, self.seen.pods.as_deref()?, 0)?;
-        pod_condition(pod, "Ready").filter(|ready| ready.status == "True")
+    /// The first member's pod, if it is ready.
+    fn only_member_ready(&self) -> Option<&Pod> {
+        pod_of(self.seen.etcd, self.seen.pods.as_deref()?, 0).filter(|pod| is_ready(pod))
     }
 
     /// The mark that a claim is to have. If the data has outgrown the new size, a member that still has its claim loses its turn.

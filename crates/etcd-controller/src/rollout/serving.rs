@@ -30,7 +30,7 @@ use crate::{
     observe::{
         claims::{Claims, Mark},
         member_objects::read_records,
-        pods::{is_ready, list_pods, pod_of, runs_steward},
+        pods::{is_ready, is_settled, list_pods, pod_of, runs_steward},
     },
     setup::is_template_unused,
 };
@@ -66,6 +66,16 @@ async fn stop(
     member: &Member,
 ) -> Result<Duration, ReconcileError> {
     if let Some(claim) = outdated_volumes::claim_of(member, cluster.outdated) {
+        let mut others = cluster
+            .members
+            .iter()
+            .filter(|other| other.ordinal != member.ordinal);
+        let has_settled = |other: &Member| {
+            pod_of(etcd, cluster.pods, other.ordinal).is_some_and(|pod| is_settled(pod, clock::now()))
+        };
+        if !others.all(has_settled) {
+            return Ok(SILENT_MEMBER_INTERVAL);
+        }
         if !may_stop(ctx, etcd, member).await? {
             return Ok(ASK_AGAIN_AFTER);
         }
