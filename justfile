@@ -50,7 +50,8 @@ test: check build
     e2e/lint-chart.sh
     {{ tools }} actionlint
     actionlint
-    e2e/crowded.sh {{ nextest }} --test changes --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
+    {{ nextest }} --test changes
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
