@@ -12,8 +12,8 @@ use std::{
 use api::v1alpha1::{Etcd, EtcdMember};
 use kube::{Resource, ResourceExt as _};
 use steward_client::{
-    StewardApi as _, StewardClient, StewardError, Target,
-    backup_owner::{self, SnapshotProgress},
+    Location, StewardClient, StewardError,
+    backup_owner::{SnapshotProgress, advance_snapshot},
     locator,
 };
 use steward_proto::v1::{CreateSnapshotRequest, Operation, SnapshotType};
@@ -26,7 +26,7 @@ struct SnapshotState {
     /// Last revision of the full snapshot that it replaces.
     full_revision: i64,
     /// The steward that takes it, and the id of the operation there.
-    operation: Option<(Target, String)>,
+    operation: Option<(Location, String)>,
     /// Snapshots that failed since `full_revision`.
     failures: u32,
     /// When the next one may be requested. `None` if none has failed.
@@ -68,14 +68,10 @@ impl FullSnapshots {
             // The members don't report it yet.
             return Ok(SnapshotProgress::Running);
         }
-        let operation = match state.operation.take() {
-            Some((target, id)) => {
-                let operation = self.stewards.operation(&target, &id).await;
-                operation.map(|operation| (target, operation))
-            }
-            None => self.start(etcd, members, &state).await,
-        };
-        let progress = operation.map(|(target, operation)| state.update(target, operation, Instant::now()));
+        let (stewards, request) = (locator::by_rank(etcd, members), state.request(&uid));
+        let started = advance_snapshot(&self.stewards, &stewards, &request, state.operation.take()).await;
+        let progress =
+            started.map(|started| state.update(started.steward, started.operation, Instant::now()));
         // After an error the state has no operation, so the next call repeats the request.
         self.states().insert(uid, state);
         progress
@@ -110,29 +106,18 @@ impl FullSnapshots {
     fn states(&self) -> MutexGuard<'_, HashMap<String, SnapshotState>> {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    async fn start(
-        &self,
-        etcd: &Etcd,
-        members: &[Arc<EtcdMember>],
-        state: &SnapshotState,
-    ) -> Result<(Target, Operation), StewardError> {
-        let uid = etcd.uid().unwrap_or_default();
-        let request = CreateSnapshotRequest {
-            r#type: SnapshotType::Full.into(),
-            r#final: false,
-            accept_fewer_keys: false,
-            request_id: format!("compaction-{uid}-{}-{}", state.full_revision, state.failures),
-            r#async: true,
-            ..CreateSnapshotRequest::default()
-        };
-        let stewards = locator::by_rank(etcd, members);
-        let started = backup_owner::create_snapshot(&self.stewards, &stewards, &request).await?;
-        Ok((started.steward.target, started.operation))
-    }
 }
 
 impl SnapshotState {
+    fn request(&self, uid: &str) -> CreateSnapshotRequest {
+        CreateSnapshotRequest {
+            r#type: SnapshotType::Full.into(),
+            request_id: format!("compaction-{uid}-{}-{}", self.full_revision, self.failures),
+            r#async: true,
+            ..CreateSnapshotRequest::default()
+        }
+    }
+
     fn wait(&self, backlog: Backlog, now: Instant) -> Option<Duration> {
         let retry_at = self
             .retry_at
@@ -142,10 +127,10 @@ impl SnapshotState {
             .filter(|wait| !wait.is_zero())
     }
 
-    fn update(&mut self, target: Target, operation: Operation, now: Instant) -> SnapshotProgress {
+    fn update(&mut self, steward: Location, operation: Operation, now: Instant) -> SnapshotProgress {
         let progress = SnapshotProgress::of(&operation);
         match progress {
-            SnapshotProgress::Running => self.operation = Some((target, operation.id)),
+            SnapshotProgress::Running => self.operation = Some((steward, operation.id)),
             SnapshotProgress::Stored(_) => self.stored = true,
             SnapshotProgress::Failed(_) => {
                 self.failures += 1;
@@ -158,6 +143,7 @@ impl SnapshotState {
 
 #[cfg(test)]
 mod tests {
+    use api::v1alpha1::EtcdSpec;
     use steward_proto::v1::OperationState;
 
     use super::*;
@@ -169,11 +155,7 @@ mod tests {
             full_revision,
             ..Backlog::default()
         };
-        let target = || Target {
-            address: "main-0:1".to_owned(),
-            server_name: "main-0".to_owned(),
-            direct: None,
-        };
+        let steward = || locator::location(&Etcd::new("main", EtcdSpec::default()), 0);
         let operation = |state: OperationState| Operation {
             state: state.into(),
             ..Operation::default()
@@ -181,8 +163,8 @@ mod tests {
         let now = Instant::now();
         let mut state = SnapshotState::default();
         for minutes in [5, 10, 20] {
-            state.update(target(), operation(OperationState::Running), now);
-            state.update(target(), operation(OperationState::Failed), now);
+            state.update(steward(), operation(OperationState::Running), now);
+            state.update(steward(), operation(OperationState::Failed), now);
             let delay = Duration::from_mins(minutes);
             assert_eq!(state.wait(backlog(0), now), Some(delay));
             assert_eq!(state.wait(backlog(0), now + delay), None);

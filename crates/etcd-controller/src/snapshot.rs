@@ -10,12 +10,12 @@ use operator::cache::decoded;
 use service::{clock, error_chain};
 use steward_client::{
     StewardError,
-    backup_owner::{SnapshotProgress, create_snapshot},
+    backup_owner::{SnapshotProgress, advance_snapshot},
     locator,
 };
 use steward_proto::{
     error_info,
-    v1::{CreateSnapshotRequest, Operation, SnapshotType},
+    v1::{CreateSnapshotRequest, SnapshotType},
 };
 use tokio::time::Instant;
 
@@ -119,23 +119,19 @@ pub(crate) async fn require_snapshot(
             .await_store(&uid, &request.request_id, true, Instant::now());
         return Ok(Some(SnapshotProgress::Running));
     }
-    let operation = if let Some(operation) = ask_for_snapshot(ctx, &uid, &request.request_id).await {
-        operation
-    } else {
-        let stewards = match purpose {
-            Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
-            _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
-        };
-        let started = match create_snapshot(ctx.stewards, &stewards, &request).await {
-            Ok(started) => started,
-            Err(error) if error.is_unsupported() => return Err(error),
-            Err(error) => return after_refusal(ctx, &uid, &request.request_id, error).map(Some),
-        };
-        let operation = started.operation.clone();
-        ctx.attempts.start(&uid, request.request_id, started);
-        operation
+    let stewards = match purpose {
+        Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
+        _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
     };
-    let progress = SnapshotProgress::of(&operation);
+    let earlier = ctx.attempts.started(&uid, &request.request_id);
+    let earlier = earlier.map(|started| (started.steward, started.operation.id));
+    let started = match advance_snapshot(ctx.stewards, &stewards, &request, earlier).await {
+        Ok(started) => started,
+        Err(error) if error.is_unsupported() => return Err(error),
+        Err(error) => return after_refusal(ctx, &uid, &request.request_id, error).map(Some),
+    };
+    let progress = SnapshotProgress::of(&started.operation);
+    ctx.attempts.start(&uid, request.request_id, started);
     if let SnapshotProgress::Failed(message) = &progress {
         ctx.attempts.fail(&uid, message);
     }
@@ -182,12 +178,4 @@ pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description
         // A pod that is replaced would interrupt it.
         Progress::Preparing(description)
     }
-}
-
-/// The snapshot that was started for this request before. `None` if its steward doesn't answer or doesn't know it any
-/// more. The same request would start another one if this has failed, and never report that.
-async fn ask_for_snapshot(ctx: StepContext<'_>, uid: &str, request_id: &str) -> Option<Operation> {
-    let started = ctx.attempts.started(uid, request_id)?;
-    let target = &started.steward.target;
-    ctx.stewards.operation(target, &started.operation.id).await.ok()
 }

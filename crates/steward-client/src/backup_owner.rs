@@ -45,6 +45,25 @@ impl SnapshotProgress {
     }
 }
 
+/// Asks how far a snapshot is that was started `earlier`, at that steward and with that ID of its operation. If there is none, or
+/// the steward has restarted or doesn't answer, the request is made at the backup owner, which may be another member by now.
+///
+/// The request alone wouldn't do: it finds a snapshot that runs or is stored, but starts another one in place of one that has
+/// failed, whose error would never be reported.
+pub async fn advance_snapshot(
+    client: &dyn StewardApi,
+    stewards: &[Location],
+    request: &CreateSnapshotRequest,
+    earlier: Option<(Location, String)>,
+) -> Result<StartedSnapshot, StewardError> {
+    if let Some((steward, id)) = earlier
+        && let Ok(operation) = client.operation(&steward.target, &id).await
+    {
+        return Ok(StartedSnapshot { steward, operation });
+    }
+    create_snapshot(client, stewards, request).await
+}
+
 /// Starts a snapshot at the backup owner.
 ///
 /// Asks `stewards` in their order, each at most once. The order may be older than the last election, so a

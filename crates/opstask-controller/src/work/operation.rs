@@ -58,11 +58,8 @@ pub(crate) async fn take_snapshot(
     request: &proto::CreateSnapshotRequest,
     progress: &mut TaskProgress,
 ) -> Result<OperationFlow, TaskError> {
-    // If the operation's steward doesn't answer, another steward may own the backups by now.
-    if let Ok(Some((steward, operation))) = find(stewards, etcd, progress).await {
-        return check(SNAPSHOT_ERROR, &steward, operation, progress);
-    }
-    let started = backup_owner::create_snapshot(stewards, candidates, request).await;
+    let earlier = locate(etcd, progress).filter(|(_, id)| !id.is_empty());
+    let started = backup_owner::advance_snapshot(stewards, candidates, request, earlier).await;
     let started = started.map_err(|error| TaskError {
         retryable: true,
         ..steward_error(SNAPSHOT_ERROR, &error)
