@@ -6,6 +6,7 @@
 //! - A pod reads the settings that were built together with its template ([`files`]).
 //! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before ([`LastServed`]). It is
 //!   written together with the new settings and before the new template, so a crash can't lose it.
+//! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
 //! - A setup that was rolled back isn't applied again while the spec asks for the same one.
 //!
 //! Example: an edit adds a volume, and an option of etcd that names a file in it. The old pods keep their options, and each
@@ -15,7 +16,10 @@ mod files;
 mod service;
 
 use api::{
-    AppliedState, labels::annotation::LAST_SERVED, names::STEWARD_CONTAINER, steward::POD_TEMPLATE_ENV,
+    AppliedState,
+    labels::annotation::LAST_SERVED,
+    names::{INSTALL_CONTAINER, STEWARD_CONTAINER},
+    steward::POD_TEMPLATE_ENV,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -31,7 +35,11 @@ pub(crate) use self::{
     files::{Settings, options_hash},
     service::{Members, announced_restart},
 };
-use crate::{error::EncodeError, observe::pods::container, pending_update::has_outdated_pods};
+use crate::{
+    error::EncodeError,
+    observe::{pods::container, stateful_set::replicas},
+    pending_update::has_outdated_pods,
+};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -54,6 +62,21 @@ impl Setup {
 
     fn is_same_as(&self, other: &Self) -> bool {
         self.template_hash == other.template_hash && self.settings == other.settings
+    }
+
+    /// Whether an Etcd that hibernated with this setup may return to it if `wanted` fails. Months may have passed: the images
+    /// of an earlier Druid may be gone, and a store that the spec has left may be empty.
+    fn may_wake_for(&self, wanted: &Self) -> bool {
+        !self.is_same_as(wanted)
+            && self.druid_image() == wanted.druid_image()
+            && self.settings.has_stores_of(&wanted.settings)
+    }
+
+    /// The image of the launcher, which no spec can pin.
+    fn druid_image(&self) -> Option<&str> {
+        container(self.template.spec.as_ref()?, INSTALL_CONTAINER)?
+            .image
+            .as_deref()
     }
 
     /// Gives the StatefulSet this template. Nothing waits for a maintenance window then: a member is down.
@@ -81,6 +104,15 @@ pub(crate) struct LastServed {
 }
 
 impl LastServed {
+    fn new(setup: Setup, wanted_id: &str, changed_at: Timestamp) -> Self {
+        Self {
+            setup,
+            wanted_id: wanted_id.to_owned(),
+            changed_at,
+            failure: None,
+        }
+    }
+
     pub(crate) fn of(config: &ConfigMap) -> Option<Self> {
         serde_json::from_str(config.annotations().get(LAST_SERVED)?).ok()
     }
@@ -120,14 +152,25 @@ pub(crate) fn carry_over(
     now: Timestamp,
 ) -> Result<(), EncodeError> {
     let record = LastServed::of(applied.config);
-    let rollback = record.as_ref().filter(|record| record.replaces(wanted_id));
+    let rollback = record.clone().filter(|record| record.replaces(wanted_id));
+    // A wake-up that was interrupted has left the new settings beside the old template.
+    let wakes_up = Settings::read(applied.config, None).is_none()
+        || (replicas(set) > 0 && applied.set.is_some_and(|applied| replicas(applied) == 0));
+    let current = applied
+        .set
+        .filter(|_| !wakes_up)
+        .and_then(|set| Setup::of(applied.config, set));
     let Some(mut next) = Setup::of(config, set) else {
         // The Etcd hibernates. It must not wake up with a setup that has failed.
-        LastServed::write(rollback, config);
+        let kept = rollback.or_else(|| {
+            let served = current.filter(|_| !applied.is_failing);
+            let record = record.or_else(|| Some(LastServed::new(served?, wanted_id, now)))?;
+            Some(LastServed::new(record.setup, wanted_id, record.changed_at))
+        });
+        LastServed::write(kept.as_ref(), config);
         return Ok(());
     };
-    let current = applied.set.and_then(|set| Setup::of(applied.config, set));
-    if let Some(rollback) = rollback {
+    if let Some(rollback) = &rollback {
         next = rollback.setup.clone();
         next.restore_template(set);
     } else if let Some(current) = &current
@@ -141,29 +184,22 @@ pub(crate) fn carry_over(
     let existing = SettingsByTemplate::read(applied.config).filter(|_| applied.separates_templates);
     distribute(existing, applied.set, template_id(set), next.settings.clone()).write(config)?;
 
-    let is_changed = current.as_ref().is_some_and(|current| !current.is_same_as(&next));
+    let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
     let is_proven = || {
         applied
             .set
             .is_some_and(|set| applied.members.all_serve_with(applied.config, set))
     };
     let served = match &record {
+        Some(record) if wakes_up => Some(record.setup.clone()).filter(|served| served.may_wake_for(&next)),
         // The previous edit is only on probation.
         Some(_) if is_changed && is_proven() => current,
         Some(record) => Some(record.setup.clone()),
         None => current.filter(|_| is_changed && !applied.is_failing),
     };
-    let record = rollback.cloned().or_else(|| {
-        Some(LastServed {
-            setup: served?,
-            wanted_id: wanted_id.to_owned(),
-            changed_at: record
-                .as_ref()
-                .filter(|_| !is_changed)
-                .map_or(now, |record| record.changed_at),
-            failure: None,
-        })
-    });
+    let unchanged = record.as_ref().filter(|_| !is_changed);
+    let changed_at = unchanged.map_or(now, |record| record.changed_at);
+    let record = rollback.or_else(|| Some(LastServed::new(served?, wanted_id, changed_at)));
     LastServed::write(record.as_ref(), config);
     Ok(())
 }

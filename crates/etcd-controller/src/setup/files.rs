@@ -50,6 +50,10 @@ impl Settings {
         Self { etcd, stores }
     }
 
+    pub(super) fn has_stores_of(&self, other: &Self) -> bool {
+        self.stores == other.stores
+    }
+
     /// What pods of this template read.
     pub(super) fn read(config: &ConfigMap, template: Option<&str>) -> Option<Self> {
         let steward: StewardConfig = parse(config, template, FILE)?;
