@@ -65,7 +65,7 @@ pub(crate) async fn report(
         reread = reread_after(expiries, referenced.read_at.as_second());
     }
     report_changes(ctx.operator, etcd, &done.changes).await;
-    let (outcome, regrant) = (outcome(ctx, etcd, is_due, &done), done.regrant_after);
+    let regrant = done.regrant_after;
     let delay = async {
         let mut diagnosis = diagnose(ctx, etcd).await?;
         let has_new_spec = is_due && !is_observed(etcd);
@@ -74,6 +74,7 @@ pub(crate) async fn report(
             stage::description(etcd, &set, config.as_ref(), has_new_spec)
         };
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
+        let outcome = outcome(ctx, seen, &done, &diagnosis);
         if let Some((code, description)) = outcome.error() {
             report_error(ctx.operator, etcd, code, description).await;
         }
@@ -108,9 +109,15 @@ pub(crate) async fn report(
 }
 
 /// Unless the spec `is_due`, the status keeps the outcome of the last one, and only the rollout has news.
-fn outcome(ctx: StepContext<'_>, etcd: &Etcd, is_due: bool, done: &Executed) -> ReconcileOutcome {
+fn outcome(
+    ctx: StepContext<'_>,
+    seen: &Observed<'_>,
+    done: &Executed,
+    diagnosis: &Diagnosis,
+) -> ReconcileOutcome {
+    let (etcd, is_due) = (seen.etcd, !matches!(seen.mandate, Mandate::Deferred));
     let blockage = done.rollout.blockage.clone();
-    let outcome = match &done.result {
+    let mut outcome = match &done.result {
         Ok(_) if !is_due && may_roll_out(etcd) => return status::outcome_of_rollout(etcd, blockage),
         _ if !is_due => ReconcileOutcome::Skipped,
         Ok(Progress::Done) if hibernates_unproven(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
@@ -121,6 +128,7 @@ fn outcome(ctx: StepContext<'_>, etcd: &Etcd, is_due: bool, done: &Executed) -> 
             description: error_chain(error),
         },
     };
+    outcome.excuse_starting_members(etcd, diagnosis, seen.now);
     outcome.with(blockage)
 }
 

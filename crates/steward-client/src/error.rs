@@ -31,6 +31,11 @@ pub enum StewardError {
 }
 
 impl StewardError {
+    /// The reason of a call that no steward has answered, or whose etcd doesn't serve.
+    pub const UNREACHABLE: &str = "StewardUnreachable";
+    /// The reason of a call that the state of the cluster doesn't allow.
+    pub const PRECONDITION: &str = "StewardPrecondition";
+
     /// The error of a call that `target` answered with `status`.
     pub fn call(target: &Target, status: Status) -> Self {
         Self::Call {
@@ -93,12 +98,12 @@ impl Reason for StewardError {
             Self::NoIdentity(_) => "StewardIdentityMissing",
             Self::Connection { .. } => "StewardConnection",
             Self::NoMembers => "NoMembers",
-            Self::Call { .. } if self.is_unreachable() => "StewardUnreachable",
+            Self::Call { .. } if self.is_unreachable() => Self::UNREACHABLE,
             Self::Call { .. } if self.given_reason().as_deref() == Some(LOCKED_OUT) => LOCKED_OUT,
             Self::Call { status, .. } => match status.code() {
-                Code::Unavailable | Code::DeadlineExceeded => "StewardUnreachable",
+                Code::Unavailable | Code::DeadlineExceeded => Self::UNREACHABLE,
                 Code::Unauthenticated | Code::PermissionDenied => "StewardRefused",
-                Code::FailedPrecondition => "StewardPrecondition",
+                Code::FailedPrecondition => Self::PRECONDITION,
                 Code::NotFound => "StewardNotFound",
                 _ => "StewardFailed",
             },

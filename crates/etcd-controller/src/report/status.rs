@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
+    conditions::ready,
     labels, names,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
@@ -15,6 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service::clock;
+use steward_client::StewardError;
 
 use crate::{
     diagnose::Diagnosis,
@@ -22,7 +24,7 @@ use crate::{
     observe::member_objects::configuration_refusal,
     operation::is_observed,
     progress::{Blockage, Progress},
-    rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
+    rollout::obstacle::{FAULT_PATIENCE, POD_REFUSED, ROLLOUT_BLOCKED},
 };
 
 /// Fields of the status that this controller owns.
@@ -78,6 +80,28 @@ impl ReconcileOutcome {
                 Self::Unfinished(progress.and(Progress::Blocked { code, description }))
             }
             (outcome, _) => outcome,
+        }
+    }
+
+    /// A step that needs the stewards fails while the members start, as after a hibernation, and is repeated. That is no error
+    /// unless a member has a fault.
+    pub(crate) fn excuse_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
+        let serves_since = etcd
+            .condition(ready::TYPE)
+            .filter(|ready| ready.is_true())
+            .and_then(|ready| ready.last_transition_time.as_ref());
+        // `hadQuorum` alone may be outdated: the custodian writes it.
+        let had_quorum = etcd.status.as_ref().and_then(|status| status.had_quorum);
+        let are_starting = (had_quorum == Some(false) && diagnosis.recheck_after.is_some())
+            || serves_since.is_some_and(|since| now < since.0 + FAULT_PATIENCE);
+        if let Self::Unfinished(Progress::Blocked { code, description }) = self
+            && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
+            && etcd.spec.replicas > 0
+            && are_starting
+            && diagnosis.faults.is_empty()
+        {
+            let description = format!("the members are starting, and until then {description}");
+            *self = Self::Unfinished(Progress::UnderWay(description));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
 pub(crate) const POD_REFUSED: &str = "PodRefused";
 pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
 /// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
-const FAULT_PATIENCE: Duration = Duration::from_secs(45);
+pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
 const START_PATIENCE: Duration = Duration::from_mins(5);
 
