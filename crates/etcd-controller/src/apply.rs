@@ -13,7 +13,7 @@ pub(crate) mod stateful_set;
 use api::{
     MemberOrders, Namespaced,
     labels::{self, COMPONENT, component},
-    member_record, takeover,
+    member_record, names, takeover,
     v1alpha1::Etcd,
 };
 use k8s_openapi::api::{coordination::v1::Lease, networking::v1::NetworkPolicy};
@@ -284,6 +284,7 @@ async fn remove_orphans(ctx: StepContext<'_>, etcd: &Etcd, objects: &Objects) ->
     let config_maps = [
         objects.config_map.name_any(),
         takeover::object_name(&etcd.name_any()),
+        names::user_secrets_tripwire(&etcd.name_any()),
     ];
     delete_orphans(client, &ctx.caches.config_maps, etcd, &of_etcd, &config_maps).await?;
     let roles = [objects.role.name_any(), grant_name(etcd)];

@@ -8,6 +8,7 @@ use api::{
     conditions::backup_ready,
     labels::{self, finalizer},
     member_record::Record,
+    names,
     v1alpha1::{Condition, Etcd, EtcdMember},
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -113,6 +114,11 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
         } else {
             delete_all_claims(ctx.client(), etcd).await?;
         }
+    }
+    // The Secrets of the users own it too, and they stay.
+    let tripwire = names::user_secrets_tripwire(&name);
+    if let Some(tripwire) = ctx.caches.config_maps.get(&namespace, &tripwire) {
+        children::delete(ctx.client(), &*tripwire).await?;
     }
     release(ctx, etcd).await?;
     info!("deleted; backups stay");

@@ -5,6 +5,7 @@
 mod certificate;
 mod secret;
 mod status;
+mod tripwire;
 
 use std::{
     collections::BTreeSet,
@@ -198,7 +199,8 @@ impl Reconciler for UsersOfEtcd {
         // Only Etcds with authentication are watched for `Ready`. Looking at it again takes no request.
         let is_awaited = etcd.spec.replicas > 0 && !access_state(&etcd).0;
         let requeue = |after| Action::requeue(if is_awaited { RETRY_AFTER } else { after });
-        let (inputs, now) = (inputs(&etcd, &members), Instant::now());
+        let inputs = hash(&(inputs(&etcd, &members), tripwire::state(&self.caches, &etcd)));
+        let now = Instant::now();
         if let Some((_, until)) = done
             .get(&key)
             .filter(|(last, until)| *last == inputs && now < *until)
@@ -250,6 +252,7 @@ impl UsersOfEtcd {
             written.push(secrets.apply_for_user(user).await);
         }
         let gateway = secrets.apply_for_gateway().await;
+        Box::pin(tripwire::set(context, &self.caches, etcd, secrets.references())).await;
         // A user whose Secret has a fault keeps its password, and gets its permissions.
         let passwords = written.iter().map(|written| written.clone().ok().flatten());
         let request = ApplyUsersRequest {

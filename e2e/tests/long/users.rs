@@ -283,3 +283,29 @@ async fn two_hundred_users_take_one_full_snapshot() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_deleted_secret_comes_back_without_a_request() -> Result<()> {
+    run("deleted-secret", |ns| async move {
+        let (_, url) = start(&ns, 1).await?;
+        ns.apply::<EtcdUser>(&user("app", "Certificate")).await?;
+        ns.wait_for_user("app", GRANTED).await?;
+        let (secrets, folder) = (ns.api::<Secret>(), tempfile::tempdir()?);
+        // The second deletion of a Secret shows that its successor is followed too.
+        for name in [
+            names::user_secret("app"),
+            names::gateway_tls_secret("t1"),
+            names::user_secret("app"),
+        ] {
+            let deleted = secrets.get(&name).await?.uid();
+            secrets.delete(&name, &DeleteParams::default()).await?;
+            ns.wait_until(&name, "come back", move |secret: &Secret| secret.uid() != deleted)
+                .await?;
+        }
+        let mut client = with_certificate(&mount(&ns, "app", folder.path()).await?, &url).await?;
+        client.put("/app/key", "", None).await?;
+        Ok(())
+    })
+    .await
+}

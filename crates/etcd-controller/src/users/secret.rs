@@ -10,7 +10,7 @@ use api::{
     v1alpha1::{Etcd, EtcdMember, EtcdUser, USER_SUFFIX},
 };
 use jiff::Timestamp;
-use k8s_openapi::{ByteString, api::core::v1::Secret};
+use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use kube::{Resource as _, ResourceExt as _, api::ObjectMeta};
 use operator::Context;
 
@@ -49,6 +49,7 @@ pub(super) struct Secrets<'a> {
     port: Result<Option<ClientPort<'a>>, Fault>,
     /// When the written certificates expire, in seconds since 1970.
     expiries: Vec<i64>,
+    written: Vec<OwnerReference>,
 }
 
 impl<'a> Secrets<'a> {
@@ -71,12 +72,18 @@ impl<'a> Secrets<'a> {
             etcd,
             port,
             expiries: Vec::new(),
+            written: Vec::new(),
         }
     }
 
     /// Whether etcd asks for client certificates that Druid can't sign.
     pub(super) fn lack_certificates(&self) -> bool {
         self.etcd.spec.etcd.client_url_tls.is_some() && !serves_managed_clients(self.etcd)
+    }
+
+    /// The Secrets that were written.
+    pub(super) fn references(&self) -> &[OwnerReference] {
+        &self.written
     }
 
     /// When to look for renewed certificates, if that is sooner than usual.
@@ -172,6 +179,12 @@ impl<'a> Secrets<'a> {
         add(&mut data, own);
         secret.data = Some(data);
         apply_secret(self.context, &secret, existing.as_ref()).await?;
+        let stored = match existing {
+            Some(existing) => Some(existing),
+            None => get(&self.context.client, self.etcd, &secret.name_any()).await?,
+        };
+        self.written
+            .extend(stored.and_then(|stored| stored.owner_ref(&())));
         Ok(())
     }
 }
