@@ -104,7 +104,8 @@ model lives="100000" seed=`date +%s`:
 [group("by hand")]
 model-changes lives="1000" seed=`date +%s` profile="dev":
     MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --cargo-profile {{ profile }} --test changes
-# Test the model: it has to fail with each Druid that lacks a rule
+
+# Test both models: one has to fail with each Druid that lacks a rule
 [group("by hand")]
 model-mutants *names:
     e2e/mutants/model/run.sh {{ names }}

@@ -30,20 +30,11 @@ pub struct Server {
     pub refusal: Mutex<Option<&'static str>>,
     /// How many more writes are carried out. All, if unset.
     writes_left: Mutex<Option<usize>>,
-    interfere: Option<fn(&mut Value)>,
 }
 
 impl Server {
     pub fn new() -> Arc<Self> {
         Arc::default()
-    }
-
-    /// `interfere` changes each object right after it was written, which a client of a real server can't time.
-    pub fn interfering(interfere: fn(&mut Value)) -> Arc<Self> {
-        Arc::new(Self {
-            interfere: Some(interfere),
-            ..Self::default()
-        })
     }
 
     pub fn client(self: &Arc<Self>) -> Client {
@@ -113,16 +104,7 @@ impl Server {
         found.map(|(_, object)| object.clone()).collect()
     }
 
-    /// Stores an object under a URL path that has none yet.
-    pub(crate) fn put_if_missing(&self, path: &str, object: Value) {
-        self.objects
-            .lock()
-            .unwrap()
-            .entry(path.to_owned())
-            .or_insert(object);
-    }
-
-    pub(crate) fn answer(&self, parts: &Parts, body: &Value) -> Response<String> {
+    fn answer(&self, parts: &Parts, body: &Value) -> Response<String> {
         let header = |name| {
             parts
                 .headers
@@ -234,9 +216,6 @@ impl Server {
             .entry(path.to_owned())
             .or_insert_with(|| json!({"metadata": {"uid": made}}));
         merge(object, patch);
-        if let Some(interfere) = self.interfere {
-            interfere(object);
-        }
         (200, object.clone())
     }
 
@@ -277,7 +256,7 @@ impl Server {
     }
 }
 
-pub(crate) fn status(code: u16) -> (u16, Value) {
+fn status(code: u16) -> (u16, Value) {
     let reason = match code {
         403 => "Forbidden",
         404 => "NotFound",

@@ -1,99 +1,156 @@
-//! Serves the API server in memory to the stewards of a rig. Their watches fail, and they work without them.
+//! The API server of a rig: serves [`Objects`] to its stewards on loopback.
 
-use std::sync::Arc;
+use std::{
+    net::TcpListener,
+    sync::{Arc, Mutex, MutexGuard},
+    thread,
+};
 
 use anyhow::Context as _;
 use api::{
     labels::annotation,
     v1alpha1::{EtcdMember, EtcdMemberStatus},
 };
-use axum::{
-    Router,
-    body::Bytes,
-    extract::State,
-    http::{Method, StatusCode, header, request::Parts},
-    response::{IntoResponse as _, Response},
-};
-use k8s_openapi::api::coordination::v1::Lease;
-use kube::Resource;
+use axum::{Router, body::Bytes, extract::State, http::request::Parts, response::Response};
 use serde_json::{Value, json};
 use tokio::{
-    net::TcpListener,
-    sync::{RwLock, RwLockWriteGuard},
-    task::JoinHandle,
+    runtime,
+    sync::{OwnedRwLockWriteGuard, RwLock, oneshot},
 };
 
-use crate::{
-    fake_api::{Server, status},
-    machine::write_kubeconfig,
-    rig::Rig,
-};
+use crate::kube_objects::{Key, LEASES, MEMBERS, Objects, Request, text};
 
 /// The server, which stops when it is dropped.
 #[derive(Debug)]
 pub struct KubeApi {
     url: String,
-    server: Arc<Server>,
+    shared: Arc<Shared>,
+    _stop: oneshot::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    objects: Mutex<Objects>,
+    events: Mutex<Vec<Value>>,
     /// Held for writing while bootstrap decisions have to wait.
     decisions: Arc<RwLock<()>>,
-    task: JoinHandle<()>,
+    interfere: Mutex<Option<fn(&mut Value)>>,
+}
+
+/// The EtcdMember and the Lease of a member, as the etcd-controller creates them.
+pub fn member_objects(name: &str, as_learner: bool) -> [Value; 2] {
+    let annotations = if as_learner {
+        json!({annotation::CREATE_AS_LEARNER: ""})
+    } else {
+        json!({})
+    };
+    let metadata = json!({"name": name, "annotations": annotations});
+    [
+        json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdMember", "metadata": metadata}),
+        json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}}),
+    ]
 }
 
 impl KubeApi {
-    pub async fn start() -> anyhow::Result<Self> {
-        Self::start_with(|_| {}).await
-    }
-
-    /// See [`Server::interfering`].
-    pub async fn start_with(interfere: fn(&mut Value)) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+    /// The server has a thread of its own: tests block theirs while they wait for a steward, which may need an answer to exit.
+    pub(crate) fn start() -> anyhow::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        listener.set_nonblocking(true)?;
         let url = format!("http://{}", listener.local_addr()?);
-        let (server, decisions) = (Server::interfering(interfere), Arc::new(RwLock::new(())));
-        let router = Router::new()
-            .fallback(serve)
-            .with_state((Arc::clone(&server), Arc::clone(&decisions)));
-        let task = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });
+        let (shared, (stop, stopped)) = (Arc::new(Shared::default()), oneshot::channel());
+        let router = Router::new().fallback(serve).with_state(Arc::clone(&shared));
+        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+        thread::spawn(move || {
+            runtime.block_on(async {
+                let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+                tokio::spawn(axum::serve(listener, router).into_future());
+                let _ = stopped.await;
+            });
+        });
         Ok(Self {
             url,
-            server,
-            decisions,
-            task,
+            shared,
+            _stop: stop,
         })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn objects(&self) -> MutexGuard<'_, Objects> {
+        self.shared.objects.lock().unwrap()
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Objects)) {
+        let mut objects = self.objects();
+        change(&mut objects);
+        objects.deliver(|_, _| false);
+    }
+
+    /// Has `interfere` change each object right after a steward has written it, which a client of a real server can't time.
+    pub fn interfere(&self, interfere: fn(&mut Value)) {
+        *self.shared.interfere.lock().unwrap() = Some(interfere);
     }
 
     /// Delays the writes that record a bootstrap decision, until the guard is dropped. A steward records its decision
     /// before it acts on it.
-    pub async fn hold_decisions(&self) -> RwLockWriteGuard<'_, ()> {
-        self.decisions.write().await
+    pub async fn hold_decisions(&self) -> OwnedRwLockWriteGuard<()> {
+        Arc::clone(&self.shared.decisions).write_owned().await
     }
 
-    /// Has the stewards of a rig use it, from their next start on.
-    pub fn connect(&self, rig: &mut Rig) -> anyhow::Result<()> {
-        for member in &mut rig.members {
-            let file = member.temp().join("kubeconfig");
-            write_kubeconfig(&self.url, &file)?;
-            member.kubeconfig = Some(file);
-        }
-        Ok(())
+    /// Creates the EtcdMember and the Lease of a member, in place of those that it has.
+    pub fn create_member(&self, name: &str, as_learner: bool) {
+        self.change(|objects| {
+            for (plural, object) in [MEMBERS, LEASES]
+                .into_iter()
+                .zip(member_objects(name, as_learner))
+            {
+                objects.remove(Key::new(plural, name));
+                objects.put(plural, name, object);
+            }
+        });
     }
 
-    /// The EtcdMember of a member, once its steward has written one.
+    /// Deletes and creates only the EtcdMember.
+    pub fn recreate_member(&self, name: &str) {
+        let [member, _] = member_objects(name, false);
+        self.change(|objects| {
+            objects.remove(Key::new(MEMBERS, name));
+            objects.put(MEMBERS, name, member);
+        });
+    }
+
+    pub fn delete_member(&self, name: &str) {
+        self.change(|objects| objects.remove(Key::new(MEMBERS, name)));
+    }
+
+    /// Creates an empty Lease, in place of one of that name.
+    pub fn reset_lease(&self, name: &str) {
+        let [_, lease] = member_objects(name, false);
+        self.change(|objects| {
+            objects.remove(Key::new(LEASES, name));
+            objects.put(LEASES, name, lease);
+        });
+    }
+
     pub fn member(&self, name: &str) -> Option<EtcdMember> {
-        self.server.get(name)
+        let member = self.objects().get(MEMBERS, name).cloned()?;
+        Some(serde_json::from_value(member).unwrap())
     }
 
-    /// Annotates the EtcdMember of a member, once its steward has written one.
+    /// Changes annotations of an EtcdMember. Null removes one.
     pub fn annotate(&self, member: &str, annotations: &Value) -> anyhow::Result<()> {
         self.member(member).context("an EtcdMember")?;
-        self.server
-            .patch::<EtcdMember>(member, &json!({"metadata": {"annotations": annotations}}));
+        let patch = json!({"metadata": {"annotations": annotations}});
+        self.change(|objects| objects.update(MEMBERS, member, |member| json_patch::merge(member, &patch)));
         Ok(())
     }
 
     /// The raft index in the annotation of a member's Lease.
     pub fn raft_index(&self, member: &str) -> anyhow::Result<u64> {
         let lease = self.lease(member).context("a Lease")?;
-        let text = &lease["metadata"]["annotations"]["druid.gardener.cloud/raft-index"];
+        let text = &lease["metadata"]["annotations"][annotation::RAFT_INDEX];
         let index = text.as_str().and_then(|text| text.rsplit(':').next());
         Ok(index.context("an index")?.parse()?)
     }
@@ -105,82 +162,48 @@ impl KubeApi {
         Ok(status.map(serde_json::from_str).transpose()?)
     }
 
+    /// The ID of the cluster that a member has recorded, in its Lease or its EtcdMember.
+    pub fn recorded_cluster(&self, member: &str) -> Option<String> {
+        let in_lease = self.status_in_lease(member).ok().flatten();
+        in_lease.or_else(|| self.member(member)?.status)?.cluster_id
+    }
+
     /// The holder of a Lease.
     pub fn holder(&self, lease: &str) -> Option<String> {
         let lease = self.lease(lease)?;
         lease["spec"]["holderIdentity"].as_str().map(str::to_owned)
     }
 
-    pub fn create_lease(&self, name: &str) {
-        self.create::<Lease>(name);
-    }
-
-    /// Creates an object with nothing but its name, or replaces one by that.
-    pub fn create<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        self.server.put::<K>(named(name));
-    }
-
-    pub fn delete_lease(&self, name: &str) {
-        self.delete::<Lease>(name);
-    }
-
-    pub fn delete<K: Resource<DynamicType = ()>>(&self, name: &str) {
-        self.server.remove::<K>(name);
-    }
-
     /// Reasons of all Events about a member.
     pub fn events(&self, member: &str) -> Vec<String> {
-        let events = self
-            .server
-            .requests()
-            .into_iter()
-            .map(|request| request.body)
-            .filter(|object| object["regarding"]["name"] == member);
-        events
-            .filter_map(|event| event["reason"].as_str().map(str::to_owned))
+        let events = self.shared.events.lock().unwrap();
+        let about_member = events.iter().filter(|event| event["regarding"]["name"] == member);
+        about_member
+            .map(|event| text(event, "/reason").to_owned())
             .collect()
     }
 
     fn lease(&self, name: &str) -> Option<Value> {
-        self.server.get::<Lease>(name).map(|lease| json!(lease))
+        self.objects().get(LEASES, name).cloned()
     }
 }
 
-impl Drop for KubeApi {
-    fn drop(&mut self) {
-        self.task.abort();
+async fn serve(State(shared): State<Arc<Shared>>, head: Parts, body: Bytes) -> Response {
+    let request = Request::new("etcd-steward", &head, &body);
+    if request.body["status"]["bootstrap"].is_object() {
+        drop(shared.decisions.read().await);
     }
-}
-
-fn named(name: &str) -> Value {
-    json!({"metadata": {"name": name, "namespace": "ns", "uid": name}})
-}
-
-async fn serve(
-    State((server, decisions)): State<(Arc<Server>, Arc<RwLock<()>>)>,
-    mut parts: Parts,
-    body: Bytes,
-) -> Response {
-    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    if body["status"]["bootstrap"].is_object() {
-        drop(decisions.read().await);
+    if request.is_event() {
+        shared.events.lock().unwrap().push(request.body.clone());
     }
-    // A server has one rig, whatever its namespace is.
-    let (group, rest) = parts.uri.path().split_once("/namespaces/").unwrap_or_default();
-    let path = format!(
-        "{group}/namespaces/ns/{}",
-        rest.split_once('/').unwrap_or_default().1
-    );
-    parts.uri = path.parse().unwrap();
-    let object = path.trim_end_matches("/status");
-    let name = object.rsplit('/').next().unwrap_or_default();
-    if ["etcdmembers", "leases"].contains(&name) {
-        return (StatusCode::INTERNAL_SERVER_ERROR, status(500).1.to_string()).into_response();
+    let interfere = shared.interfere.lock().unwrap().filter(|_| request.is_write());
+    let Key { plural, name, .. } = request.key();
+    let (plural, name) = (plural.to_owned(), name.to_owned());
+    let mut objects = shared.objects.lock().unwrap();
+    let response = request.answer(&mut objects);
+    if let Some(interfere) = interfere {
+        objects.update(&plural, &name, interfere);
     }
-    // No etcd-controller creates the records of the members.
-    if parts.method == Method::PATCH {
-        server.put_if_missing(object, named(name));
-    }
-    // An open connection would outlive the server.
-    ([(header::CONNECTION, "close")], server.answer(&parts, &body)).into_response()
+    objects.deliver(|_, _| false);
+    response
 }

@@ -18,6 +18,7 @@ pub mod fake_api;
 pub mod fake_stewards;
 pub mod idle;
 pub mod kube_api;
+pub mod kube_objects;
 pub mod machine;
 pub mod manifests;
 pub mod member;

@@ -2,10 +2,7 @@
 
 use anyhow::ensure;
 
-use crate::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use crate::rig::{Rig, Setup};
 
 /// Other options have the URL too, and may have it earlier.
 pub fn listens_for_peers(config: &str, url: &str) -> bool {
@@ -15,17 +12,12 @@ pub fn listens_for_peers(config: &str, url: &str) -> bool {
 
 impl Rig {
     /// Starts a cluster whose members reach peers of both schemes, so that peer TLS can be switched.
-    pub async fn start_with_mixed_schemes(
-        setup: Setup,
-        api: &KubeApi,
-        peer_tls: bool,
-    ) -> anyhow::Result<Self> {
+    pub async fn start_with_mixed_schemes(setup: Setup, peer_tls: bool) -> anyhow::Result<Self> {
         let mut rig = Self::new(setup)?;
         for member in &mut rig.members {
             (member.peer_tls, member.mixed_peer_schemes) = (peer_tls, true);
         }
         rig.reconfigure()?;
-        api.connect(&mut rig)?;
         rig.start_all()?;
         rig.wait_until_ready().await?;
         Ok(rig)

@@ -1,13 +1,12 @@
-//! A cluster on loopback without Kubernetes: for each member a steward, a launcher and a real etcd, and a
-//! folder as the backup store.
+//! A cluster on loopback: for each member a steward, a launcher and a real etcd, a folder as the backup store, and an API
+//! server in memory with the EtcdMembers and Leases.
 
 mod backups;
 mod config;
-mod namespace;
 
 use std::{
     fs,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -16,13 +15,11 @@ use etcd_client::{Client, CompactionOptions};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use self::namespace::Namespace;
-use crate::member::Member;
+use crate::{kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig, member::Member};
 
 pub use self::{
     backups::{last_revision, restore_and_dump, restore_and_dump_with, revisions, snapshots_in},
     config::Setup,
-    namespace::{has_etcd_members, member_objects},
 };
 
 /// Long enough for a machine that is busy with other work, and for what is tried again after a minute.
@@ -34,6 +31,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 #[derive(Debug)]
 pub struct Rig {
     pub members: Vec<Member>,
+    pub api: KubeApi,
     setup: Setup,
     /// Name of the Etcd.
     name: &'static str,
@@ -41,8 +39,8 @@ pub struct Rig {
     uid: String,
     /// Namespace of the Etcd.
     namespace: String,
-    /// With the EtcdMembers that the rig creates itself.
-    own_namespace: Option<Namespace>,
+    /// With which the stewards reach their API server; `None` if they run with `--no-kubernetes`.
+    kubeconfig: Option<PathBuf>,
     folder: TempDir,
 }
 
@@ -50,13 +48,16 @@ impl Rig {
     /// Writes the configuration of all members, and starts nothing.
     pub fn new(setup: Setup) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("druid-rig-").tempdir()?;
+        let (api, kubeconfig) = (KubeApi::start()?, folder.path().join("own.kubeconfig"));
+        write_kubeconfig(api.url(), &kubeconfig)?;
         let mut rig = Self {
             members: Vec::new(),
+            api,
             setup,
             name: "t1",
             uid: "u-1".to_owned(),
-            namespace: "lab".to_owned(),
-            own_namespace: has_etcd_members().then(Namespace::create).transpose()?,
+            namespace: NAMESPACE.to_owned(),
+            kubeconfig: Some(kubeconfig),
             folder,
         };
         rig.resize(rig.setup.size)?;
@@ -66,6 +67,15 @@ impl Rig {
     /// Starts a cluster, and waits until all members serve.
     pub async fn start(setup: Setup) -> anyhow::Result<Self> {
         let mut rig = Self::new(setup)?;
+        rig.start_all()?;
+        rig.wait_until_ready().await?;
+        Ok(rig)
+    }
+
+    /// Like [`Rig::start`], with stewards that run with `--no-kubernetes`.
+    pub async fn start_without_kubernetes(setup: Setup) -> anyhow::Result<Self> {
+        let mut rig = Self::new(setup)?;
+        rig.use_no_kubernetes();
         rig.start_all()?;
         rig.wait_until_ready().await?;
         Ok(rig)
@@ -116,14 +126,17 @@ impl Rig {
         self.folder.path()
     }
 
-    /// Checks that all EtcdMembers record this cluster, if the rig has its own.
+    /// Checks that the records of all members name this cluster. Only the rig's own API server is asked.
     pub fn check_etcd_members(&self, cluster: u64) -> anyhow::Result<()> {
-        if let Some(namespace) = &self.own_namespace {
-            let recorded = namespace.recorded_clusters()?;
-            ensure!(
-                recorded == vec![format!("{cluster:x}"); self.members.len()],
-                "{recorded:?}"
-            );
+        if self.kubeconfig.is_some() && self.namespace == NAMESPACE {
+            for member in &self.members {
+                let recorded = self.api.recorded_cluster(&member.name);
+                ensure!(
+                    recorded == Some(format!("{cluster:x}")),
+                    "{}: {recorded:?}",
+                    member.name
+                );
+            }
         }
         Ok(())
     }

@@ -46,6 +46,10 @@ async fn the_objects_are_stored_as_the_chart_has_them() -> Result<()> {
             stored.as_object_mut().context("an object")?.remove("status");
             let metadata = stored["metadata"].as_object_mut().context("metadata")?;
             metadata.retain(|key, _| !["creationTimestamp", "generation", "uid"].contains(&key.as_str()));
+            // Before 1.34, Kubernetes writes `creationTimestamp: null` into a pod template, which is no difference.
+            if let Some(Value::Object(template)) = stored.pointer_mut("/spec/template/metadata") {
+                template.retain(|_, value| !value.is_null());
+            }
             ensure!(
                 rendered == stored,
                 "{values}:\n{rendered}\nis stored as\n{stored}"

@@ -11,8 +11,9 @@ use e2e::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use testkit::{
+    kube_api::member_objects,
     machine::{built_binary, execute},
-    rig::{Rig, Setup, member_objects},
+    rig::{Rig, Setup},
 };
 
 #[tokio::test]

@@ -85,7 +85,7 @@ impl Spec {
     pub(crate) fn to_json(&self) -> Value {
         let mut spec = json!({
             "replicas": self.replicas, "storageClass": self.class, "storageCapacity": self.size, "labels": {"edit": self.label.to_string()},
-            "etcd": {"image": self.image(), "snapshotCount": self.snapshot_count, "defragmentationSchedule": "0 0 29 2 *"},
+            "etcd": {"image": self.image(), "snapshotCount": self.snapshot_count, "defragmentationSchedule": "0 0 1 1 *"},
             "backup": {"store": {"provider": "S3", "container": "backups", "prefix": self.prefix}},
         });
         if self.has_jwt {

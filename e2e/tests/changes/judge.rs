@@ -10,11 +10,11 @@ use api::{
 use jiff::SignedDuration;
 use serde_json::Value;
 use service::clock;
+use testkit::kube_objects::{CLAIMS, PODS, is_terminating, items, text};
 
 use crate::{
-    edits::{MISSPELLED, REFUSED_SNAPSHOT_COUNT, Spec},
+    edits::{MISSPELLED, REFUSED_SNAPSHOT_COUNT, Spec, Step},
     kubernetes::{claim_name, member_name},
-    objects::{CLAIMS, PODS, is_terminating, items, text},
     world::World,
 };
 
@@ -62,6 +62,7 @@ enum Service {
 #[derive(Default)]
 pub(crate) struct Judge {
     service: Service,
+    may_warn: bool,
     pub(crate) seen: BTreeSet<Seen>,
 }
 
@@ -138,14 +139,21 @@ impl Judge {
         Ok(())
     }
 
-    /// For the end of a life with a single edit.
-    pub(crate) fn after_only_edit(&mut self, world: &World, spec: &Spec) -> Result<()> {
-        if !has_mistake(world, spec) && world.members.without_store.is_none() {
-            ensure!(
-                world.warnings.is_empty(),
-                "a good change isn't quiet: {:?}",
-                world.warnings
-            );
+    /// Notes the next step of a user. After a mistake, a Warning is due. A task may be refused for the state of the Etcd.
+    pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
+        self.may_warn |= match step {
+            Step::Edit(spec) => has_mistake(world, spec) || world.members.without_store.is_some(),
+            Step::Snapshot | Step::Rewind => true,
+            Step::CreateSecret | Step::Kill { .. } | Step::Lag { .. } => false,
+        };
+    }
+
+    /// Edits without a mistake are quiet, also those in the middle of others.
+    pub(crate) fn check_quiet(&mut self, world: &World) -> Result<()> {
+        if !self.may_warn {
+            if let Some(warning) = world.warnings.first() {
+                bail!("a good change isn't quiet: {warning}");
+            }
             self.seen.insert(Seen::QuietChange);
         }
         Ok(())
@@ -164,8 +172,9 @@ impl Judge {
             &world.etcd()["status"],
             text(world.etcd(), "/status/lastErrors/0/description"),
         );
+        let hibernates = spec.replicas == 0 && matches!(self.service, Service::Hibernating);
         ensure!(
-            !matches!(self.service, Service::Stopped(_)),
+            hibernates || world.members.has_quorum(),
             "the members don't come back: {error}"
         );
         if error.is_empty() {

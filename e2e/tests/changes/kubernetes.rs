@@ -3,13 +3,9 @@
 use api::labels::POD_REVISION;
 use operator::apply::hash;
 use serde_json::{Value, json};
+use testkit::kube_objects::{CLAIMS, Key, Objects, PODS, is_terminating, items, now, text};
 
-use crate::{
-    edits::MISSPELLED,
-    members::Members,
-    objects::{CLAIMS, Key, Objects, PODS, is_terminating, items, now, text},
-    world::ETCD,
-};
+use crate::{edits::MISSPELLED, members::Members, world::ETCD};
 
 const SETS: &str = "statefulsets";
 
@@ -50,13 +46,13 @@ pub(crate) fn collect_garbage(objects: &mut Objects) {
         .all(CLAIMS)
         .filter(|claim| is_terminating(claim))
         .filter(is_unused);
-    let key = |plural, object| Key::new(plural, text(object, "/metadata/name"));
+    let name = |object| text(object, "/metadata/name").to_owned();
     let gone: Vec<_> = pods
-        .map(|pod| key(PODS, pod))
-        .chain(claims.map(|claim| key(CLAIMS, claim)))
+        .map(|pod| (PODS, name(pod)))
+        .chain(claims.map(|claim| (CLAIMS, name(claim))))
         .collect();
-    for key in gone {
-        objects.remove(&key);
+    for (plural, name) in gone {
+        objects.remove(Key::new(plural, &name));
     }
 }
 
@@ -70,7 +66,7 @@ pub(crate) fn run_stateful_set(objects: &mut Objects) {
     for ordinal in 0..crate::edits::MAX_MEMBERS {
         let (name, claim) = (member_name(ordinal), claim_name(ordinal));
         match objects.get(PODS, &name) {
-            Some(_) if ordinal >= replicas => objects.delete(&Key::new(PODS, &name)),
+            Some(_) if ordinal >= replicas => objects.delete(Key::new(PODS, &name)),
             Some(pod) if pod["metadata"]["ownerReferences"] != owners => objects.update(PODS, &name, |pod| {
                 pod["metadata"]["ownerReferences"] = owners.clone();
             }),

@@ -55,8 +55,7 @@ impl Life {
         self.create().await?;
         let first = Step::Edit(self.specs[0].edited(&mut self.rng));
         self.take(first);
-        let further_steps = self.rng.random_range(0..5);
-        for _ in 0..further_steps {
+        for _ in 0..self.rng.random_range(0..5) {
             // Most steps come in the middle of a change.
             for _ in 0..*[0, 1, 2, 3, 5, 8, 13, 21, 40].choose(&mut self.rng).unwrap() {
                 self.second().await?;
@@ -65,9 +64,7 @@ impl Life {
             self.take(step);
         }
         self.settle().await?;
-        if further_steps == 0 {
-            self.judge.after_only_edit(&self.world.lock(), &self.specs[1])?;
-        }
+        self.judge.check_quiet(&self.world.lock())?;
         let corrected = self.spec().corrected(self.world.lock().members.crashing_version);
         if corrected != *self.spec() {
             self.take(Step::Edit(corrected));
@@ -144,6 +141,7 @@ impl Life {
     fn take(&mut self, step: Step) {
         let mut world = self.world.lock();
         world.note(format_args!("{step:?}"));
+        self.judge.note_step(&world, &step);
         let task = |config: Value| json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "spec": {"etcdName": ETCD, "config": config}});
         let name = format!("task-{}", world.trace.len());
         match step {

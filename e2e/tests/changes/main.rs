@@ -9,7 +9,6 @@ mod judge;
 mod kubernetes;
 mod life;
 mod members;
-mod objects;
 mod stewards;
 mod world;
 
@@ -21,38 +20,32 @@ use tokio::{runtime, task::LocalSet};
 use self::{judge::Seen, life::Life, world::SharedWorld};
 
 const DEFAULT_LIVES: u64 = 60;
-/// How many lines of a life are printed if it is the only one.
+/// How many lines of a life are printed.
 const TRACE_LINES: usize = 2000;
 
-/// Lives `MODEL_LIVES` lives with the seeds from `MODEL_SEED` on.
+/// Lives `MODEL_LIVES` lives with the seeds from `MODEL_SEED` on, until one has a violation. That life is printed, because a
+/// seed doesn't fix the order of requests within a second.
 #[test]
 fn each_change_ends_as_asked_or_is_refused() {
     let (lives, first) = (
         setting("MODEL_LIVES", DEFAULT_LIVES).unwrap(),
         setting("MODEL_SEED", 1).unwrap(),
     );
-    let (mut seen, mut violations) = (BTreeMap::<Seen, u64>::new(), 0);
+    let mut seen = BTreeMap::<Seen, u64>::new();
     for seed in first..first + lives {
         let world = SharedWorld::default();
-        match live(seed, &world) {
-            Ok(events) => {
-                for event in events {
-                    *seen.entry(event).or_default() += 1;
-                }
-            }
-            Err(violation) => {
-                violations += 1;
-                println!("seed {seed}: violation: {violation:#}");
-            }
-        }
-        if lives == 1 {
+        let result = live(seed, &world);
+        if lives == 1 || result.is_err() {
             for line in world.lock().trace.iter().take(TRACE_LINES) {
                 println!("{line}");
             }
         }
+        let events = result.map_err(|violation| format!("seed {seed}: violation: {violation:#}"));
+        for event in events.unwrap() {
+            *seen.entry(event).or_default() += 1;
+        }
     }
-    println!("{lives} lives, {violations} violations: {seen:?}");
-    assert_eq!(violations, 0, "MODEL_LIVES=1 MODEL_SEED=<seed> prints a life");
+    println!("{lives} lives without a violation: {seen:?}");
     assert!(
         lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
         "a rule was never put to the test"
@@ -62,7 +55,7 @@ fn each_change_ends_as_asked_or_is_refused() {
 /// Time only passes in this runtime while all of its tasks wait.
 fn live(seed: u64, world: &SharedWorld) -> anyhow::Result<BTreeSet<Seen>> {
     let runtime = runtime::Builder::new_current_thread()
-        .enable_all()
+        .enable_time()
         .start_paused(true)
         .build()?;
     LocalSet::new().block_on(&runtime, Life::new(seed, world.clone()).live())

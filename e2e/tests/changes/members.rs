@@ -7,33 +7,26 @@ mod report;
 
 use std::collections::BTreeMap;
 
-use api::{
-    MemberOrders,
-    labels::annotation::CREATE_AS_LEARNER,
-    quorum::majority,
-    v1alpha1::{EtcdMember, RecoveryPhase},
-};
+use api::{labels::annotation::CREATE_AS_LEARNER, quorum::majority, v1alpha1::RecoveryPhase};
 use jiff::{SignedDuration, Timestamp};
 use service::clock;
+use testkit::kube_objects::{Objects, text};
 
 pub(crate) use self::pod::Pod;
-use crate::{
-    kubernetes::{member_name, running_pods},
-    objects::{Objects, text},
-};
+use crate::kubernetes::{member_name, running_pods};
 
 /// How long a steward yields to the announced replacement of a pod, and after which it restarts alone if it has no vote.
 const STEWARD_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// A member as etcd lists it.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Listed {
     /// The UID of the claim that has its data.
     pub(crate) volume: String,
     pub(crate) is_learner: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Members {
     /// 0 until the cluster has formed. A rewind makes a new one.
     pub(crate) cluster_id: u64,
@@ -50,7 +43,7 @@ pub(crate) struct Members {
     pub(crate) without_store: Option<u32>,
     /// The minor version that crashes on this data, for a cause that no check finds.
     pub(crate) crashing_version: Option<u32>,
-    quorum_seen_at: Timestamp,
+    quorum_lost_at: Option<Timestamp>,
 }
 
 impl Members {
@@ -107,12 +100,7 @@ impl Members {
             if syncs_files {
                 pod.read_files(objects, ordinal);
             }
-            let record = objects.get("etcdmembers", &member_name(ordinal));
-            let record = record.map(|record| EtcdMember {
-                metadata: serde_json::from_value(record["metadata"].clone()).unwrap(),
-                ..EtcdMember::new("", api::v1alpha1::EtcdMemberSpec {})
-            });
-            pod.orders = record.as_ref().map(MemberOrders::of).unwrap_or_default();
+            pod.read_orders(objects, ordinal);
             self.pods.insert(ordinal, pod);
         }
         // The pod of such a member terminates, or its successor starts.
@@ -128,9 +116,7 @@ impl Members {
         for ordinal in self.pods.keys().copied().collect::<Vec<_>>() {
             self.step_member(objects, ordinal, is_replacing);
         }
-        if self.has_quorum() {
-            self.quorum_seen_at = clock::now();
-        }
+        self.quorum_lost_at = (!self.has_quorum()).then(|| self.quorum_lost_at.unwrap_or_else(clock::now));
         if self
             .leader
             .is_none_or(|leader| !self.serves(leader) || Some(leader) == self.without_store)
@@ -138,6 +124,10 @@ impl Members {
             self.elect(None);
         }
         self.convert_data();
+    }
+
+    /// Has each steward write its record.
+    pub(crate) fn report(&self, objects: &mut Objects) {
         for (ordinal, pod) in &self.pods {
             report::write(objects, self, *ordinal, pod);
         }
@@ -235,7 +225,9 @@ impl Members {
             .is_none_or(|members| members as usize <= pod.files.members);
         let is_free = |other| self.serves(other) && self.pods[&other].restarts_since.is_none();
         let may_restart = (knows_all && (pod.files.members == 1 || !is_replacing) && others.all(is_free))
-            || clock::now().duration_since(self.quorum_seen_at) > STEWARD_TIMEOUT;
+            || self
+                .quorum_lost_at
+                .is_some_and(|at| clock::now().duration_since(at) > STEWARD_TIMEOUT);
         let pod = self.pod(ordinal);
         match pod.restarts_since {
             _ if !may_restart => pod.restarts_since = None,

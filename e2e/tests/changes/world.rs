@@ -7,12 +7,9 @@ use std::{
 };
 
 use serde_json::Value;
+use testkit::kube_objects::{Key, Objects, Request, text};
 
-use crate::{
-    kubernetes,
-    members::Members,
-    objects::{Objects, text},
-};
+use crate::{kubernetes, members::Members};
 
 /// The name of the Etcd.
 pub(crate) const ETCD: &str = "main";
@@ -33,6 +30,8 @@ pub(crate) struct World {
     pub(crate) lags: HashMap<(&'static str, &'static str), u32>,
     pub(crate) warnings: Vec<String>,
     pub(crate) trace: Vec<String>,
+    /// The resource version and the members that Kubernetes has last reacted to.
+    reacted_to: (u64, Members),
 }
 
 impl World {
@@ -47,26 +46,42 @@ impl World {
     /// One second passes. With `syncs_files`, the kubelets update the mounted ConfigMap.
     pub(crate) fn step(&mut self, syncs_files: bool) {
         self.second += 1;
+        self.members.step(&mut self.objects, syncs_files);
+        self.react();
         let Self {
             objects,
-            members,
             lags,
             second,
             ..
         } = self;
-        members.step(objects, syncs_files);
-        kubernetes::run_kubelets(objects, members);
-        kubernetes::collect_garbage(objects);
-        kubernetes::provide_volumes(objects);
-        kubernetes::run_stateful_set(objects);
         objects.deliver(|controller, plural| {
             lags.iter()
                 .any(|(cache, until)| *cache == (controller, plural) && *second < *until)
         });
     }
 
-    /// False if the controller is killed before this write.
-    pub(crate) fn admits_write(&mut self, controller: &'static str, write: &str) -> bool {
+    /// The reports of the stewards, and the steps of Kubernetes. Neither has a timer, so a second without news is skipped.
+    fn react(&mut self) {
+        let (objects, members) = (&mut self.objects, &self.members);
+        if self.reacted_to.0 == objects.resource_version() && self.reacted_to.1 == *members {
+            return;
+        }
+        self.reacted_to = (objects.resource_version(), members.clone());
+        members.report(objects);
+        kubernetes::run_kubelets(objects, members);
+        kubernetes::collect_garbage(objects);
+        kubernetes::provide_volumes(objects);
+        kubernetes::run_stateful_set(objects);
+    }
+
+    /// Records a request. False if the controller is killed before it.
+    pub(crate) fn admits(&mut self, controller: &'static str, request: &Request) -> bool {
+        if request.is_event() {
+            self.record_event(&request.body);
+        }
+        if !request.is_write() {
+            return true;
+        }
         match self.writes_left.get_mut(controller) {
             Some(0) => {
                 self.killed.push(controller);
@@ -76,11 +91,16 @@ impl World {
             None => {}
         }
         self.written_at = self.second;
-        self.note(format_args!("{controller}: {write}"));
+        let Key { plural, name, .. } = request.key();
+        let operation = text(&request.body, "/status/lastOperation/description");
+        self.note(format_args!(
+            "{controller}: {} {plural}/{name} {operation}",
+            request.method
+        ));
         true
     }
 
-    pub(crate) fn record_event(&mut self, event: &Value) {
+    fn record_event(&mut self, event: &Value) {
         let line = format!(
             "{} {}: {}",
             text(event, "/type"),

@@ -14,8 +14,9 @@ use e2e::{
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{ResourceExt as _, api::DeleteParams};
 use testkit::{
+    kube_api::member_objects,
     proxy::{LinkMode, Proxy},
-    rig::{Rig, member_objects},
+    rig::Rig,
 };
 
 /// The Kubernetes objects of a run's members.

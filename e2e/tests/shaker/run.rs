@@ -71,6 +71,7 @@ impl Run {
         let objects = if schedule.recorded {
             Some(KubernetesObjects::create(api, &mut rig, schedule.seed).await?)
         } else {
+            rig.use_no_kubernetes();
             None
         };
         let mut run = Self {

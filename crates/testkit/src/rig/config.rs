@@ -73,14 +73,25 @@ impl Rig {
         self.configure_new_members(before)
     }
 
-    /// Creates the EtcdMembers from an ordinal on, if the rig has its own, and configures all members.
+    /// Creates the EtcdMembers and Leases from an ordinal on, and configures all members. As with the etcd-controller, those that
+    /// are added to a formed cluster are learners.
     pub fn configure_new_members(&mut self, from: usize) -> anyhow::Result<()> {
-        match &self.own_namespace {
-            Some(namespace) if from < self.members.len() => {
-                namespace.add_members(self.members[from..].iter().map(|member| member.name.as_str()))?;
-                self.use_kubernetes(&namespace.name.clone())
-            }
-            _ => self.reconfigure(),
+        let (old, new) = self.members.split_at_mut(from);
+        let has_formed = old
+            .iter()
+            .any(|member| self.api.recorded_cluster(&member.name).is_some());
+        for member in new {
+            self.api.create_member(&member.name, has_formed);
+            member.kubeconfig.clone_from(&self.kubeconfig);
+        }
+        self.reconfigure()
+    }
+
+    /// Has the stewards run with `--no-kubernetes`, from their next start on.
+    pub fn use_no_kubernetes(&mut self) {
+        self.kubeconfig = None;
+        for member in &mut self.members {
+            member.kubeconfig = None;
         }
     }
 
@@ -95,6 +106,7 @@ impl Rig {
         for member in &mut self.members {
             member.kubeconfig = Some(kubeconfig.to_owned());
         }
+        self.kubeconfig = Some(kubeconfig.to_owned());
         namespace.clone_into(&mut self.namespace);
         self.reconfigure()
     }
@@ -111,11 +123,8 @@ impl Rig {
         self.recreate_etcd(uid)
     }
 
-    /// Deletes and creates the EtcdMembers, if the rig has its own.
+    /// Deletes and creates the EtcdMembers and Leases in the rig's own API server.
     pub fn recreate_etcd_members(&mut self) -> anyhow::Result<()> {
-        if let Some(namespace) = &self.own_namespace {
-            namespace.delete_members()?;
-        }
         self.configure_new_members(0)
     }
 

@@ -5,16 +5,17 @@ use api::{
     steward::{
         FILE, POD_TEMPLATE_ENV, StewardConfig, etcd_config_hash, etcd_file, file_for_template, store_location,
     },
+    v1alpha1::{EtcdMember, EtcdMemberSpec},
 };
 use etcd_controller::etcd_version::EtcdVersion;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value};
 use service::clock;
+use testkit::kube_objects::{CLAIMS, MEMBERS, Objects, items, text};
 
 use crate::{
     edits::REFUSED_SNAPSHOT_COUNT,
     kubernetes::{claim_name, member_name},
-    objects::{CLAIMS, Objects, items, text},
     world::ETCD,
 };
 
@@ -30,7 +31,7 @@ pub(crate) struct Options {
 }
 
 /// The mounted ConfigMap.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Files {
     resource_version: String,
     pub(crate) options: Options,
@@ -38,7 +39,7 @@ pub(crate) struct Files {
     pub(crate) store: Option<String>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Pod {
     pub(crate) uid: String,
     pub(crate) started_at: Timestamp,
@@ -50,6 +51,8 @@ pub(crate) struct Pod {
     template_id: String,
     pub(crate) files: Files,
     pub(crate) orders: MemberOrders,
+    /// The annotations that the orders were read from.
+    annotations: Value,
     /// The options of etcd, while that runs.
     pub(crate) running: Option<Options>,
     /// The cluster in which etcd has run last.
@@ -113,6 +116,18 @@ impl Pod {
                 .and_then(|store| store_location(&store, None)),
         };
         Some(())
+    }
+
+    pub(super) fn read_orders(&mut self, objects: &Objects, ordinal: u32) {
+        let record = objects
+            .get(MEMBERS, &member_name(ordinal))
+            .unwrap_or(&Value::Null);
+        let annotations = &record["metadata"]["annotations"];
+        if *annotations != self.annotations {
+            let mut record = EtcdMember::new("", EtcdMemberSpec {});
+            record.metadata.annotations = serde_json::from_value(annotations.clone()).unwrap();
+            (self.orders, self.annotations) = (MemberOrders::of(&record), annotations.clone());
+        }
     }
 
     pub(super) fn start_etcd(&mut self, can_read_data: bool, cluster_id: u64) {

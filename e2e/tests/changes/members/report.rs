@@ -3,12 +3,10 @@
 use api::{capability::Capability, conditions::member as condition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use serde_json::{Value, json};
+use testkit::kube_objects::{Objects, now};
 
 use super::{Members, Pod};
-use crate::{
-    kubernetes::member_name,
-    objects::{Objects, now},
-};
+use crate::kubernetes::member_name;
 
 /// Heartbeats would only make lives longer, so one lasts for a day.
 const LEASE_SECONDS: i32 = 86_400;

@@ -6,7 +6,10 @@ use anyhow::ensure;
 use api::{labels::annotation::WANTED_MEMBERS, v1alpha1::EtcdMember};
 use e2e::namespace::{self, TestNamespace};
 use serde_json::json;
-use testkit::rig::{Rig, Setup, member_objects};
+use testkit::{
+    kube_api::member_objects,
+    rig::{Rig, Setup},
+};
 
 /// Applies the EtcdMembers of a cluster that began with one member.
 async fn apply_members(ns: &TestNamespace, wanted: usize) -> anyhow::Result<()> {

@@ -3,7 +3,10 @@
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{EtcdMember, EtcdMemberStatus, MemberState, find_condition};
 use e2e::namespace::TestNamespace;
-use testkit::rig::{Rig, Setup, member_objects};
+use testkit::{
+    kube_api::member_objects,
+    rig::{Rig, Setup},
+};
 
 /// Creates the EtcdMembers, as the etcd-controller does.
 pub(crate) async fn create_etcd_members(ns: &TestNamespace) -> anyhow::Result<()> {

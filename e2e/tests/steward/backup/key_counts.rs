@@ -6,10 +6,7 @@ use std::{collections::HashSet, fs, time::Duration};
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, Txn, TxnOp};
 use serde_json::json;
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup, put_key, restore_and_dump_with, revisions, snapshots_in},
-};
+use testkit::rig::{Rig, Setup, put_key, restore_and_dump_with, revisions, snapshots_in};
 use tokio::time::sleep;
 
 const KEYS: usize = 300;
@@ -30,16 +27,14 @@ fn setup(etcd: &'static str, size: usize) -> Setup {
     }
 }
 
-async fn start(setup: Setup) -> anyhow::Result<(Rig, KubeApi)> {
-    let api = KubeApi::start().await?;
+async fn start(setup: Setup) -> anyhow::Result<Rig> {
     let mut rig = Rig::new(setup)?;
-    api.connect(&mut rig)?;
     fs::create_dir(rig.secondary_store())?;
     rig.start_all()?;
     // The first full snapshot is empty. It stays, since no scheduled one replaces it.
     rig.wait_until_stored(1).await?;
     rig.wait_until_ready().await?;
-    Ok((rig, api))
+    Ok(rig)
 }
 
 /// Has the backup owner take a full snapshot. Waits a second first, since names have the time in seconds.
@@ -117,7 +112,7 @@ fn keys_at(rig: &Rig, revision: i64) -> anyhow::Result<usize> {
 #[tokio::test]
 async fn deleted_keys_are_accounted_for() -> anyhow::Result<()> {
     for etcd in ["3.6", "3.7"] {
-        let (rig, api) = start(setup(etcd, 1)).await?;
+        let rig = start(setup(etcd, 1)).await?;
         let revision = rig.put("/k/", KEYS).await?;
         rig.wait_until_stored(revision).await?;
         take_full_snapshot(&rig, "").await?;
@@ -129,7 +124,7 @@ async fn deleted_keys_are_accounted_for() -> anyhow::Result<()> {
         take_full_snapshot(&rig, "").await?;
         wait_for_full_snapshots(&rig, 2).await?;
         let message = wait_for_key_count_reason(&rig, "KeysAccountedFor").await?;
-        let events = api.events(&rig.members[0].name);
+        let events = rig.api.events(&rig.members[0].name);
         ensure!(!events.contains(&"KeysCollapsed".to_owned()), "{events:?}");
         ensure!(!rig.members[0].steward_log().contains("etcd may have lost keys"));
         println!("etcd {etcd}: {KEYS} keys deleted, 2 full snapshots left: {message}");
@@ -155,7 +150,7 @@ fn check_advice(rig: &Rig, message: &str) -> anyhow::Result<()> {
 #[tokio::test]
 async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
     for (etcd, size) in [("3.6", 3), ("3.7", 1)] {
-        let (mut rig, api) = start(setup(etcd, size)).await?;
+        let mut rig = start(setup(etcd, size)).await?;
         rig.put("/k/", KEYS).await?;
         let revision = recreate(&rig).await?;
         rig.wait_until_stored(revision).await?;
@@ -181,7 +176,7 @@ async fn backups_with_lost_keys_are_kept() -> anyhow::Result<()> {
         check_kept(&rig, &chain).await?;
         let owner = rig.leader().await?;
         let members = rig.members.iter();
-        let events: Vec<_> = members.flat_map(|member| api.events(&member.name)).collect();
+        let events: Vec<_> = members.flat_map(|member| rig.api.events(&member.name)).collect();
         ensure!(events.contains(&"KeysCollapsed".to_owned()), "{events:?}");
         println!("etcd {etcd} says that {left} of {KEYS} keys are left: {message}");
 

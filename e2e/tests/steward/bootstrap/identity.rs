@@ -9,7 +9,7 @@ use testkit::{
     machine::free_port,
     member::Member,
     proxy::Proxy,
-    rig::{Rig, Setup, has_etcd_members},
+    rig::{Rig, Setup},
     steps::wait_until_recorded,
 };
 use tokio::time::{sleep, timeout};
@@ -72,15 +72,6 @@ async fn wait_until_waiting(
     .await
 }
 
-/// Why a member with an empty volume waits. Only EtcdMembers tell it that there was a cluster.
-fn reason_with_silent_peers() -> &'static str {
-    if has_etcd_members() {
-        "PeersUnreachable"
-    } else {
-        "MembersUnknown"
-    }
-}
-
 /// A condition in a response of `GET /member`.
 fn condition<'a>(status: &'a Value, type_: &str) -> anyhow::Result<&'a Value> {
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
@@ -130,7 +121,7 @@ async fn members_that_answer_slowly_have_not_lost_their_data() -> anyhow::Result
     wait_until_waiting(
         &rig,
         0,
-        reason_with_silent_peers(),
+        "PeersUnreachable",
         "t1-1 doesn't say what is on its volume",
     )
     .await?;
@@ -159,7 +150,7 @@ async fn members_that_start_late_have_not_lost_their_data() -> anyhow::Result<()
     wait_until_waiting(
         &rig,
         0,
-        reason_with_silent_peers(),
+        "PeersUnreachable",
         "t1-2 doesn't say what is on its volume",
     )
     .await?;
@@ -264,11 +255,18 @@ async fn old_volumes_rejoin_the_recreated_cluster() -> anyhow::Result<()> {
 /// the others. It waits for them instead.
 #[tokio::test]
 async fn data_of_an_earlier_cluster_is_not_started() -> anyhow::Result<()> {
-    let mut rig = Rig::start(Setup {
-        backup: json!(null),
-        ..Setup::single()
-    })
-    .await?;
+    let rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
+    earlier_data_waits(rig, "DataOfOtherCluster").await
+}
+
+/// No record says which cluster is the current one.
+#[tokio::test]
+async fn without_kubernetes_data_of_an_earlier_cluster_is_not_started() -> anyhow::Result<()> {
+    let rig = Rig::start_without_kubernetes(Setup::without_backups(1, "3.6")).await?;
+    earlier_data_waits(rig, "DataUnconfirmed").await
+}
+
+async fn earlier_data_waits(mut rig: Rig, reason: &str) -> anyhow::Result<()> {
     rig.put("/old/", 3).await?;
     let old = rig.members[0].cluster_id().await?;
     rig.kill_all();
@@ -288,11 +286,6 @@ async fn data_of_an_earlier_cluster_is_not_started() -> anyhow::Result<()> {
     fs::remove_dir(rig.members[0].volume())?;
     copy(&aside, &rig.members[0].volume())?;
     rig.members[0].start()?;
-    let reason = if has_etcd_members() {
-        "DataOfOtherCluster"
-    } else {
-        "DataUnconfirmed"
-    };
     wait_until_waiting(&rig, 0, reason, &format!("cluster {old:x}")).await?;
     ensure!(rig.members[0].etcd_pid().is_none(), "etcd runs");
     rig.start_all()?;
@@ -394,24 +387,30 @@ async fn a_cluster_without_data_is_restored_automatically() -> anyhow::Result<()
 /// Without backups nothing starts, until somebody confirms that the cluster may begin empty.
 #[tokio::test]
 async fn without_data_and_backups_nothing_starts() -> anyhow::Result<()> {
-    let mut rig = Rig::start(Setup {
-        backup: json!(null),
-        ..Setup::default()
-    })
-    .await?;
-    wait_until_recorded(&rig).await?;
+    let mut rig = Rig::start(Setup::without_backups(3, "3.6")).await?;
+    lose_all_data(&mut rig).await?;
+    rig.recreate_etcd_members()?;
+    rig.wait_until_ready().await
+}
+
+/// Only the volumes have a record of the cluster.
+#[tokio::test]
+async fn without_kubernetes_data_and_backups_nothing_starts() -> anyhow::Result<()> {
+    let mut rig = Rig::start_without_kubernetes(Setup::without_backups(3, "3.6")).await?;
+    lose_all_data(&mut rig).await?;
+    for member in &rig.members {
+        fs::remove_file(member.volume().join("identity.json"))?;
+    }
+    rig.wait_until_ready().await
+}
+
+async fn lose_all_data(rig: &mut Rig) -> anyhow::Result<()> {
+    wait_until_recorded(rig).await?;
     rig.kill_all();
     rig.members.iter().try_for_each(Member::delete_data_dir)?;
     rig.start_all()?;
     for member in 0..3 {
-        wait_until_waiting(&rig, member, "DataLost", "identity.json").await?;
+        wait_until_waiting(rig, member, "DataLost", "identity.json").await?;
     }
-    if has_etcd_members() {
-        rig.recreate_etcd_members()?;
-    } else {
-        for member in &rig.members {
-            fs::remove_file(member.volume().join("identity.json"))?;
-        }
-    }
-    rig.wait_until_ready().await
+    Ok(())
 }

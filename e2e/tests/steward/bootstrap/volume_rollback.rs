@@ -10,7 +10,6 @@ use std::net::TcpListener;
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 use testkit::{
-    kube_api::KubeApi,
     member::Member,
     rig::{Rig, Setup},
     steps::install_fake_etcd,
@@ -188,12 +187,7 @@ async fn a_single_members_volume_put_back_is_reported() -> anyhow::Result<()> {
 
 /// Puts a member's volume back to the state before some writes. Its Lease has at least the index that `other` had after
 /// them, which is returned.
-async fn roll_back_after_report(
-    rig: &mut Rig,
-    api: &KubeApi,
-    member: usize,
-    other: usize,
-) -> anyhow::Result<u64> {
+async fn roll_back_after_report(rig: &mut Rig, member: usize, other: usize) -> anyhow::Result<u64> {
     rig.members[member].stop_launcher()?;
     rig.members[member].kill();
     let copy = copy_volume(&rig.members[member])?;
@@ -201,7 +195,7 @@ async fn roll_back_after_report(
     rig.wait_until_ready().await?;
     put_new_keys(rig.client().await?).await?;
     let index = raft_index(&rig.members[other]).await?;
-    wait_until_recorded(rig, api, member, index).await?;
+    wait_until_recorded(rig, member, index).await?;
     rig.members[member].kill();
     roll_back_volume(&rig.members[member], &copy)?;
     Ok(index)
@@ -211,12 +205,12 @@ async fn roll_back_after_report(
 /// acknowledged. The steward finds out from the Lease, before it starts etcd.
 #[tokio::test]
 async fn a_former_leader_rejoins_after_its_volume_was_put_back() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(3).await?;
+    let mut rig = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     let leader = rig.leader().await?;
     let member = (leader + 1) % 3;
     let before = rig.members[member].id().await?;
-    roll_back_after_report(&mut rig, &api, member, leader).await?;
+    roll_back_after_report(&mut rig, member, leader).await?;
     let now = rig.leader().await?;
     let next = (0..3).find(|ordinal| ![member, now].contains(ordinal));
     rig.move_leader_to(next.context("another member")?).await?;
@@ -228,7 +222,7 @@ async fn a_former_leader_rejoins_after_its_volume_was_put_back() -> anyhow::Resu
         log.matches("out of range").count() == panics,
         "etcd was started with the old data"
     );
-    let events = api.events(&rig.members[member].name);
+    let events = rig.api.events(&rig.members[member].name);
     ensure!(events.iter().any(|reason| reason == "DataBehind"), "{events:?}");
     Ok(())
 }
@@ -237,10 +231,10 @@ async fn a_former_leader_rejoins_after_its_volume_was_put_back() -> anyhow::Resu
 /// may die before the cluster has removed the old member.
 #[tokio::test]
 async fn the_lease_keeps_its_index_until_the_member_has_rejoined() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(3).await?;
+    let mut rig = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     let member = follower(&rig).await?;
-    let index = roll_back_after_report(&mut rig, &api, member, member).await?;
+    let index = roll_back_after_report(&mut rig, member, member).await?;
     // The new member's etcd doesn't start, so that nothing replaces the index.
     let folder = tempfile::tempdir()?;
     install_fake_etcd(
@@ -255,7 +249,7 @@ async fn the_lease_keeps_its_index_until_the_member_has_rejoined() -> anyhow::Re
         Ok(())
     })
     .await?;
-    let recorded = api.raft_index(&rig.members[member].name)?;
+    let recorded = rig.api.raft_index(&rig.members[member].name)?;
     ensure!(recorded >= index, "{recorded} of {index}");
     Ok(())
 }
@@ -264,7 +258,7 @@ async fn the_lease_keeps_its_index_until_the_member_has_rejoined() -> anyhow::Re
 /// no quorum. After a person has deleted one of the Leases the cluster recovers, and nothing is lost.
 #[tokio::test]
 async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(3).await?;
+    let mut rig = with_leases(3).await?;
     rig.put("/kept/", 10).await?;
     for member in &mut rig.members[1..] {
         member.stop_launcher()?;
@@ -276,7 +270,7 @@ async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
     put_new_keys(rig.client().await?).await?;
     let index = raft_index(&rig.members[0]).await?;
     for member in [1, 2] {
-        wait_until_recorded(&rig, &api, member, index).await?;
+        wait_until_recorded(&rig, member, index).await?;
     }
     rig.kill_all();
     for (member, copy) in rig.members[1..].iter_mut().zip(&copies) {
@@ -300,7 +294,7 @@ async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
         );
     }
     // The member with the newest data becomes the leader, and the third one joins again.
-    api.delete_lease("t1-1");
+    rig.api.reset_lease("t1-1");
     rig.wait_until_ready().await?;
     for member in &rig.members {
         ensure!(
@@ -315,7 +309,7 @@ async fn a_majority_put_back_needs_a_person() -> anyhow::Result<()> {
 /// The volume of a single member is put back. The member waits, and reports why and what to do.
 #[tokio::test]
 async fn a_single_members_volume_put_back_needs_a_person() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(1).await?;
+    let mut rig = with_leases(1).await?;
     rig.put("/kept/", 10).await?;
     rig.members[0].stop_launcher()?;
     rig.members[0].kill();
@@ -324,7 +318,7 @@ async fn a_single_members_volume_put_back_needs_a_person() -> anyhow::Result<()>
     rig.wait_until_ready().await?;
     rig.put("/more/", 20).await?;
     let index = raft_index(&rig.members[0]).await?;
-    wait_until_recorded(&rig, &api, 0, index).await?;
+    wait_until_recorded(&rig, 0, index).await?;
     rig.kill_all();
     roll_back_volume(&rig.members[0], &copy)?;
     rig.start_all()?;
@@ -335,7 +329,7 @@ async fn a_single_members_volume_put_back_needs_a_person() -> anyhow::Result<()>
     })
     .await?;
     ensure!(rig.members[0].etcd_pid().is_none(), "etcd runs");
-    api.delete_lease("t1-0");
+    rig.api.reset_lease("t1-0");
     rig.wait_until_ready().await?;
     ensure!(
         rig.members[0].count_keys("/kept/").await? == 10,

@@ -3,7 +3,6 @@
 use anyhow::ensure;
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     member::Member,
     rig::{Rig, Setup},
 };
@@ -59,10 +58,7 @@ async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::
 /// Nothing in the old Etcd's spec says that others have joined its cluster.
 #[tokio::test]
 async fn a_member_that_others_have_joined_rejoins_them_instead_of_restoring() -> anyhow::Result<()> {
-    let (api, mut old) = (KubeApi::start().await?, Rig::new(Setup::single())?);
-    api.connect(&mut old)?;
-    old.start_all()?;
-    old.wait_until_ready().await?;
+    let mut old = Rig::start(Setup::single()).await?;
     old.wait_until_stored(old.put("/kept/", 3).await?).await?;
     let mut joined = Vec::new();
     for name in ["second-0", "third-0"] {

@@ -6,7 +6,6 @@ use anyhow::{Context as _, ensure};
 use etcd_client::MemberAddOptions;
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     machine::free_port,
     proxy::Proxy,
     rig::{Rig, Setup},
@@ -145,12 +144,11 @@ async fn a_learner_does_not_trust_a_member_list_without_a_quorum() -> anyhow::Re
 /// The cluster lists a voter by the time the member acts on its decision. A voter may have voted, so it needs a new ID.
 #[tokio::test]
 async fn a_learner_that_became_a_voter_does_not_start_without_data() -> anyhow::Result<()> {
-    let (api, mut rig) = (KubeApi::start().await?, Rig::start(without_store(2)).await?);
+    let mut rig = Rig::start(without_store(2)).await?;
     rig.put("/kept/", 10).await?;
     rig.resize(3)?;
-    api.connect(&mut rig)?;
     list_last_member(&rig, true).await?;
-    let held = api.hold_decisions().await;
+    let held = rig.api.hold_decisions().await;
     rig.members[2].start()?;
     rig.wait_until("it has decided", async || {
         ensure!(rig.members[2].steward_log().contains("decision=StartAsLearner"));

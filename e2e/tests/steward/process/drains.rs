@@ -10,7 +10,6 @@ use steward_proto::v1::{
 use testkit::{
     client_service::ClientService,
     clients::Clients,
-    kube_api::KubeApi,
     rig::{Rig, Setup},
 };
 use tokio::{task::block_in_place, time::sleep};
@@ -60,8 +59,7 @@ async fn no_write_fails_while_the_pod_of_a_follower_is_replaced() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_handover_loses_writes_while_all_restart_for_a_new_option() -> anyhow::Result<()> {
-    let (api, mut rig) = (KubeApi::start().await?, Rig::new(setup(3, "3.6"))?);
-    api.connect(&mut rig)?;
+    let mut rig = Rig::new(setup(3, "3.6"))?;
     rig.start_all()?;
     let service = ClientService::start(&rig).await?;
     let clients = Clients::start(&service.url, &[BUSY]).await?;
@@ -151,8 +149,7 @@ async fn a_drained_leader_hands_over_and_gets_clients_again_without_its_steward(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_clients_again_wherever_its_drain_is_interrupted() -> anyhow::Result<()> {
-    let (api, mut rig) = (KubeApi::start().await?, Rig::new(setup(5, "3.6"))?);
-    api.connect(&mut rig)?;
+    let mut rig = Rig::new(setup(5, "3.6"))?;
     rig.start_all()?;
     let service = ClientService::start(&rig).await?;
     // The steward is killed when the pod has left the Service, or its launcher logs the line. At last, only the caller is gone.

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use etcd_client::{DowngradeInfo, StatusResponse};
 use serde_json::{Value, json};
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use testkit::rig::{Rig, Setup};
 use tonic::Code;
 
 /// Replaces the etcd of all members, the leader's last, while clients write.
@@ -120,12 +117,12 @@ async fn the_first_member_keeps_its_data() -> anyhow::Result<()> {
 }
 
 /// A cluster with etcd 3.5.16 whose peer TLS was switched off. That release leaves the former URLs in its database.
-async fn start_and_switch_peer_tls(api: &KubeApi, options: Value, size: usize) -> anyhow::Result<Rig> {
+async fn start_and_switch_peer_tls(options: Value, size: usize) -> anyhow::Result<Rig> {
     let setup = Setup {
         options,
         ..Setup::without_backups(size, "3.5.16")
     };
-    let mut rig = Rig::start_with_mixed_schemes(setup, api, true).await?;
+    let mut rig = Rig::start_with_mixed_schemes(setup, true).await?;
     rig.switch_peer_tls(false)?;
     rig.wait_until_switched().await?;
     rig.put("/kept/", 30).await?;
@@ -136,8 +133,7 @@ async fn start_and_switch_peer_tls(api: &KubeApi, options: Value, size: usize) -
 #[tokio::test]
 async fn a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyhow::Result<()> {
     for options in [json!({"snapshot-count": 10}), json!({})] {
-        let api = KubeApi::start().await?;
-        let mut rig = start_and_switch_peer_tls(&api, options, 1).await?;
+        let mut rig = start_and_switch_peer_tls(options, 1).await?;
         rig.kill_all();
         rig.members[0].mixed_peer_schemes = false;
         rig.reconfigure()?;
@@ -154,8 +150,7 @@ async fn a_stopped_cluster_starts_with_urls_that_only_raft_has() -> anyhow::Resu
 /// etcd 3.6 takes the URLs from its database.
 #[tokio::test]
 async fn changed_peer_urls_stay_changed() -> anyhow::Result<()> {
-    let api = KubeApi::start().await?;
-    let mut rig = start_and_switch_peer_tls(&api, json!({"snapshot-count": 10}), 3).await?;
+    let mut rig = start_and_switch_peer_tls(json!({"snapshot-count": 10}), 3).await?;
     for version in ["3.5", "3.6"] {
         change_all(&mut rig, version).await?;
     }

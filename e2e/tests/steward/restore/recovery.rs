@@ -4,7 +4,6 @@ use anyhow::{Context as _, ensure};
 use api::labels::annotation;
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     recovery::recovery,
     rig::{Rig, Setup},
 };
@@ -12,24 +11,24 @@ use testkit::{
 /// The other members are released at that moment, and may have read the records without the new cluster.
 #[tokio::test]
 async fn an_abort_that_overtakes_the_restore_keeps_the_old_data() -> anyhow::Result<()> {
-    let api = KubeApi::start_with(|member| {
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
+    rig.api.interfere(|member| {
         if member["status"]["lastRestoration"]["clusterID"].is_string() {
             member["metadata"]["annotations"] = json!({});
         }
-    })
-    .await?;
-    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
-    api.connect(&mut rig)?;
+    });
     rig.start_all()?;
     rig.wait_until_ready().await?;
     rig.put("/kept/", 15).await?;
     let old = rig.members[0].cluster_id().await?;
     rig.members[0].stop_launcher()?;
     rig.kill_all();
-    api.annotate("t1-0", &json!({annotation::RECOVERY: recovery(old, "Restoring")}))?;
+    rig.api
+        .annotate("t1-0", &json!({annotation::RECOVERY: recovery(old, "Restoring")}))?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    let status = api
+    let status = rig
+        .api
         .member("t1-0")
         .and_then(|member| member.status)
         .context("a status")?;

@@ -8,18 +8,14 @@ use serde_json::json;
 use steward_proto::v1::{
     GetRecoveryStateRequest, RestorePlan, RestorePoint, members_service_client::MembersServiceClient,
 };
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use testkit::rig::{Rig, Setup};
 
 /// Rehearses a state with five keys. After that a full snapshot of it is stored, which a new plan would prefer, and
 /// three more keys are written.
-async fn rehearsed(api: &KubeApi) -> anyhow::Result<(Rig, RestorePlan)> {
+async fn rehearsed() -> anyhow::Result<(Rig, RestorePlan)> {
     let mut setup = Setup::single();
     setup.backup["deltaSnapshotRetentionPeriod"] = json!("1h");
     let mut rig = Rig::new(setup)?;
-    api.connect(&mut rig)?;
     rig.start_all()?;
     rig.wait_until_reported(1).await?;
     let revision = rig.put("/kept/", 5).await?;
@@ -49,19 +45,20 @@ async fn rehearsed(api: &KubeApi) -> anyhow::Result<(Rig, RestorePlan)> {
         "rewindTo": {"revision": revision},
         "plan": {"fullSnapshot": plan.full_snapshot, "sha256": plan.sha256, "keys": plan.keys},
     });
-    api.annotate("t1-0", &json!({annotation::RECOVERY: order.to_string()}))?;
+    rig.api
+        .annotate("t1-0", &json!({annotation::RECOVERY: order.to_string()}))?;
     Ok((rig, plan))
 }
 
 #[tokio::test]
 async fn a_rewind_restores_the_snapshots_of_its_rehearsal() -> anyhow::Result<()> {
-    let api = KubeApi::start().await?;
-    let (mut rig, plan) = rehearsed(&api).await?;
+    let (mut rig, plan) = rehearsed().await?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
     ensure!(rig.members[0].count_keys("/").await? == 5);
     let restored = async || {
-        api.member("t1-0")
+        rig.api
+            .member("t1-0")
             .and_then(|member| member.status?.last_restoration?.snapshot)
             .context("a report")
     };
@@ -72,13 +69,12 @@ async fn a_rewind_restores_the_snapshots_of_its_rehearsal() -> anyhow::Result<()
 
 #[tokio::test]
 async fn a_rewind_whose_snapshots_are_gone_keeps_the_old_data() -> anyhow::Result<()> {
-    let api = KubeApi::start().await?;
-    let (mut rig, plan) = rehearsed(&api).await?;
+    let (mut rig, plan) = rehearsed().await?;
     fs::remove_file(rig.store().join("v2").join(&plan.full_snapshot))?;
     rig.start_all()?;
     rig.wait_for_condition("Initialized", "no longer give what the consent names")
         .await?;
-    api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
+    rig.api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
     rig.wait_until_ready().await?;
     ensure!(rig.members[0].count_keys("/").await? == 8);
     Ok(())
@@ -86,8 +82,7 @@ async fn a_rewind_whose_snapshots_are_gone_keeps_the_old_data() -> anyhow::Resul
 
 #[tokio::test]
 async fn the_abandoned_history_does_not_come_back_by_itself() -> anyhow::Result<()> {
-    let api = KubeApi::start().await?;
-    let (mut rig, _) = rehearsed(&api).await?;
+    let (mut rig, _) = rehearsed().await?;
     let stored = |rig: &Rig| -> anyhow::Result<Vec<_>> {
         let entries = fs::read_dir(rig.store().join("v2"))?;
         Ok(entries.flatten().map(|entry| entry.path()).collect())
@@ -96,7 +91,7 @@ async fn the_abandoned_history_does_not_come_back_by_itself() -> anyhow::Result<
     rig.start_all()?;
     rig.wait_until_ready().await?;
     rig.kill_all();
-    api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
+    rig.api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
     // The rewound cluster is lost before it has stored anything.
     for path in stored(&rig)?.iter().filter(|path| !before.contains(path)) {
         fs::remove_file(path)?;

@@ -22,7 +22,6 @@ use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     member::Member,
     rig::{Rig, Setup},
 };
@@ -81,8 +80,8 @@ impl Controller {
         })
     }
 
-    fn reconcile(&mut self, api: &KubeApi) -> anyhow::Result<ValidatedCluster> {
-        let members = (0..3).filter_map(|ordinal| api.member(&format!("t1-{ordinal}")));
+    fn reconcile(&mut self, rig: &Rig) -> anyhow::Result<ValidatedCluster> {
+        let members = (0..3).filter_map(|ordinal| rig.api.member(&format!("t1-{ordinal}")));
         let has_formed = |member: &api::v1alpha1::EtcdMember| {
             let status = member.status.as_ref();
             status.is_some_and(|status| status.cluster_id.is_some())
@@ -102,44 +101,39 @@ impl Controller {
 }
 
 /// Three members that serve their peers with TLS, and have reported their certificates.
-async fn start_with_peer_tls(api: &KubeApi, certificates: &SecretData) -> anyhow::Result<Rig> {
-    let mut rig = Rig::new(Setup {
-        backup: json!(null),
-        ..Setup::default()
-    })?;
+async fn start_with_peer_tls(rig: &mut Rig, certificates: &SecretData) -> anyhow::Result<()> {
     for member in &mut rig.members {
         member.peer_tls = true;
         member.write_etcd_certificates(certificates)?;
     }
-    api.connect(&mut rig)?;
     rig.reconfigure()?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
     rig.wait_until("the members have reported", async || {
-        let reported = (0..3).filter_map(|ordinal| api.member(&format!("t1-{ordinal}"))?.status);
+        let reported = (0..3).filter_map(|ordinal| rig.api.member(&format!("t1-{ordinal}"))?.status);
         let reported = reported.filter(|status| {
             status.observed_certificates_hash.is_some() && status.observed_tls_hash.is_some()
         });
         ensure!(reported.count() == 3);
         Ok(())
     })
-    .await?;
-    Ok(rig)
+    .await
 }
 
 /// etcd doesn't notice a new CA. The members restart their etcd for it, one after the other and the leader last.
 #[tokio::test]
 async fn ca_and_certificate_of_the_peers_change_under_load() -> anyhow::Result<()> {
-    let (api, mut controller) = (KubeApi::start().await?, Controller::new()?);
-    let first = controller.reconcile(&api)?.tls.etcd;
-    let rig = start_with_peer_tls(&api, &first).await?;
+    let mut controller = Controller::new()?;
+    let mut rig = Rig::new(Setup::without_backups(3, "3.6"))?;
+    let first = controller.reconcile(&rig)?.tls.etcd;
+    start_with_peer_tls(&mut rig, &first).await?;
     let urls: Vec<_> = rig.members.iter().map(Member::client_url).collect();
     let probe = WriteProbe::start_with_members(urls).await?;
 
     controller.referenced.secrets.extend(certificates()?);
     let (begun, mut current, mut steps) = (Instant::now(), first, Vec::new());
     loop {
-        let tls = controller.reconcile(&api)?.tls;
+        let tls = controller.reconcile(&rig)?.tls;
         if tls.etcd != current {
             steps.push(tls.rotation.as_ref().context("a rotation")?.step);
             eprintln!(

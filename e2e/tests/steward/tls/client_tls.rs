@@ -14,7 +14,6 @@ use steward_proto::v1::{
 use testkit::{
     client_service::ClientService,
     clients::Clients,
-    kube_api::KubeApi,
     rig::{Rig, Setup},
 };
 
@@ -42,7 +41,6 @@ fn certificates() -> anyhow::Result<BTreeMap<String, ByteString>> {
 /// Configures all members to serve clients with TLS or without, and starts those that don't run.
 fn start_with(
     rig: &mut Rig,
-    api: &KubeApi,
     certificates: &BTreeMap<String, ByteString>,
     client_tls: bool,
 ) -> anyhow::Result<()> {
@@ -50,17 +48,16 @@ fn start_with(
         member.client_tls = client_tls;
         member.write_etcd_certificates(certificates)?;
     }
-    api.connect(rig)?;
     rig.reconfigure()?;
     rig.start_all()
 }
 
 /// Waits until all members vote, and serve clients with TLS or without.
-async fn wait_until_served(rig: &Rig, api: &KubeApi, client_tls: bool) -> anyhow::Result<()> {
+async fn wait_until_served(rig: &Rig, client_tls: bool) -> anyhow::Result<()> {
     let what = format!("all members vote, and serve clients with TLS: {client_tls}");
     rig.wait_until(&what, async || {
         for member in &rig.members {
-            let record = api.member(&member.name).context("no record")?;
+            let record = rig.api.member(&member.name).context("no record")?;
             let status = record.status.context("no status")?;
             let votes = matches!(status.role, Some(MemberRole::Leader | MemberRole::Follower));
             ensure!(
@@ -75,15 +72,15 @@ async fn wait_until_served(rig: &Rig, api: &KubeApi, client_tls: bool) -> anyhow
 }
 
 async fn switch_and_scale_out(client_tls: bool) -> anyhow::Result<()> {
-    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let certificates = certificates()?;
     let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
-    start_with(&mut rig, &api, &certificates, !client_tls)?;
-    wait_until_served(&rig, &api, !client_tls).await?;
+    start_with(&mut rig, &certificates, !client_tls)?;
+    wait_until_served(&rig, !client_tls).await?;
     // Stewards start again when their configuration changes. This is faster.
     rig.members[0].kill_steward();
     rig.resize(3)?;
-    start_with(&mut rig, &api, &certificates, client_tls)?;
-    wait_until_served(&rig, &api, client_tls).await
+    start_with(&mut rig, &certificates, client_tls)?;
+    wait_until_served(&rig, client_tls).await
 }
 
 #[tokio::test]
@@ -99,13 +96,13 @@ async fn members_join_while_tls_for_clients_is_switched_off() -> anyhow::Result<
 /// With TLS, only the gateway makes etcd wait for the requests that are under way.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_the_gateway_no_write_fails_while_a_follower_is_drained() -> anyhow::Result<()> {
-    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let certificates = certificates()?;
     let setup = Setup {
         options: json!({"enable-grpc-gateway": true}),
         ..Setup::without_backups(3, "3.6")
     };
     let mut rig = Rig::new(setup.with_steady_leader())?;
-    start_with(&mut rig, &api, &certificates, true)?;
+    start_with(&mut rig, &certificates, true)?;
     let service = ClientService::start(&rig).await?;
     let files = format!("-tls={}", rig.members[0].temp().with_file_name("tls").display());
     let clients = Clients::start(&service.url, &["-pause=5ms", &files]).await?;
@@ -125,19 +122,19 @@ async fn with_the_gateway_no_write_fails_while_a_follower_is_drained() -> anyhow
 /// Whether the etcd of a member with a large database is restarted for its defragmentation. `steward` has further fields of
 /// `steward.yaml`.
 async fn restarts_for_defragmentation(client_tls: bool, steward: serde_json::Value) -> anyhow::Result<bool> {
-    let (api, certificates) = (KubeApi::start().await?, certificates()?);
+    let certificates = certificates()?;
     let setup = Setup {
         options: json!({"enable-grpc-gateway": false}),
         steward,
         ..Setup::without_backups(3, "3.6")
     };
     let mut rig = Rig::new(setup.with_steady_leader())?;
-    start_with(&mut rig, &api, &certificates, false)?;
+    start_with(&mut rig, &certificates, false)?;
     rig.wait_until_ready().await?;
     rig.fill("/large/", 130).await?;
     rig.kill_all();
-    start_with(&mut rig, &api, &certificates, client_tls)?;
-    wait_until_served(&rig, &api, client_tls).await?;
+    start_with(&mut rig, &certificates, client_tls)?;
+    wait_until_served(&rig, client_tls).await?;
     let _service = ClientService::start(&rig).await?;
 
     let (member, others) = rig.members.split_first().context("a member")?;

@@ -8,7 +8,6 @@ use api::labels::annotation::WANTED_CONFIG_HASH;
 use etcd_client::MemberAddOptions;
 use serde_json::json;
 use testkit::{
-    kube_api::KubeApi,
     peer_tls::listens_for_peers,
     rig::{Rig, Setup},
 };
@@ -162,16 +161,13 @@ async fn the_record_changes_with_the_scheme() -> anyhow::Result<()> {
 /// give up their certificates.
 #[tokio::test]
 async fn an_outdated_configuration_switches_no_scheme() -> anyhow::Result<()> {
-    let (api, mut rig) = (
-        KubeApi::start().await?,
-        Rig::new(Setup::without_backups(1, "3.6"))?,
-    );
+    let mut rig = Rig::new(Setup::without_backups(1, "3.6"))?;
     rig.members[0].mixed_peer_schemes = true;
     rig.reconfigure()?;
-    api.connect(&mut rig)?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    api.annotate("t1-0", &json!({WANTED_CONFIG_HASH: "another"}))?;
+    rig.api
+        .annotate("t1-0", &json!({WANTED_CONFIG_HASH: "another"}))?;
     rig.switch_peer_tls(true)?;
     let member = &rig.members[0];
     let is_switched = async || {
@@ -184,7 +180,7 @@ async fn an_outdated_configuration_switches_no_scheme() -> anyhow::Result<()> {
     })
     .await?;
     ensure!(!is_switched().await?, "the new scheme was recorded");
-    api.annotate("t1-0", &json!({WANTED_CONFIG_HASH: null}))?;
+    rig.api.annotate("t1-0", &json!({WANTED_CONFIG_HASH: null}))?;
     rig.wait_until("it is switched", async || {
         ensure!(is_switched().await?);
         Ok(())

@@ -3,11 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::EtcdMember;
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use testkit::rig::{Rig, Setup};
 
 use super::support::{copy_volume, raft_index, roll_back_volume, wait_until_recorded, with_leases};
 
@@ -91,16 +87,13 @@ async fn an_older_volume_waits_for_a_store_that_is_unreadable_or_has_a_gap() -> 
 
 #[tokio::test]
 async fn without_backups_the_newest_volume_counts() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(3).await?;
+    let mut rig = with_leases(3).await?;
     let (copies, _) = copy_volumes(&rig).await?;
     let index = raft_index(&rig.members[0]).await?;
     for member in 0..3 {
-        wait_until_recorded(&rig, &api, member, index).await?;
+        wait_until_recorded(&rig, member, index).await?;
     }
     rig.kill_all();
-    for member in &rig.members {
-        api.create::<EtcdMember>(&member.name);
-    }
     come_back(&mut rig, &copies, 30).await
 }
 
@@ -112,11 +105,6 @@ async fn a_restore_waits_for_the_only_volume_that_has_come_back() -> anyhow::Res
     rig.members[2].count_keys("/kept/").await?;
     rig.kill_all();
     rig.recreate_etcd("u-2")?;
-    let api = KubeApi::start().await?;
-    api.connect(&mut rig)?;
-    for member in &rig.members {
-        api.create::<EtcdMember>(&member.name);
-    }
     for member in &mut rig.members[..2] {
         member.wipe_volume()?;
         member.start()?;
@@ -175,12 +163,9 @@ async fn a_majority_from_before_a_restore_does_not_start_without_a_store() -> an
 
 #[tokio::test]
 async fn an_empty_majority_waits_for_the_last_volume() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(3).await?;
+    let mut rig = with_leases(3).await?;
     rig.kill_all();
     rig.recreate_etcd("u-2")?;
-    for member in &rig.members {
-        api.create::<EtcdMember>(&member.name);
-    }
     for member in &mut rig.members[..2] {
         member.wipe_volume()?;
         member.start()?;

@@ -1,16 +1,12 @@
 //! A volume from before peer TLS was switched on or off. By its data, the members have the other scheme.
 
 use anyhow::ensure;
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use testkit::rig::{Rig, Setup};
 
 use super::support::{copy_volume, roll_back_volume};
 
 async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
-    let api = KubeApi::start().await?;
-    let mut rig = Rig::start_with_mixed_schemes(Setup::without_backups(3, "3.6"), &api, !https).await?;
+    let mut rig = Rig::start_with_mixed_schemes(Setup::without_backups(3, "3.6"), !https).await?;
     rig.members[2].stop_launcher()?;
     rig.members[2].kill();
     let earlier = copy_volume(&rig.members[2])?;
@@ -24,7 +20,7 @@ async fn follows_the_cluster(https: bool) -> anyhow::Result<()> {
     rig.members[2].kill();
     roll_back_volume(&rig.members[2], &earlier)?;
     // It would show that the volume is old.
-    api.delete_lease("t1-2");
+    rig.api.reset_lease("t1-2");
     // Without peer TLS, the etcd-controller takes the certificates away.
     rig.members[2].mixed_peer_schemes = https;
     rig.reconfigure()?;

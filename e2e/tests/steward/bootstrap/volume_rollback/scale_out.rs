@@ -1,40 +1,31 @@
 //! A volume from before a scale-out, by which its member is the only voter. It would elect itself, under the cluster's ID.
 
 use anyhow::{Context as _, ensure};
-use api::v1alpha1::EtcdMember;
 use tempfile::TempDir;
-use testkit::{
-    kube_api::KubeApi,
-    rig::{Rig, Setup},
-};
+use testkit::rig::{Rig, Setup};
 
 use super::support::{
     copy_volume, put_new_keys, raft_index, roll_back_volume, wait_until_recorded, wait_until_rejoined,
     with_leases,
 };
 
-async fn wait_until_cluster_recorded(rig: &Rig, api: &KubeApi, member: &str) -> anyhow::Result<String> {
+async fn wait_until_cluster_recorded(rig: &Rig, member: &str) -> anyhow::Result<String> {
     rig.wait_until("the cluster is recorded", async || {
-        let status = api.member(member).and_then(|member| member.status);
+        let status = rig.api.member(member).and_then(|member| member.status);
         status.and_then(|status| status.cluster_id).context("not yet")
     })
     .await
 }
 
 /// Adds two members to a single one. Returns its earlier volume.
-async fn scale_out(rig: &mut Rig, api: Option<&KubeApi>) -> anyhow::Result<TempDir> {
+async fn scale_out(rig: &mut Rig) -> anyhow::Result<TempDir> {
     rig.put("/kept/", 10).await?;
-    if let Some(api) = api {
-        // Before that, the new members would count as founders.
-        wait_until_cluster_recorded(rig, api, "t1-0").await?;
-    }
+    // Before that, the new members would count as founders.
+    wait_until_cluster_recorded(rig, "t1-0").await?;
     rig.members[0].stop_launcher()?;
     rig.members[0].kill();
     let earlier = copy_volume(&rig.members[0])?;
     rig.resize(3)?;
-    if let Some(api) = api {
-        api.connect(rig)?;
-    }
     rig.start_all()?;
     rig.wait_until_all_vote().await?;
     put_new_keys(rig.client().await?).await?;
@@ -44,7 +35,7 @@ async fn scale_out(rig: &mut Rig, api: Option<&KubeApi>) -> anyhow::Result<TempD
 async fn rejoins_after(stop: fn(&mut Rig)) -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
     let before = rig.members[0].id().await?;
-    let earlier = scale_out(&mut rig, None).await?;
+    let earlier = scale_out(&mut rig).await?;
     stop(&mut rig);
     roll_back_volume(&rig.members[0], &earlier)?;
     rig.start_all()?;
@@ -68,29 +59,24 @@ async fn the_only_voter_rejoins_while_the_others_start() -> anyhow::Result<()> {
 /// Its own Lease says nothing, as after a rejoin with another ID.
 #[tokio::test]
 async fn the_only_voter_waits_while_the_others_are_down() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(1).await?;
-    let earlier = scale_out(&mut rig, Some(&api)).await?;
-    wait_until_recorded(&rig, &api, 1, raft_index(&rig.members[0]).await?).await?;
+    let mut rig = with_leases(1).await?;
+    let earlier = scale_out(&mut rig).await?;
+    wait_until_recorded(&rig, 1, raft_index(&rig.members[0]).await?).await?;
     rig.kill_all();
-    api.delete_lease("t1-0");
+    rig.api.reset_lease("t1-0");
     waits_with(&mut rig, &earlier).await
 }
 
 /// The Etcd was created again, so the Leases have no index. Another member has recorded the cluster, and is down again.
 #[tokio::test]
 async fn the_only_voter_waits_if_only_a_record_is_ahead() -> anyhow::Result<()> {
-    let (mut rig, api) = with_leases(1).await?;
-    let earlier = scale_out(&mut rig, Some(&api)).await?;
+    let mut rig = with_leases(1).await?;
+    let earlier = scale_out(&mut rig).await?;
     rig.members[1].stop_launcher()?;
     rig.kill_all();
-    // The first server may still get heartbeats that were under way.
-    let api = KubeApi::start().await?;
-    api.connect(&mut rig)?;
-    for member in &rig.members {
-        api.create::<EtcdMember>(&member.name);
-    }
+    rig.recreate_etcd_members()?;
     rig.members[1].start()?;
-    wait_until_cluster_recorded(&rig, &api, "t1-1").await?;
+    wait_until_cluster_recorded(&rig, "t1-1").await?;
     rig.members[1].kill();
     waits_with(&mut rig, &earlier).await
 }

@@ -7,7 +7,6 @@ use etcd_client::Client;
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::{
-    kube_api::KubeApi,
     member::Member,
     rig::{Rig, Setup, put_key},
 };
@@ -68,31 +67,22 @@ pub(crate) async fn wait_until_rejoined(rig: &Rig, member: usize, before: u64) -
 }
 
 /// Starts members with EtcdMembers and Leases, and a heartbeat every second.
-pub(crate) async fn with_leases(size: usize) -> anyhow::Result<(Rig, KubeApi)> {
-    let api = KubeApi::start().await?;
-    let mut rig = Rig::new(Setup {
+pub(crate) async fn with_leases(size: usize) -> anyhow::Result<Rig> {
+    let rig = Rig::start(Setup {
         steward: json!({"heartbeat": "1s"}),
         ..Setup::without_backups(size, "3.6")
-    })?;
-    api.connect(&mut rig)?;
-    // All at once: the cluster is formed when all members have reported that they have no data.
-    rig.start_all()?;
-    rig.wait_until_ready().await?;
-    Ok((rig, api))
+    })
+    .await?;
+    Ok(rig)
 }
 
 /// Waits until a member's Lease has at least this raft index.
-pub(crate) async fn wait_until_recorded(
-    rig: &Rig,
-    api: &KubeApi,
-    member: usize,
-    index: u64,
-) -> anyhow::Result<()> {
+pub(crate) async fn wait_until_recorded(rig: &Rig, member: usize, index: u64) -> anyhow::Result<()> {
     let client = rig.members[member].client().await?;
     rig.wait_until("the Lease has the index", async || {
         // The newest index is only recorded after a later write.
         client.clone().put("/tick", "", None).await?;
-        let recorded = api.raft_index(&rig.members[member].name)?;
+        let recorded = rig.api.raft_index(&rig.members[member].name)?;
         ensure!(recorded >= index, "{recorded} of {index}");
         Ok(())
     })
