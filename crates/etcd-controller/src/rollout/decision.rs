@@ -62,6 +62,10 @@ fn can_give_up(broken: &Member, members: &[Member]) -> bool {
             .filter(|member| !member.is_outdated)
             .map(|member| member.health)
     };
+    // A member that serves proves the template, and a quorum that doesn't need the broken one.
+    if (broken.is_crashing || broken.is_learner()) && updated().any(|health| health == Serving) {
+        return true;
+    }
     let quorum = majority(voters().count());
     let is_untried = updated().next().is_none();
     if count(&[Serving, Degraded]) >= quorum {
@@ -84,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// Members as words: the health (`gone`, `down`, `crashed`, `stuck`, `wait`, `degraded`, `ok`), then `*` for the
+    /// Members as words: the health (`gone`, `down`, `crashed`, `stuck`, `looping`, `wait`, `degraded`, `ok`), then `*` for the
     /// leader, `+` for a learner, and `!` for an outdated pod.
     fn parse(text: &str) -> Vec<Member> {
         let member = |(ordinal, word): (usize, &str)| Member {
@@ -95,7 +99,7 @@ mod tests {
                 "down" => Health::NotRunning,
                 "crashed" => Health::Interrupted,
                 "degraded" => Health::Degraded,
-                "stuck" => Health::Stuck,
+                "stuck" | "looping" => Health::Stuck,
                 "wait" => Health::Unsettled,
                 "ok" => Health::Serving,
                 other => panic!("{other}"),
@@ -106,6 +110,7 @@ mod tests {
                 _ => None,
             },
             is_outdated: word.contains('!'),
+            is_crashing: word.starts_with("looping"),
         };
         text.split(' ').enumerate().map(member).collect()
     }
@@ -175,6 +180,9 @@ mod tests {
             ("ok*! ok! ok! wait+", "wait 3"),
             ("ok* stuck+! wait+", "broken 1"),
             ("ok*! stuck+", "wait 1"),
+            // After a restore, the third member waits to join until the second one has, and hasn't reported a role.
+            ("ok* looping! wait", "broken 1"),
+            ("ok* stuck+! wait", "broken 1"),
             // A single member, and no members: the cluster hibernates.
             ("ok*!", "serving 0"),
             ("wait!", "wait 0"),

@@ -74,6 +74,8 @@ pub(super) struct Member {
     pub(super) role: Option<MemberRole>,
     /// Whether its pod has an older template than the StatefulSet.
     pub(super) is_outdated: bool,
+    /// Whether its etcd exits at each start, and so casts no vote.
+    pub(super) is_crashing: bool,
 }
 
 impl Member {
@@ -123,6 +125,8 @@ pub(super) fn observe(
                 status => status.and_then(|status| status.role.clone()),
             },
             is_outdated: pod.is_some_and(|pod| pod.labels().get(labels::POD_REVISION) != newest),
+            is_crashing: pod.is_some_and(runs_steward)
+                && status.is_some_and(|status| status.crash_loop.is_some()),
             name,
         }
     };

@@ -238,6 +238,7 @@ fn answers_correct_what_the_api_server_has() {
                 health: Health::Serving,
                 role: (ordinal == 0).then_some(MemberRole::Leader),
                 is_outdated: true,
+                is_crashing: false,
             })
             .collect();
         add_answers(&mut members, answers);
