@@ -1,15 +1,11 @@
 //! Special cases for the objects and stewards of earlier releases. Most keep an update of Druid from restarting etcd or the
 //! stewards of all clusters at once, whatever the maintenance window and the limit of rollouts. Pure.
 
-use api::{
-    schedule::CronSchedule,
-    steward::{FILE, StewardConfig},
-    takeover::CONFIG_FILE,
-    v1alpha1::Etcd,
-};
+use api::{schedule::CronSchedule, steward::FILE, takeover::CONFIG_FILE, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use serde_json::{Value, json};
 
+use crate::observe::config_files::steward_config;
 use crate::{
     cluster::{EtcdOptions, ValidatedCluster},
     operation::is_observed,
@@ -40,7 +36,7 @@ pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied:
 /// cluster start again when a byte of it changes.
 pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: &ConfigMap) {
     let meaning = |text: &str| {
-        let mut config: StewardConfig = serde_saphyr::from_str(text).ok()?;
+        let mut config = steward_config(text)?;
         // Release 304eeaf lacks this key. It only matters during a switch of TLS, which changes the file anyway.
         config.cluster.mixed_peer_schemes |= config.cluster.peer_tls;
         Some(config)

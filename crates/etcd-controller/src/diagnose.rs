@@ -45,6 +45,13 @@ pub(crate) struct Diagnosis {
     pub(crate) recheck_after: Option<Duration>,
 }
 
+impl Diagnosis {
+    /// Whether a member doesn't serve, or has a pod that should be gone.
+    pub(crate) fn misses_members(&self) -> bool {
+        self.recheck_after.is_some()
+    }
+}
+
 /// Why one member doesn't serve.
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {

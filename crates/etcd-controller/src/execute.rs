@@ -61,6 +61,8 @@ pub(crate) struct Executed {
     pub(crate) tls: Option<Tls>,
     pub(crate) rollout: Rollout,
     pub(crate) members: Vec<IntendedMember>,
+    /// Whether members still join. The disruption budget and their records change once more when they vote.
+    pub(crate) has_joiners: bool,
     /// When a failed grant is repeated.
     pub(crate) regrant_after: Option<Duration>,
     /// When etcd's members are compared with the pods again.
@@ -134,7 +136,10 @@ impl Executor {
             Target::Spec(..) if !has_failed => members::of_layout(etcd, &plan.layout),
             _ => members::of_existing(seen),
         };
+        let has_joiners =
+            matches!(plan.target, Target::Spec(..)) && plan.layout.voters < plan.layout.replicas;
         Ok(Executed {
+            has_joiners,
             result,
             changes,
             tls: plan.tls,

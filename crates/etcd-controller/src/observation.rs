@@ -77,7 +77,7 @@ pub(crate) async fn observe<'a>(
         is_own: matches!(stage, Stage::Own),
         mandate: mandate(ctx, etcd, stage),
         takeover,
-        set: ctx.caches.stateful_set(etcd),
+        set: ctx.caches.stateful_set(etcd).as_deref().cloned(),
         config: ctx.caches.applied_config(etcd),
         endpoints: ctx.caches.client_service(etcd).as_ref().map(endpoints_of),
         members: ctx.caches.members_of(etcd),

@@ -27,7 +27,7 @@ use crate::{
     etcd_version::MemberVersions,
     execute::Executed,
     observation::{Mandate, Observed},
-    operation::{clear, is_observed, observed_generation},
+    operation::{clear, is_observed, observed_generation, requested_operation},
     policy,
     progress::{Blockage, Progress},
     requeue::{no_later_than, requeue_after, secrets_due_after},
@@ -83,18 +83,20 @@ pub(crate) async fn report(
         if has_begun || outcome != ReconcileOutcome::Skipped {
             write_status(ctx, etcd, &outcome, &diagnosis, tls_status, &done.members).await?;
         }
-        let is_finished = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
-        if is_finished
-            && !request::is_status_outdated(
-                etcd,
-                !done.changes.is_empty(),
-                ctx.caches.stateful_set(etcd).as_ref(),
-                &seen.formed_members,
-            )
-        {
-            clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
+        let is_applied = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
+        let has_written = !done.changes.is_empty();
+        let mut recheck_request = None;
+        if is_applied && requested_operation(etcd).is_some() {
+            let set = ctx.caches.stateful_set(etcd);
+            if done.has_joiners
+                || request::is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members)
+            {
+                recheck_request = Some(request::recheck_after(has_written));
+            } else {
+                clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
+            }
         }
-        let pauses = [done.rollout.next_step?, done.compare_after];
+        let pauses = [done.rollout.next_step?, done.compare_after, recheck_request];
         let next_step = pauses.into_iter().flatten().min();
         let delay = |progress: Progress| requeue_after(etcd, &progress, has_tls_fault, next_step);
         no_later_than(done.result.map(delay), diagnosis.recheck_after)
@@ -200,7 +202,7 @@ pub(crate) async fn write_status(
         ctx.operator,
         &ctx.config.images,
         etcd,
-        applied.as_ref(),
+        applied.as_deref(),
         outcome.error(),
     );
     let conditions = tls_ready.into_iter().chain(policy_met);

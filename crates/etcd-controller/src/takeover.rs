@@ -99,7 +99,7 @@ pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, 
 /// The caches do for a cluster that has arrived. A move reads from the API server: each step depends on the last.
 async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, ReconcileError> {
     let mut seen = Situation {
-        set: ctx.caches.stateful_set(etcd),
+        set: ctx.caches.stateful_set(etcd).as_deref().cloned(),
         record: Record::cached(ctx.caches, etcd),
         versions: MemberVersions::of(&ctx.caches.formed_members(etcd)),
         may_upgrade: ctx.config.takeover.allow_etcd_upgrade || consents(etcd, ALLOW_UPGRADE),
@@ -207,7 +207,7 @@ pub(crate) fn held_image<'a>(ctx: StepContext<'a>, etcd: &Etcd) -> Option<&'a st
     } else {
         let applied = caches
             .stateful_set(etcd)
-            .as_ref()
+            .as_deref()
             .and_then(checks::template_version);
         applied <= Some(ETCD_3_5)
             && own.and_then(EtcdVersion::of_image).map(EtcdVersion::release) != Some(ETCD_3_5)

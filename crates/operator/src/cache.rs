@@ -264,6 +264,27 @@ pub fn records_of(
     member_record::merge(members_of(members, namespace, etcd), leases)
 }
 
+/// An object in a cache that could be decoded, without a copy of it.
+#[derive(Debug, Clone)]
+pub struct Shared<K>(Arc<Guarded<K>>);
+
+impl<K> Shared<K> {
+    pub fn new(object: Arc<Guarded<K>>) -> Option<Self> {
+        object.0.is_ok().then_some(Self(object))
+    }
+}
+
+impl<K> std::ops::Deref for Shared<K> {
+    type Target = K;
+
+    fn deref(&self) -> &K {
+        match &self.0.0 {
+            Ok(object) => object,
+            Err(_) => unreachable!("`new` takes only decoded objects"),
+        }
+    }
+}
+
 /// The objects that can be decoded.
 pub fn decoded<K: Clone>(objects: impl IntoIterator<Item = Arc<Guarded<K>>>) -> Vec<Arc<K>> {
     let decoded = objects

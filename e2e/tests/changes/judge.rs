@@ -139,12 +139,13 @@ impl Judge {
         Ok(())
     }
 
-    /// Notes the next step of a user. After a mistake, a Warning is due. A task may be refused for the state of the Etcd.
+    /// Notes the next step of a user. After a mistake, a Warning is due. A task may be refused for the state of the Etcd, and
+    /// a controller whose cache lags reports what it sees.
     pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
         self.may_warn |= match step {
             Step::Edit(spec) => has_mistake(world, spec) || world.members.without_store.is_some(),
-            Step::Snapshot | Step::Rewind => true,
-            Step::CreateSecret | Step::Kill { .. } | Step::Lag { .. } => false,
+            Step::Snapshot | Step::Rewind | Step::Lag { .. } => true,
+            Step::CreateSecret | Step::Kill { .. } => false,
         };
     }
 
@@ -193,6 +194,12 @@ impl Judge {
             ensure!(
                 world.etcd()["metadata"]["annotations"][OPERATION].is_null(),
                 "at the spec, but the request stays"
+            );
+            let budget = world.objects.get("poddisruptionbudgets", crate::world::ETCD);
+            let needed = budget.and_then(|budget| budget["spec"]["minAvailable"].as_u64());
+            ensure!(
+                needed == (spec.replicas > 1).then_some(u64::from(spec.replicas / 2 + 1)),
+                "at the spec, but the disruption budget keeps {needed:?} pods"
             );
             self.seen.insert(Seen::AtSpec);
         } else {

@@ -24,6 +24,9 @@ use crate::{
 const CONTROLLERS: [&str; 3] = ["etcd-controller", "custodian", "opstask-controller"];
 /// How long the controllers have to write nothing for a life to end. A new setup is on probation for two minutes.
 const QUIET_SECONDS: u32 = 130;
+/// How long they may write nothing before the end is right: longer than any timeout, and shorter than their resync, which
+/// would hide that a change has no trigger.
+const MAX_IDLE_SECONDS: u32 = 20 * 60;
 /// How long a life may go on after its last step.
 const MAX_SECONDS: u32 = 45 * 60;
 
@@ -219,7 +222,8 @@ impl Life {
             ensure!(is_quiet || !is_over, "the controllers don't stop writing");
             if is_quiet {
                 let end = self.judge.at_the_end(&world, self.specs.last().unwrap());
-                if end.is_ok() || is_over {
+                let is_stuck = world.second > world.written_at.max(last_step) + MAX_IDLE_SECONDS;
+                if end.is_ok() || is_over || is_stuck {
                     return end;
                 }
             }

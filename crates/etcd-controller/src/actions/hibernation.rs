@@ -150,6 +150,11 @@ pub(crate) async fn resume(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), Requ
 /// Done if nothing is known that would keep the final snapshot from being stored.
 async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
+    if hold == Hold::Starting {
+        return Ok(Progress::Preparing(
+            "a new pod starts, before the members stop".to_owned(),
+        ));
+    }
     let snapshot = require_snapshot(ctx, etcd, Purpose::BeforeHibernation).await;
     Ok(match (snapshot, hold) {
         (Ok(Some(SnapshotProgress::Running)), _) => {
@@ -197,7 +202,7 @@ async fn take_final_snapshot(
     let purpose = match stop_members(ctx, etcd).await? {
         Hold::Failed(cause) => return Ok(Err(StopFailure::Failed(cause))),
         Hold::TimedOut(limit) => return Ok(Err(timed_out(limit))),
-        Hold::Running => {
+        Hold::Running | Hold::Starting => {
             return Ok(Ok(Progress::Preparing(
                 "etcd stops for the final snapshot".to_owned(),
             )));

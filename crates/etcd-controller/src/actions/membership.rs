@@ -93,12 +93,13 @@ impl MembershipChecks {
         progress
     }
 
-    /// The time until the next comparison, if one is scheduled.
+    /// The time until the next comparison, if one is scheduled. One that is due already waits until the spec is applied again.
     pub(crate) fn due_in(&self, etcd: &Etcd) -> Option<Duration> {
         self.0
             .get(&etcd.uid()?)?
             .due
             .checked_duration_since(Instant::now())
+            .filter(|wait| !wait.is_zero())
     }
 
     pub(crate) fn forget(&self, uid: &str) {

@@ -204,7 +204,7 @@ async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) ->
 /// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
 /// etcd gives up a downgrade when a member joins.
 pub(crate) async fn can_run_template(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
-    let wanted = ctx.caches.stateful_set(etcd).as_ref().and_then(template_image);
+    let wanted = ctx.caches.stateful_set(etcd).as_deref().and_then(template_image);
     let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
     let members = MemberVersions::of(&ctx.caches.formed_members(etcd));
     let (Some(wanted), Some(members)) = (wanted, members) else {

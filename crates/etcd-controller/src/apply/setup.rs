@@ -33,7 +33,10 @@ pub(super) async fn carry_over(
     objects: &mut Objects,
     wanted_id: &str,
 ) -> Result<(), ReconcileError> {
-    let (Some(config), set) = (ctx.caches.applied_config(etcd), ctx.caches.stateful_set(etcd)) else {
+    let (Some(config), set) = (
+        ctx.caches.applied_config(etcd),
+        ctx.caches.stateful_set(etcd).as_deref().cloned(),
+    ) else {
         return Ok(());
     };
     let is_applied = |wanted_config: &ConfigMap, wanted_set: &StatefulSet| {

@@ -42,7 +42,7 @@ pub(super) async fn mark_update(
     layout: &Layout,
 ) -> Result<(), ChildError> {
     layout.update.record(wanted, &layout.etcd_image);
-    let mut existing = ctx.caches.stateful_set(etcd);
+    let mut existing = ctx.caches.stateful_set(etcd).as_deref().cloned();
     let is_applied = existing
         .as_ref()
         .is_some_and(|set| pending_update::is_applied(wanted, set));
@@ -63,7 +63,7 @@ pub(super) async fn write(
     if let Some(existing) = ctx.caches.stateful_set(etcd) {
         if let Some(fields) = compat::end_of_rolling_updates(&existing) {
             let action = "end the rolling updates of the StatefulSet";
-            patch(ctx.client(), &existing, &fields, action).await?;
+            patch(ctx.client(), &*existing, &fields, action).await?;
         }
         // Other volumes than those of the spec may come from an outdated cache, and the API server refuses them then.
         if storage(wanted) != storage(&existing)

@@ -16,7 +16,7 @@ use k8s_openapi::api::{
 };
 use kube::{ResourceExt as _, runtime::reflector::Store};
 use operator::{
-    cache::{Cache, Cacheable, Storage as _, decoded, members_of, record_leases_of, records_of},
+    cache::{Cache, Cacheable, Shared, Storage as _, decoded, members_of, record_leases_of, records_of},
     children::is_controlled_by,
     reconcile::Guarded,
 };
@@ -99,8 +99,10 @@ impl Caches {
     }
 
     /// The StatefulSet of the members.
-    pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<StatefulSet> {
-        child(&self.stateful_sets, etcd, names::stateful_set).filter(|set| is_controlled_by(set, etcd))
+    pub(crate) fn stateful_set(&self, etcd: &Etcd) -> Option<Shared<StatefulSet>> {
+        let name = names::stateful_set(&etcd.name_any());
+        Shared::new(self.stateful_sets.get(&etcd.namespace_any(), &name)?)
+            .filter(|set| is_controlled_by(&**set, etcd))
     }
 
     pub(crate) fn disruption_budget(&self, etcd: &Etcd) -> Option<PodDisruptionBudget> {

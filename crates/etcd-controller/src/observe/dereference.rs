@@ -8,7 +8,7 @@ use std::{
 
 use api::{
     Namespaced, names,
-    steward::{ClusterConfig, FILE, StewardConfig},
+    steward::{ClusterConfig, FILE},
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, SecretReference, StoreProvider, StoreSpec},
 };
 use futures::future::try_join_all;
@@ -21,6 +21,7 @@ use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
 use operator::{RequestError, children::is_controlled_by};
 use service::clock;
 
+use super::config_files::steward_config;
 use super::{
     caches::Caches,
     certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
@@ -79,8 +80,7 @@ impl Referenced {
 /// The cluster in a configuration.
 pub(crate) fn cluster_of(config: &ConfigMap) -> Option<ClusterConfig> {
     let text = config.data.as_ref()?.get(FILE)?;
-    let config: StewardConfig = serde_saphyr::from_str(text).ok()?;
-    Some(config.cluster)
+    Some(steward_config(text)?.cluster)
 }
 
 /// Reads the Secrets that an Etcd refers to. Of those that the pods only mount, no content is requested.
@@ -154,7 +154,7 @@ async fn stateful_set(
     etcd: &Etcd,
     may_be_new: bool,
 ) -> Result<Option<StatefulSet>, RequestError> {
-    let cached = caches.stateful_set(etcd);
+    let cached = caches.stateful_set(etcd).as_deref().cloned();
     // Members that have just started would be taken for those of an earlier start.
     let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
     let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;

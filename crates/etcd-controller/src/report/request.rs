@@ -3,7 +3,7 @@
 //! Gardener goes on as soon as the annotation is gone and `AllMembersUpdated` is true. The custodian writes that condition, and
 //! may not have seen the change yet. So the annotation stays while the condition is known to be out of date.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use api::{
     conditions::all_members_updated,
@@ -12,7 +12,16 @@ use api::{
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
 
-use crate::setup::all_pods_have_template;
+use crate::{progress::RETRY_AFTER, setup::all_pods_have_template};
+
+/// When to look again at a request that stays. Not each of this controller's own writes wakes it.
+pub(super) fn recheck_after(has_written: bool) -> Duration {
+    if has_written {
+        Duration::from_secs(1)
+    } else {
+        RETRY_AFTER
+    }
+}
 
 /// `has_written` says that this reconcile has changed objects, which the caches don't show yet.
 pub(super) fn is_status_outdated(

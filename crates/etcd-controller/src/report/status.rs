@@ -83,24 +83,22 @@ impl ReconcileOutcome {
         }
     }
 
-    /// A step that needs the stewards fails while the members start, as after a hibernation, and is repeated. That is no error
+    /// A step that needs the stewards fails while members start, as after a hibernation or in a rollout, and is repeated. That is no error
     /// unless a member has a fault.
     pub(crate) fn excuse_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
         let serves_since = etcd
             .condition(ready::TYPE)
             .filter(|ready| ready.is_true())
             .and_then(|ready| ready.last_transition_time.as_ref());
-        // `hadQuorum` alone may be outdated: the custodian writes it.
-        let had_quorum = etcd.status.as_ref().and_then(|status| status.had_quorum);
-        let are_starting = (had_quorum == Some(false) && diagnosis.recheck_after.is_some())
-            || serves_since.is_some_and(|since| now < since.0 + FAULT_PATIENCE);
+        let are_starting =
+            diagnosis.misses_members() || serves_since.is_some_and(|since| now < since.0 + FAULT_PATIENCE);
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
             && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
             && etcd.spec.replicas > 0
             && are_starting
             && diagnosis.faults.is_empty()
         {
-            let description = format!("the members are starting, and until then {description}");
+            let description = format!("members are starting, and until then {description}");
             *self = Self::Unfinished(Progress::UnderWay(description));
         }
     }

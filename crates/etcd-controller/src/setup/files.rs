@@ -6,14 +6,17 @@
 use std::{collections::BTreeMap, mem::swap};
 
 use api::{
-    steward::{FILE, StewardConfig, etcd_config_hash, etcd_file, file_for_template},
+    steward::{FILE, etcd_config_hash, etcd_file, file_for_template},
     v1alpha1::BackupSpec,
 };
 use k8s_openapi::api::core::v1::ConfigMap;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::error::EncodeError;
+use crate::{
+    error::EncodeError,
+    observe::config_files::{etcd_options, steward_config},
+};
 
 type Options = Map<String, Value>;
 
@@ -56,19 +59,17 @@ impl Settings {
 
     /// What pods of this template read.
     pub(super) fn read(config: &ConfigMap, template: Option<&str>) -> Option<Self> {
-        let steward: StewardConfig = parse(config, template, FILE)?;
-        let etcd = parse(
-            config,
-            template,
-            &etcd_file(&steward.cluster.members.first()?.name),
-        )?;
+        let steward = steward_config(text(config, template, FILE)?)?;
+        let of_first = etcd_file(&steward.cluster.members.first()?.name);
+        let etcd = etcd_options(text(config, template, &of_first)?)?;
         Some(Self::new(etcd, steward.backup))
     }
 }
 
 /// The hash that a member reports once its etcd runs with the options for this template.
 pub(crate) fn options_hash(config: &ConfigMap, template: Option<&str>, member: &str) -> Option<String> {
-    Some(etcd_config_hash(&parse(config, template, &etcd_file(member))?))
+    let options = etcd_options(text(config, template, &etcd_file(member))?)?;
+    Some(etcd_config_hash(&options))
 }
 
 #[derive(Debug)]
@@ -146,7 +147,7 @@ fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String
     files.retain(|name, _| template_of(config, name).is_none());
     let (Some(present), Some(mut steward)) = (
         Settings::read(config, None),
-        parse::<StewardConfig>(config, None, FILE),
+        text(config, None, FILE).and_then(steward_config),
     ) else {
         return Ok(files);
     };
@@ -161,7 +162,9 @@ fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String
             .iter()
             .map(|member| etcd_file(&member.name))
         {
-            let mut options: Options = parse(config, None, &name).unwrap_or_default();
+            let mut options = text(config, None, &name)
+                .and_then(etcd_options)
+                .unwrap_or_default();
             options.retain(|name, _| OF_CLUSTER.contains(&name.as_str()));
             options.extend(settings.etcd.clone());
             let text = EncodeError::yaml(&name, &options)?;
@@ -179,8 +182,9 @@ fn swap_stores(a: &mut BackupSpec, b: &mut BackupSpec) {
     swap(&mut a.scratch_volume, &mut b.scratch_volume);
 }
 
-fn parse<T: DeserializeOwned>(config: &ConfigMap, template: Option<&str>, name: &str) -> Option<T> {
+/// The file that pods of this template read.
+fn text<'a>(config: &'a ConfigMap, template: Option<&str>, name: &str) -> Option<&'a str> {
     let files = config.data.as_ref()?;
     let own = template.and_then(|id| files.get(&file_for_template(id, name)));
-    serde_saphyr::from_str(own.or_else(|| files.get(name))?).ok()
+    Some(own.or_else(|| files.get(name))?)
 }

@@ -9,8 +9,8 @@ use api::{
     steward::{ClusterConfig, ClusterMember, etcd_config_hash, etcd_file},
     v1alpha1::{Condition, Etcd, MemberRole, find_condition},
 };
-use serde_json::{Map, Value};
 
+use crate::observe::config_files::etcd_options;
 use crate::{cluster::PeerTls, observe::dereference::Referenced};
 
 /// How the members serve their peers next.
@@ -48,7 +48,7 @@ fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
         .and_then(|config| config.data.as_ref());
     let runs = |member: &ClusterMember| {
         let text = files?.get(&etcd_file(&member.name))?;
-        let options = serde_saphyr::from_str::<Map<String, Value>>(text).ok()?;
+        let options = etcd_options(text)?;
         let (record, hash) = (
             referenced.formed_member(&member.name)?,
             etcd_config_hash(&options),
@@ -74,7 +74,7 @@ mod tests {
         v1alpha1::{ConditionStatus, EtcdMember},
     };
     use k8s_openapi::api::core::v1::ConfigMap;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

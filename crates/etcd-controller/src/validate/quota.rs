@@ -3,8 +3,8 @@
 use api::{quantity, v1alpha1::EtcdMember};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
-use serde_json::{Map, Value};
 
+use crate::observe::config_files::etcd_options;
 use crate::{error::ValidateError, observe::dereference::Referenced};
 
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the
@@ -35,10 +35,7 @@ fn too_low(member: &EtcdMember, size: u64, wanted: u64) -> ValidateError {
 /// The quota in the configuration that was last applied. While pods are replaced, the highest that a member may have.
 fn applied_quota(config: &ConfigMap) -> Option<u64> {
     let files = config.data.as_ref()?.values();
-    let quotas = files.filter_map(|text| {
-        let options: Map<String, Value> = serde_saphyr::from_str(text).ok()?;
-        options.get("quota-backend-bytes")?.as_u64()
-    });
+    let quotas = files.filter_map(|text| etcd_options(text)?.get("quota-backend-bytes")?.as_u64());
     quotas.max()
 }
 

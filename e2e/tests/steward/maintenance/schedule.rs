@@ -29,7 +29,7 @@ async fn churn(rig: &Rig, mebibytes: usize) -> anyhow::Result<()> {
 /// up the leadership. Writes continue except during an election.
 #[tokio::test]
 async fn all_members_are_defragmented_by_schedule() -> anyhow::Result<()> {
-    let rig = Rig::start(Setup {
+    let rig = Rig::start_without_kubernetes(Setup {
         steward: json!({"defragmentationSchedule": "* * * * *"}),
         ..Setup::default().with_steady_leader()
     })

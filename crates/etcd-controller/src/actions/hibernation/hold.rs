@@ -7,13 +7,14 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use operator::{RequestError, pod::is_node_reporting};
-use service::error_chain;
+use service::{clock, error_chain};
 use steward_client::{StewardError, locator, store_check::stop_limit};
 use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use crate::{
     context::StepContext,
     observe::pods::{list_pods, running_container},
+    rollout::obstacle::FAULT_PATIENCE,
 };
 
 /// How far the members are with stopping.
@@ -23,6 +24,8 @@ pub(super) enum Hold {
     Running,
     /// All have stopped, and this member has the newest database.
     Stopped { ordinal: u32, applied_index: u64 },
+    /// The steward of a new pod doesn't answer yet.
+    Starting,
     /// A steward is too old to stop its etcd.
     Unsupported,
     /// The members have been stopped for longer than this limit.
@@ -37,6 +40,8 @@ struct Answer {
     may_serve: bool,
     /// Whether its etcd has passed the readiness probe a moment ago.
     has_served: bool,
+    /// Whether the pod is so new that its steward may not be reachable yet.
+    is_new: bool,
     response: Result<HoldEtcdResponse, StewardError>,
 }
 
@@ -46,7 +51,19 @@ pub(super) async fn change_hold(
     etcd: &Etcd,
     action: HoldAction,
 ) -> Result<Hold, RequestError> {
-    Ok(assess(&ask(ctx, etcd, |_| action).await?))
+    let answers = ask(ctx, etcd, |_| action).await?;
+    let is_starting = |answer: &Answer| {
+        answer.is_new
+            && answer
+                .response
+                .as_ref()
+                .is_err_and(|error| !error.is_unsupported())
+    };
+    Ok(if answers.iter().any(is_starting) {
+        Hold::Starting
+    } else {
+        assess(&answers)
+    })
 }
 
 /// Takes the next step towards [`Hold::Stopped`], or renews the holds. No member stops unless all can.
@@ -112,6 +129,9 @@ async fn ask(
             Answer {
                 ordinal,
                 may_serve: may_serve(&pod),
+                is_new: pod
+                    .creation_timestamp()
+                    .is_some_and(|created| clock::now() < created.0 + FAULT_PATIENCE),
                 has_served: running_container(&pod, names::ETCD_CONTAINER).is_some_and(|etcd| etcd.ready),
                 response: ctx.stewards.hold_etcd(&steward.target, action).await,
             }
@@ -194,6 +214,7 @@ mod tests {
             ordinal: 0,
             may_serve: true,
             has_served: false,
+            is_new: false,
             response: Ok(HoldEtcdResponse {
                 stopped: true,
                 database,
@@ -208,6 +229,7 @@ mod tests {
             ordinal: 0,
             may_serve,
             has_served: false,
+            is_new: false,
             response: Err(StewardError::Call {
                 address: String::new(),
                 status,
