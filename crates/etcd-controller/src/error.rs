@@ -51,6 +51,15 @@ impl ReconcileError {
     pub(crate) fn is_lasting(&self) -> bool {
         !matches!(self.reason(), "ApiServer" | "Gone")
     }
+
+    /// Whether the API server has only asked to send a request later, as it does while it fills a cache.
+    pub(crate) fn is_throttled(&self) -> bool {
+        let mut causes = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        causes.any(|cause| {
+            let boxed = || cause.downcast_ref::<Box<kube::Error>>().map(|boxed| &**boxed);
+            matches!(cause.downcast_ref().or_else(boxed), Some(kube::Error::Api(status)) if status.code == 429)
+        })
+    }
 }
 
 impl Reason for ReconcileError {
@@ -121,5 +130,19 @@ impl EncodeError {
             file: file.to_owned(),
             source,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_too_many_requests_count_as_throttling() {
+        for (code, expected) in [(429, true), (403, false)] {
+            let status = serde_json::from_value(serde_json::json!({"code": code})).unwrap();
+            let error = operator::request_error("list Certificates")(kube::Error::Api(status));
+            assert_eq!(ReconcileError::from(error).is_throttled(), expected);
+        }
     }
 }

@@ -162,11 +162,7 @@ impl Judge {
 
     /// Whether the life may end here, if the controllers have nothing more to write.
     pub(crate) fn at_the_end(&mut self, world: &World, spec: &Spec) -> Result<()> {
-        let unfinished = world
-            .objects
-            .all("etcdopstasks")
-            .find(|task| !["Succeeded", "Failed", "Rejected"].contains(&text(task, "/status/state")));
-        if let Some(task) = unfinished {
+        if let Some(task) = unfinished_task(world) {
             bail!("a task doesn't end: {}", task["status"]);
         }
         let (status, error) = (
@@ -208,6 +204,11 @@ impl Judge {
         }
         Ok(())
     }
+}
+
+pub(crate) fn unfinished_task(world: &World) -> Option<&Value> {
+    let mut tasks = world.objects.all("etcdopstasks");
+    tasks.find(|task| !["Succeeded", "Failed", "Rejected"].contains(&text(task, "/status/state")))
 }
 
 /// A rewind stops all members. Otherwise only a cluster that has no voter to spare may stop, for the restart of one of them.

@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use crate::{
     api_server,
     edits::{Spec, Step},
-    judge::{Judge, Seen, is_healthy},
+    judge::{Judge, Seen, is_healthy, unfinished_task},
     stewards::{EARLIER_REVISION, REVISION},
     world::{ETCD, SharedWorld},
 };
@@ -24,11 +24,12 @@ use crate::{
 const CONTROLLERS: [&str; 3] = ["etcd-controller", "custodian", "opstask-controller"];
 /// How long the controllers have to write nothing for a life to end. A new setup is on probation for two minutes.
 const QUIET_SECONDS: u32 = 130;
-/// How long they may write nothing before the end is right: longer than any timeout, and shorter than their resync, which
-/// would hide that a change has no trigger.
+/// How long they may write nothing before the end is right, unless a task waits. That is longer than any of their timeouts,
+/// and shorter than their resync, which would hide that a change has no trigger.
 const MAX_IDLE_SECONDS: u32 = 20 * 60;
-/// How long a life may go on after its last step.
-const MAX_SECONDS: u32 = 45 * 60;
+/// How long a life may go on after its last step. Its tasks may time out one after the other.
+const MAX_SECONDS: u32 = 5 * TASK_SECONDS;
+const TASK_SECONDS: u32 = 40 * 60;
 
 pub(crate) struct Life {
     rng: StdRng,
@@ -145,7 +146,7 @@ impl Life {
         let mut world = self.world.lock();
         world.note(format_args!("{step:?}"));
         self.judge.note_step(&world, &step);
-        let task = |config: Value| json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "spec": {"etcdName": ETCD, "config": config}});
+        let task = |config: Value| json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask", "spec": {"etcdName": ETCD, "timeoutSeconds": TASK_SECONDS, "config": config}});
         let name = format!("task-{}", world.trace.len());
         match step {
             Step::Edit(spec) => {
@@ -222,7 +223,8 @@ impl Life {
             ensure!(is_quiet || !is_over, "the controllers don't stop writing");
             if is_quiet {
                 let end = self.judge.at_the_end(&world, self.specs.last().unwrap());
-                let is_stuck = world.second > world.written_at.max(last_step) + MAX_IDLE_SECONDS;
+                let is_stuck = world.second > world.written_at.max(last_step) + MAX_IDLE_SECONDS
+                    && unfinished_task(&world).is_none();
                 if end.is_ok() || is_over || is_stuck {
                     return end;
                 }

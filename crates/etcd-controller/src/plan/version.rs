@@ -16,6 +16,7 @@ use crate::{
     observation::Observed,
     observe::{pods::container, stateful_set::replicas},
     pending_update::{Due, next_window},
+    setup::{LastServed, is_template_unused},
     validate::version::check_change,
 };
 
@@ -59,12 +60,31 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout, actions: &mut Vec
     let step = next_step(&situation);
     if cancels_downgrade || step != VersionStep::Apply {
         actions.push(Action::ChangeVersion(VersionChange {
-            image: std::mem::replace(&mut layout.etcd_image, applied),
+            image: std::mem::replace(&mut layout.etcd_image, proven_image(seen, applied)),
             wanted,
             cancels_downgrade,
             step,
         }));
     }
+}
+
+/// The image that the template keeps during the preparations. Those may need new pods, as for a snapshot into another store.
+/// So an `applied` image that no pod has, perhaps because it can't be pulled, gives way to the one of its version that serves.
+fn proven_image(seen: &Observed<'_>, applied: String) -> String {
+    let release = |image: &str| EtcdVersion::of_image(image).map(EtcdVersion::release);
+    let served = || {
+        etcd_image(
+            LastServed::of(seen.config.as_ref()?)?
+                .setup
+                .template
+                .spec
+                .as_ref()?,
+        )
+    };
+    let is_unused = seen.set.as_ref().is_some_and(is_template_unused);
+    served()
+        .filter(|served| is_unused && release(served) == release(&applied))
+        .unwrap_or(applied)
 }
 
 /// The image that new pods get. While the StatefulSet is created again, its pods have it.
