@@ -14,7 +14,7 @@ use api::{
     MemberOrders, Namespaced,
     labels::{self, COMPONENT, component},
     member_record, names, takeover,
-    v1alpha1::Etcd,
+    v1alpha1::{Etcd, MemberRole},
 };
 use k8s_openapi::api::{coordination::v1::Lease, networking::v1::NetworkPolicy};
 use kube::ResourceExt as _;
@@ -236,8 +236,13 @@ async fn apply_record<K: Child>(
             let known = record
                 .as_deref()
                 .map_or_else(|| MemberOrders::of(&existing), MemberOrders::of);
+            // An apply from an outdated cache may have put the annotation back after the steward had removed it.
+            let role = record
+                .as_deref()
+                .and_then(|record| record.0.as_ref().ok()?.status.as_ref()?.role.as_ref());
+            let votes = matches!(role, Some(MemberRole::Leader | MemberRole::Follower));
             MemberOrders::edit(&mut wanted, |orders| {
-                orders.joins_as_learner = known.joins_as_learner;
+                orders.joins_as_learner = known.joins_as_learner && !votes;
             });
             ctx.operator.applier.apply(&wanted, Some(&existing)).await?
         }

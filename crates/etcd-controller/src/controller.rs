@@ -31,6 +31,21 @@ pub(crate) struct EtcdController {
     pub(crate) users: Trigger,
 }
 
+impl EtcdController {
+    /// The StatefulSet and the ConfigMap record how far a change has come. A plan that is made from an earlier version of them
+    /// would take the last step back.
+    fn lacks_own_write(&self, etcd: &Etcd) -> bool {
+        let applier = &self.context.applier;
+        self.caches
+            .stateful_set(etcd)
+            .is_some_and(|set| applier.has_replaced(&*set))
+            || self
+                .caches
+                .applied_config(etcd)
+                .is_some_and(|config| applier.has_replaced(&config))
+    }
+}
+
 #[async_trait]
 impl Reconciler for EtcdController {
     type Error = ReconcileError;
@@ -51,6 +66,9 @@ impl Reconciler for EtcdController {
             }
             self.forget(&*etcd);
             return finalize(ctx, &etcd).await;
+        }
+        if self.lacks_own_write(&etcd) {
+            return Ok(Action::requeue(CACHE_DELAY));
         }
         let Some(etcd) = retain(ctx, etcd).await? else {
             return Ok(Action::requeue(CACHE_DELAY));

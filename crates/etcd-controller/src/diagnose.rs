@@ -33,6 +33,8 @@ use crate::{
 
 /// How long a deleted claim may keep the StatefulSet controller from creating its pod again.
 const CLAIM_DELETION_TIME: Duration = Duration::from_mins(2);
+/// The kubelet warns of each failed probe, also of those before a steward on a busy node has started.
+const STARTUP_PROBE_TIME: Duration = Duration::from_mins(2);
 
 /// What keeps the members of an Etcd from serving.
 #[derive(Debug, Default)]
@@ -215,7 +217,9 @@ pub(crate) async fn pod_fault(client: &Client, pod: &Pod, now: Timestamp) -> Opt
     if spec.node_name.is_some() {
         let events = events(client, &namespace, &format!("involvedObject.uid={}", pod.uid()?)).await;
         let last = events.last().filter(|last| is_warning(last))?;
-        return Some(pod::not_started(&name, message(last)));
+        let is_probed = last.reason.as_deref() == Some("Unhealthy")
+            && !has_lasted(pod.metadata.creation_timestamp.as_ref(), STARTUP_PROBE_TIME, now);
+        return (!is_probed).then(|| pod::not_started(&name, message(last)));
     }
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace);
     for volume in spec.volumes.iter().flatten() {

@@ -88,13 +88,12 @@ pub(crate) async fn report(
         let mut recheck_request = None;
         if is_applied && requested_operation(etcd).is_some() {
             let set = ctx.caches.stateful_set(etcd);
-            if done.has_joiners
-                || request::is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members)
-            {
-                recheck_request = Some(request::recheck_after(has_written));
-            } else {
+            let is_outdated =
+                request::is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members);
+            if !done.has_joiners && !is_outdated {
                 clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
             }
+            recheck_request = Some(request::recheck_after(has_written));
         }
         let pauses = [done.rollout.next_step?, done.compare_after, recheck_request];
         let next_step = pauses.into_iter().flatten().min();

@@ -64,6 +64,12 @@ pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
         .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
 }
 
+/// The second store, if a snapshot has to reach that too: no steward copies to it once the Etcd hibernates. Otherwise empty.
+pub(crate) fn required_secondary_store(etcd: &Etcd) -> String {
+    let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
+    secondary.map(|access| access.store).unwrap_or_default()
+}
+
 /// Starts a snapshot in the store that the spec names now, with the keys that its Secrets have now, or asks how far
 /// it is. `None`: the Etcd has no store, or its user doesn't want to wait. The same request finds the same snapshot,
 /// also after a restart of this controller.
@@ -84,8 +90,6 @@ pub(crate) async fn require_snapshot(
         Ok(secrets) => secrets.fingerprint(),
         Err(error) => return Ok(Some(SnapshotProgress::Failed(error_chain(&error)))),
     };
-    // No steward copies to the second store once the Etcd hibernates.
-    let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
     let generation = etcd.metadata.generation.unwrap_or(0);
     // After a failure, only a full snapshot shows that another attempt is worth stopping etcd.
     let is_delta = purpose == Purpose::BeforeHibernation && ctx.attempts.failures(&uid) == 0;
@@ -108,7 +112,7 @@ pub(crate) async fn require_snapshot(
         ),
         r#async: true,
         store,
-        secondary_store: secondary.map(|access| access.store).unwrap_or_default(),
+        secondary_store: required_secondary_store(etcd),
         secrets,
     };
     let published = etcd

@@ -4,7 +4,9 @@
 //! state is the one that was applied last. The second is known by a hash in an annotation: a field that is no
 //! longer wanted changes the hash.
 
-use std::fmt::Debug;
+mod recent_writes;
+
+use std::{fmt::Debug, sync::Arc};
 
 pub use api::labels::annotation::APPLIED_HASH;
 use api::{Namespaced, quantity};
@@ -16,6 +18,8 @@ use kube::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
+
+use self::recent_writes::RecentWrites;
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";
@@ -81,6 +85,7 @@ pub enum Change {
 pub struct Applier {
     client: Client,
     manager: &'static str,
+    writes: Arc<RecentWrites>,
 }
 
 impl Debug for Applier {
@@ -94,7 +99,16 @@ impl Debug for Applier {
 impl Applier {
     /// An applier for one field manager.
     pub fn new(client: Client, manager: &'static str) -> Self {
-        Self { client, manager }
+        Self {
+            client,
+            manager,
+            writes: Arc::default(),
+        }
+    }
+
+    /// Whether this applier has just written a later version of the `cached` object.
+    pub fn has_replaced<K: Applicable>(&self, cached: &K) -> bool {
+        self.writes.is_newer_than(cached)
     }
 
     pub fn manager(&self) -> &'static str {
@@ -110,7 +124,7 @@ impl Applier {
         let mut patch = applied_state(wanted)?;
         patch["metadata"]["resourceVersion"] = Value::from(VERSION_OF_NONE);
         match self.patch(wanted, &patch).await {
-            Ok(()) => Ok(true),
+            Ok(_) => Ok(true),
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
             Err(source) => Err(ApplyError::request(wanted, source)),
         }
@@ -125,22 +139,26 @@ impl Applier {
         {
             return Ok(Change::None);
         }
-        self.patch(wanted, &patch)
-            .await
-            .map_err(|source| ApplyError::request(wanted, source))?;
-        Ok(if live.is_some() {
-            Change::Updated
-        } else {
-            Change::Created
+        let stored = self.patch(wanted, &patch).await;
+        let version = stored
+            .map_err(|source| ApplyError::request(wanted, source))?
+            .resource_version();
+        Ok(match live {
+            None => Change::Created,
+            // A mutating webhook makes the live object differ for good, such as Gardener's for high availability.
+            Some(live) if version.is_some() && live.resource_version() == version => Change::None,
+            Some(_) => Change::Updated,
         })
     }
 
-    async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> kube::Result<()> {
+    async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> kube::Result<K> {
         let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
         let params = PatchParams::apply(self.manager).force();
-        api.patch(&object.name_any(), &params, &Patch::Apply(patch))
+        let stored = api
+            .patch(&object.name_any(), &params, &Patch::Apply(patch))
             .await?;
-        Ok(())
+        self.writes.record(&stored);
+        Ok(stored)
     }
 
     /// Writes `wanted` to the object's status unless it is there already. `owned` names the fields of the
@@ -360,5 +378,24 @@ mod tests {
             &json!({"lastErrors": []}),
             &["lastErrors"]
         ));
+    }
+
+    /// Otherwise the controller would take each reconcile for a change, and never end a requested one.
+    #[tokio::test]
+    async fn an_apply_that_the_api_server_ignores_is_no_change() {
+        let object = |version: &str, value: &str| json!({"metadata": {"namespace": "a", "name": "main", "resourceVersion": version}, "data": {"key": value}});
+        let decode =
+            |object| serde_json::from_value::<k8s_openapi::api::core::v1::ConfigMap>(object).unwrap();
+        let (wanted, live) = (decode(object("", "wanted")), decode(object("7", "mutated")));
+        for (stored, expected) in [("7", Change::None), ("8", Change::Updated)] {
+            let answer = object(stored, "mutated").to_string().into_bytes();
+            let server = tower::service_fn(move |_| {
+                let response = http::Response::new(kube::client::Body::from(answer.clone()));
+                std::future::ready(Ok::<_, std::convert::Infallible>(response))
+            });
+            let applier = Applier::new(Client::new(server, "a"), "test");
+            assert_eq!(applier.apply(&wanted, Some(&live)).await.unwrap(), expected);
+            assert_eq!(applier.has_replaced(&live), expected == Change::Updated);
+        }
     }
 }

@@ -34,7 +34,7 @@ use crate::{
     observe::backup_secrets::read_backup_secrets,
     pending_update::has_outdated_pods,
     progress::Progress,
-    snapshot::{Purpose, require_snapshot, required_store, while_snapshot_runs},
+    snapshot::{Purpose, require_snapshot, required_secondary_store, required_store, while_snapshot_runs},
     snapshot_attempts::failed_stop::{StopFailure, StopInputs},
 };
 
@@ -78,6 +78,13 @@ pub(crate) async fn hibernate(
         check_backups(ctx, etcd).await?
     } else {
         match take_final_snapshot(ctx, etcd).await? {
+            Ok(progress) if progress != Progress::Done && needs_new_pods_for_store(ctx, etcd) => {
+                resume(ctx, etcd).await?;
+                layout.client_endpoints = serving;
+                Progress::UnderWay(
+                    "the members serve again, until new pods have the store that the spec names".to_owned(),
+                )
+            }
             Ok(progress) => progress,
             Err(failure) => {
                 let (StopFailure::Failed(cause) | StopFailure::TimedOut(cause)) = &failure;
@@ -141,6 +148,13 @@ fn awaits_new_pods(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     needs_new_pod && set.is_some_and(|set| has_outdated_pods(&set))
 }
 
+/// An edit during the stop may name another store. Pods are only replaced while their members serve.
+fn needs_new_pods_for_store(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let set = ctx.caches.stateful_set(etcd);
+    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default())
+        && set.is_some_and(|set| has_outdated_pods(&set))
+}
+
 /// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this
 /// call expires.
 pub(crate) async fn resume(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
@@ -172,6 +186,7 @@ async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let snapshot = match read_backup_secrets(ctx.client(), etcd).await {
         Ok(secrets) => CreateSnapshotRequest {
             store: required_store(etcd).unwrap_or_default(),
+            secondary_store: required_secondary_store(etcd),
             secrets: secrets.fingerprint(),
             ..CreateSnapshotRequest::default()
         },

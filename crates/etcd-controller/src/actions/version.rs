@@ -98,7 +98,10 @@ async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersi
     if wanted.release() != WITHOUT_V2 {
         return Progress::Done;
     }
-    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    // A member that joins gets the data of the others, and may not be able to start before this change.
+    let mut members = decoded(ctx.caches.members_of(etcd));
+    members.retain(|member| !member.orders().joins_as_learner);
+    let stewards = locator::by_rank(etcd, &members);
     let answers = stewards
         .iter()
         .map(|steward| ctx.stewards.v2_data(&steward.target));
@@ -201,16 +204,18 @@ async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) ->
     }
 }
 
-/// Whether pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
+/// Done once pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
 /// etcd gives up a downgrade when a member joins.
-pub(crate) async fn can_run_template(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+pub(crate) async fn prepare_data_for_template(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let wanted = ctx.caches.stateful_set(etcd).as_deref().and_then(template_image);
     let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
     let members = MemberVersions::of(&ctx.caches.formed_members(etcd));
-    let (Some(wanted), Some(members)) = (wanted, members) else {
-        return true;
-    };
-    members.highest.release() <= wanted.release() || convert_data(ctx, etcd, wanted).await == Progress::Done
+    match (wanted, members) {
+        (Some(wanted), Some(members)) if members.highest.release() > wanted.release() => {
+            convert_data(ctx, etcd, wanted).await
+        }
+        _ => Progress::Done,
+    }
 }
 
 /// Makes the members store snapshots of their raft logs. Never done: they convert their data again afterwards.

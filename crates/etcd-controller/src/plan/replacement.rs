@@ -130,6 +130,13 @@ impl<'a> Replacement<'a> {
         }
     }
 
+    /// Until the StatefulSet has followed an edit that was taken back, only the mark would show that the edit is made again.
+    fn keeps_mark(&self, found: ComparedClaim<'_>) -> bool {
+        let template = self.cluster.applied.as_ref().and_then(storage);
+        template.is_some_and(|template| template != self.cluster.volume.storage)
+            && matches!(Mark::of(found.claim), Some(Mark::Outdated | Mark::Leaving))
+    }
+
     /// The member whose turn it is. Scaling in comes first.
     pub(super) fn leaving(&self) -> Option<u32> {
         let mut outdated = self.outdated(self.cluster.wanted_replicas.min(self.running));
@@ -142,12 +149,13 @@ impl<'a> Replacement<'a> {
         let (has_spare, wanted) = (self.has_spare(), self.cluster.wanted_replicas);
         self.claims().filter_map(move |(ordinal, found)| {
             let before = Mark::of(found.claim);
+            let kept = self.keeps_mark(found).then_some(Mark::Outdated);
             let is_spare =
                 ordinal == SPARE && (has_spare || (before == Some(Mark::Spare) && wanted <= SPARE));
             let mark = if is_spare {
                 Some(Mark::Spare)
             } else {
-                self.mark(found)
+                self.mark(found).or(kept)
             };
             (mark != before).then_some(Action::MarkClaim(ordinal, mark))
         })
@@ -187,6 +195,13 @@ impl<'a> Replacement<'a> {
                 "a spare member stands in until {} serves",
                 self.cluster.member_name(0)
             )
+        } else if self.cluster.wanted_replicas > 0
+            && !self.is_too_small()
+            && self.claims().any(|(_, found)| self.keeps_mark(found))
+        {
+            // The marks are removed in the next reconcile, which only lists the claims while the edit is unfinished.
+            let text = "the StatefulSet is created again with the volumes that the members have".to_owned();
+            return Some(Action::Wait(Progress::UnderWay(text)));
         } else {
             let is_reported = self.is_too_small() && self.cluster.wanted_replicas > 0;
             return is_reported.then(|| Action::Wait(self.fit.clone()));

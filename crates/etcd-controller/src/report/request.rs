@@ -14,7 +14,8 @@ use kube::ResourceExt as _;
 
 use crate::{progress::RETRY_AFTER, setup::all_pods_have_template};
 
-/// When to look again at a request that stays. Not each of this controller's own writes wakes it.
+/// When to look for the request again. Not each of this controller's own writes wakes it, and a watch that has listed again
+/// doesn't show that the annotation was removed and set once more.
 pub(super) fn recheck_after(has_written: bool) -> Duration {
     if has_written {
         Duration::from_secs(1)

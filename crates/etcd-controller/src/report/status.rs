@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    conditions::ready,
+    conditions::{all_members_ready, ready},
     labels, names,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
@@ -24,7 +24,7 @@ use crate::{
     observe::member_objects::configuration_refusal,
     operation::is_observed,
     progress::{Blockage, Progress},
-    rollout::obstacle::{FAULT_PATIENCE, POD_REFUSED, ROLLOUT_BLOCKED},
+    rollout::obstacle::{FAULT_PATIENCE, POD_REFUSED, ROLLOUT_BLOCKED, START_PATIENCE},
 };
 
 /// Fields of the status that this controller owns.
@@ -86,15 +86,22 @@ impl ReconcileOutcome {
     /// A step that needs the stewards fails while members start, as after a hibernation or in a rollout, and is repeated. That is no error
     /// unless a member has a fault.
     pub(crate) fn excuse_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
-        let serves_since = etcd
+        let changed_within = |condition: &Condition, time| {
+            let since = condition.last_transition_time.as_ref();
+            since.is_some_and(|since| now < since.0 + time)
+        };
+        let wakes_up = etcd.spec.replicas > 0
+            && etcd.status.as_ref().and_then(|status| status.had_quorum) == Some(false);
+        // The custodian may not have seen yet that a member is missing.
+        let were_all_ready = etcd
+            .condition(all_members_ready::TYPE)
+            .is_some_and(|all| all.is_true() || changed_within(all, START_PATIENCE));
+        let has_just_started = etcd
             .condition(ready::TYPE)
-            .filter(|ready| ready.is_true())
-            .and_then(|ready| ready.last_transition_time.as_ref());
-        let are_starting =
-            diagnosis.misses_members() || serves_since.is_some_and(|since| now < since.0 + FAULT_PATIENCE);
+            .is_some_and(|ready| ready.is_true() && changed_within(ready, FAULT_PATIENCE));
+        let are_starting = has_just_started || (diagnosis.misses_members() && (wakes_up || were_all_ready));
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
             && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
-            && etcd.spec.replicas > 0
             && are_starting
             && diagnosis.faults.is_empty()
         {

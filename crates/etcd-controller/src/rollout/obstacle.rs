@@ -13,7 +13,7 @@ use crate::{
     error::ReconcileError,
     observe::pods::{is_ready, pod_condition, waiting_reason},
     per_etcd::PerEtcd,
-    progress::Blockage,
+    progress::{Blockage, Progress},
 };
 
 pub(crate) const POD_REFUSED: &str = "PodRefused";
@@ -21,7 +21,7 @@ pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
 /// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
 pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
-const START_PATIENCE: Duration = Duration::from_mins(5);
+pub(crate) const START_PATIENCE: Duration = Duration::from_mins(5);
 
 /// What keeps a rollout from its next step.
 pub(super) struct Obstacle {
@@ -77,6 +77,19 @@ impl Obstacle {
             ROLLOUT_BLOCKED,
             format!("{consequence}, because {cause}"),
         )
+    }
+
+    /// The members' data isn't that of the template's version yet. `progress` is that of its conversion.
+    pub(super) fn conversion(progress: &Progress) -> Self {
+        let (cause, patience) = match progress {
+            Progress::Blocked { description, .. } => (description.as_str(), FAULT_PATIENCE),
+            _ => (
+                "etcd hasn't converted its data for the earlier version",
+                START_PATIENCE,
+            ),
+        };
+        let description = format!("outdated pods aren't replaced, because {cause}");
+        Self::new("conversion".to_owned(), patience, ROLLOUT_BLOCKED, description)
     }
 
     /// A member has to serve first.

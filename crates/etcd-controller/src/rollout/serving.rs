@@ -23,7 +23,7 @@ use super::{
     replace, successor,
 };
 use crate::{
-    actions::version::can_run_template,
+    actions::version::prepare_data_for_template,
     children::{claims::mark_claim, members::annotate_member},
     context::StepContext,
     error::ReconcileError,
@@ -32,6 +32,7 @@ use crate::{
         member_objects::read_records,
         pods::{is_ready, is_settled, list_pods, pod_of, runs_steward},
     },
+    progress::Progress,
     setup::is_template_unused,
 };
 
@@ -52,10 +53,14 @@ pub(super) async fn take_turn(
     cluster: Cluster<'_>,
     member: &Member,
 ) -> Result<Attempt, ReconcileError> {
-    match try_successor(ctx, limit, etcd, cluster, member).await? {
-        Some(held_up) => Ok(held_up),
-        None => Ok(Attempt::Continue(Some(stop(ctx, etcd, cluster, member).await?))),
+    if let Some(held_up) = try_successor(ctx, limit, etcd, cluster, member).await? {
+        return Ok(held_up);
     }
+    // An update that is taken back may have reached all members meanwhile.
+    Ok(match prepare_data_for_template(ctx, etcd).await {
+        Progress::Done => Attempt::Continue(Some(stop(ctx, etcd, cluster, member).await?)),
+        conversion => Attempt::HeldUp(Obstacle::conversion(&conversion), ASK_AGAIN_AFTER),
+    })
 }
 
 /// Stops a member that serves, for a new volume or a new pod. Returns when to continue.
@@ -174,10 +179,6 @@ async fn replace_serving(
 
 /// Whether a member that serves may be stopped, which this announces.
 async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    if !can_run_template(ctx, etcd).await {
-        info!("a rollout waits until etcd has converted its data for an earlier version");
-        return Ok(false);
-    }
     let is_announced = announce(ctx, etcd, member).await?;
     if !is_announced {
         info!("a rollout waits for a member that restarts its etcd");
