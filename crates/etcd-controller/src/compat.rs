@@ -5,7 +5,7 @@ use api::{schedule::CronSchedule, steward::FILE, takeover::CONFIG_FILE, v1alpha1
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use serde_json::{Value, json};
 
-use crate::observe::config_files::steward_config;
+use crate::config_files::steward_config;
 use crate::{
     cluster::{EtcdOptions, ValidatedCluster},
     operation::is_observed,

@@ -19,6 +19,7 @@ mod certificates;
 mod children;
 mod compat;
 mod config;
+mod config_files;
 mod context;
 mod controller;
 mod deletion;

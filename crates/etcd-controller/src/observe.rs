@@ -4,7 +4,6 @@ pub(crate) mod backup_secrets;
 pub(crate) mod caches;
 pub(crate) mod certificate_sources;
 pub(crate) mod claims;
-pub(crate) mod config_files;
 pub mod dereference;
 pub(crate) mod member_objects;
 pub(crate) mod pod_defaults;

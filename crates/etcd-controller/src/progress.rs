@@ -10,6 +10,11 @@ const CONTINUE_AFTER: Duration = Duration::from_secs(2);
 /// How often a waiting change is checked, in case a member's report was missed or a Secret was corrected.
 const RECHECK_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How long a step may fail before that is reported: longer than the 30 seconds for which DNS caches keep the old address of a
+/// replaced pod.
+pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
+/// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
+pub(crate) const START_PATIENCE: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {

@@ -21,11 +21,11 @@ use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
 use operator::{RequestError, children::is_controlled_by};
 use service::clock;
 
-use super::config_files::steward_config;
 use super::{
     caches::Caches,
     certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
 };
+use crate::config_files::steward_config;
 use crate::{
     cluster::PeerTls, error::DereferenceError, operation::is_observed, ownership::has_finalizer,
     requests::get,

@@ -23,8 +23,8 @@ use crate::{
     etcd_version::EtcdVersion,
     observe::member_objects::configuration_refusal,
     operation::is_observed,
-    progress::{Blockage, Progress},
-    rollout::obstacle::{FAULT_PATIENCE, POD_REFUSED, ROLLOUT_BLOCKED, START_PATIENCE},
+    progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
+    rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
 };
 
 /// Fields of the status that this controller owns.

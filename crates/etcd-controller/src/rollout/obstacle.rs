@@ -13,15 +13,11 @@ use crate::{
     error::ReconcileError,
     observe::pods::{is_ready, pod_condition, waiting_reason},
     per_etcd::PerEtcd,
-    progress::{Blockage, Progress},
+    progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
 };
 
 pub(crate) const POD_REFUSED: &str = "PodRefused";
 pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
-/// Longer than the 30 seconds for which DNS caches keep the old address of a replaced pod.
-pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
-/// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
-pub(crate) const START_PATIENCE: Duration = Duration::from_mins(5);
 
 /// What keeps a rollout from its next step.
 pub(super) struct Obstacle {

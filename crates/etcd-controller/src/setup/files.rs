@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{
+    config_files::{etcd_options, steward_config},
     error::EncodeError,
-    observe::config_files::{etcd_options, steward_config},
 };
 
 type Options = Map<String, Value>;

@@ -10,7 +10,7 @@ use api::{
     v1alpha1::{Condition, Etcd, MemberRole, find_condition},
 };
 
-use crate::observe::config_files::etcd_options;
+use crate::config_files::etcd_options;
 use crate::{cluster::PeerTls, observe::dereference::Referenced};
 
 /// How the members serve their peers next.

@@ -4,7 +4,7 @@ use api::{quantity, v1alpha1::EtcdMember};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 
-use crate::observe::config_files::etcd_options;
+use crate::config_files::etcd_options;
 use crate::{error::ValidateError, observe::dereference::Referenced};
 
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the

@@ -14,7 +14,7 @@ use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 use crate::{
     context::StepContext,
     observe::pods::{list_pods, running_container},
-    rollout::obstacle::FAULT_PATIENCE,
+    progress::FAULT_PATIENCE,
 };
 
 /// How far the members are with stopping.
