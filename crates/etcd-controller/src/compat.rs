@@ -5,9 +5,9 @@ use api::{schedule::CronSchedule, steward::FILE, takeover::CONFIG_FILE, v1alpha1
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use serde_json::{Value, json};
 
-use crate::config_files::steward_config;
 use crate::{
     cluster::{EtcdOptions, ValidatedCluster},
+    config_files::steward_config,
     operation::is_observed,
     pki::cert_manager::Certificate,
 };

@@ -274,6 +274,13 @@ async fn take_step(
             ))
         }
         RolloutStep::ReplaceBroken(member) => {
+            if rollback::is_on_probation(ctx, etcd) {
+                match serving::record_stop(ctx, etcd, member).await {
+                    // The record may be what is broken.
+                    Err(error) if error.is_not_found() => {}
+                    recorded => recorded?,
+                }
+            }
             let why = why_broken(pod_of(etcd, &pods, member.ordinal), member);
             replace(ctx.operator, etcd, &pods, member, &why).await?;
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))

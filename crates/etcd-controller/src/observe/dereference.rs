@@ -25,10 +25,9 @@ use super::{
     caches::Caches,
     certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
 };
-use crate::config_files::steward_config;
 use crate::{
-    cluster::PeerTls, error::DereferenceError, operation::is_observed, ownership::has_finalizer,
-    requests::get,
+    cluster::PeerTls, config_files::steward_config, error::DereferenceError, operation::is_observed,
+    ownership::has_finalizer, requests::get,
 };
 
 /// What the validation needs besides the Etcd itself.

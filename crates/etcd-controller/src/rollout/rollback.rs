@@ -44,6 +44,12 @@ pub(super) fn known_failure(ctx: StepContext<'_>, etcd: &Etcd) -> Option<String>
         .filter(|_| etcd.spec.replicas > 0)
 }
 
+/// Whether the applied setup would be rolled back if a member failed with it.
+pub(super) fn is_on_probation(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let record = ctx.caches.applied_config(etcd).as_ref().and_then(LastServed::of);
+    record.is_some_and(|record| record.failure.is_none())
+}
+
 /// Makes no request unless the caches show a change that is under way.
 pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Supervision, ReconcileError> {
     let (Some(config), Some(set)) = (ctx.caches.applied_config(etcd), ctx.caches.stateful_set(etcd)) else {

@@ -190,12 +190,21 @@ async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
 /// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
 /// since the API server orders the writes, at least one side sees the other and gives way.
 async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    let announcement = OrderChange::PodReplacedAt(clock::now());
-    let action = "announce the replacement of a pod";
-    annotate_member(ctx, etcd, &member.name, &announcement, action).await?;
+    record_stop(ctx, etcd, member).await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
     let restarts = |record: &Arc<EtcdMember>| record.name_any() != member.name && may_restart(record);
     Ok(!records.iter().any(restarts))
+}
+
+/// The limit of a rollback counts from this time.
+pub(super) async fn record_stop(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    member: &Member,
+) -> Result<(), RequestError> {
+    let announcement = OrderChange::PodReplacedAt(clock::now());
+    let action = "announce the replacement of a pod";
+    annotate_member(ctx, etcd, &member.name, &announcement, action).await
 }
 
 /// Has the leader move the leadership. Returns why the pod may be replaced.

@@ -10,8 +10,7 @@ use api::{
     v1alpha1::{Condition, Etcd, MemberRole, find_condition},
 };
 
-use crate::config_files::etcd_options;
-use crate::{cluster::PeerTls, observe::dereference::Referenced};
+use crate::{cluster::PeerTls, config_files::etcd_options, observe::dereference::Referenced};
 
 /// How the members serve their peers next.
 pub(super) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
