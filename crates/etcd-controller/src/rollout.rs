@@ -21,7 +21,10 @@ mod successor;
 
 use std::time::Duration;
 
-use api::{Namespaced, names, v1alpha1::Etcd};
+use api::{
+    Namespaced, names,
+    v1alpha1::{Etcd, RecoveryPhase},
+};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Resource as _, ResourceExt as _};
 use operator::{Context, RequestError, cache::decoded, children::is_controlled_by};
@@ -114,7 +117,7 @@ impl Rollouts {
         outdated: &Claims,
     ) -> Rollout {
         if !may_roll_out(etcd) {
-            return self.hold(ctx, etcd);
+            return self.only_roll_back(ctx, etcd).await;
         }
         let began = Instant::now();
         let supervision = match rollback::supervise(ctx, etcd).await {
@@ -162,10 +165,18 @@ impl Rollouts {
         Rollout { blockage, next_step }
     }
 
-    /// While the spec fails, no pod is replaced for it. But an earlier edit must not keep a member down.
+    /// While the spec fails or members join a restored one, no pod is replaced for the spec. But an earlier edit must not keep
+    /// a member down, and a member that lacks the version of the restored data can't join.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
-            if !may_roll_out(etcd) || rollback::supervise(ctx, etcd).await?.failure.is_none() {
+            let members_join = !is_suspended(etcd)
+                && etcd
+                    .recovery()
+                    .is_some_and(|recovery| recovery.phase == RecoveryPhase::Joining);
+            if !may_roll_out(etcd) && !members_join {
+                return Ok(None);
+            }
+            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_join {
                 return Ok(None);
             }
             let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =

@@ -164,6 +164,9 @@ pub(crate) fn carry_over(
         // The Etcd hibernates. It must not wake up with a setup that has failed.
         let kept = rollback.or_else(|| {
             let served = current.filter(|_| !applied.is_failing);
+            let has_run = |set| applied.members.all_have_run_with(applied.config, set);
+            let is_proven = served.is_some() && applied.set.is_some_and(has_run);
+            let record = record.filter(|_| !is_proven);
             let record = record.or_else(|| Some(LastServed::new(served?, wanted_id, now)))?;
             Some(LastServed::new(record.setup, wanted_id, record.changed_at))
         });

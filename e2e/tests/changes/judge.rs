@@ -63,6 +63,10 @@ enum Service {
 pub(crate) struct Judge {
     service: Service,
     may_warn: bool,
+    /// The prefix of the backups when the Etcd was last healthy.
+    healthy_prefix: &'static str,
+    /// Whether a member was held a second ago. Its etcd stops in this one, even if the hold has ended meanwhile.
+    was_held: bool,
     pub(crate) seen: BTreeSet<Seen>,
 }
 
@@ -89,8 +93,15 @@ impl Judge {
         {
             bail!("healthy, but not as the spec says: {difference}");
         }
+        if is_healthy(world.etcd()) {
+            self.note_healthy(spec);
+        }
         self.note(world);
         self.follow_service(world)
+    }
+
+    pub(crate) fn note_healthy(&mut self, spec: &Spec) {
+        self.healthy_prefix = spec.prefix;
     }
 
     fn note(&mut self, world: &World) {
@@ -114,8 +125,9 @@ impl Judge {
     fn follow_service(&mut self, world: &World) -> Result<()> {
         let members = &world.members;
         let set = world.objects.get("statefulsets", crate::world::ETCD);
-        let hibernates = set.is_some_and(|set| set["spec"]["replicas"] == 0)
-            || members.pods.values().any(|pod| pod.held_since.is_some());
+        let is_held = is_held(world);
+        let was_held = std::mem::replace(&mut self.was_held, is_held);
+        let hibernates = set.is_some_and(|set| set["spec"]["replicas"] == 0) || is_held || was_held;
         self.service = match self.service {
             _ if members.has_quorum() => Service::Up,
             _ if hibernates => {
@@ -143,6 +155,8 @@ impl Judge {
     /// a controller whose cache lags reports what it sees.
     pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
         self.may_warn |= match step {
+            // The custodian can't tell why members stop whose hibernation was taken back in that very second.
+            Step::Edit(spec) if spec.replicas > 0 && is_held(world) => true,
             Step::Edit(spec) => has_mistake(world, spec) || world.members.without_store.is_some(),
             Step::Snapshot | Step::Rewind | Step::Lag { .. } => true,
             Step::CreateSecret | Step::Kill { .. } => false,
@@ -169,6 +183,12 @@ impl Judge {
             &world.etcd()["status"],
             text(world.etcd(), "/status/lastErrors/0/description"),
         );
+        // A wake-up isn't rolled back to a store that the spec has left.
+        let has_left_store =
+            matches!(self.service, Service::Hibernating) && spec.prefix != self.healthy_prefix;
+        if has_left_store && spec.replicas > 0 && has_mistake(world, spec) {
+            return Ok(());
+        }
         let hibernates = spec.replicas == 0 && matches!(self.service, Service::Hibernating);
         ensure!(
             hibernates || world.members.has_quorum(),
@@ -204,6 +224,10 @@ impl Judge {
         }
         Ok(())
     }
+}
+
+fn is_held(world: &World) -> bool {
+    world.members.pods.values().any(|pod| pod.held_since.is_some())
 }
 
 pub(crate) fn unfinished_task(world: &World) -> Option<&Value> {

@@ -100,6 +100,7 @@ impl Life {
             );
             self.pass_second(true).await;
         }
+        self.judge.note_healthy(self.specs.last().unwrap());
         let without_store = self.rng.random_bool(0.2).then(|| self.rng.random_range(0..3));
         let crashing_version = (self.spec().version == 5 && self.rng.random_bool(0.3)).then_some(6);
         let mut world = self.world.lock();

@@ -58,13 +58,18 @@ impl<'a> Members<'a> {
 
     /// Whether each member serves in a pod of the applied template, with the options for that template.
     pub(crate) fn all_serve_with(self, config: &ConfigMap, set: &StatefulSet) -> bool {
+        self.all_have_run_with(config, set) && !self.is_any_down(set)
+    }
+
+    /// As [`Self::all_serve_with`], but the members may have been stopped since.
+    pub(super) fn all_have_run_with(self, config: &ConfigMap, set: &StatefulSet) -> bool {
         let has_options = |ordinal| {
             let observed = self
                 .status(ordinal)
                 .and_then(|status| status.observed_config_hash.clone());
             observed.is_some() && observed == options_hash(config, template_id(set), &self.name(ordinal))
         };
-        all_pods_have_template(set) && !self.is_any_down(set) && (0..replicas(set)).all(has_options)
+        all_pods_have_template(set) && (0..replicas(set)).all(has_options)
     }
 
     /// When a member has last begun or ceased to serve.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::{names, quorum::majority, v1alpha1::Etcd};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 use kube::ResourceExt as _;
 use operator::{RequestError, pod::is_node_reporting};
 use service::{clock, error_chain};
@@ -42,6 +42,8 @@ struct Answer {
     has_served: bool,
     /// Whether the pod is so new that its steward may not be reachable yet.
     is_new: bool,
+    /// Whether the pod terminates, so that a new one is about to follow.
+    is_replaced: bool,
     response: Result<HoldEtcdResponse, StewardError>,
 }
 
@@ -53,11 +55,12 @@ pub(super) async fn change_hold(
 ) -> Result<Hold, RequestError> {
     let answers = ask(ctx, etcd, |_| action).await?;
     let is_starting = |answer: &Answer| {
-        answer.is_new
-            && answer
-                .response
-                .as_ref()
-                .is_err_and(|error| !error.is_unsupported())
+        answer.is_replaced
+            || (answer.is_new
+                && answer
+                    .response
+                    .as_ref()
+                    .is_err_and(|error| !error.is_unsupported()))
     };
     Ok(if answers.iter().any(is_starting) {
         Hold::Starting
@@ -129,15 +132,18 @@ async fn ask(
             Answer {
                 ordinal,
                 may_serve: may_serve(&pod),
-                is_new: pod
-                    .creation_timestamp()
-                    .is_some_and(|created| clock::now() < created.0 + FAULT_PATIENCE),
+                is_new: is_recent(pod.metadata.creation_timestamp.as_ref()),
+                is_replaced: is_recent(pod.metadata.deletion_timestamp.as_ref()),
                 has_served: running_container(&pod, names::ETCD_CONTAINER).is_some_and(|etcd| etcd.ready),
                 response: ctx.stewards.hold_etcd(&steward.target, action).await,
             }
         });
     }
     Ok(join_all(calls).await)
+}
+
+fn is_recent(time: Option<&Time>) -> bool {
+    time.is_some_and(|time| clock::now() < time.0 + FAULT_PATIENCE)
 }
 
 fn may_serve(pod: &Pod) -> bool {
@@ -215,6 +221,7 @@ mod tests {
             may_serve: true,
             has_served: false,
             is_new: false,
+            is_replaced: false,
             response: Ok(HoldEtcdResponse {
                 stopped: true,
                 database,
@@ -230,6 +237,7 @@ mod tests {
             may_serve,
             has_served: false,
             is_new: false,
+            is_replaced: false,
             response: Err(StewardError::Call {
                 address: String::new(),
                 status,

@@ -171,6 +171,7 @@ impl Member<'_> {
             || self.record.status.as_ref().is_some_and(is_restoring)
             || has_reason(condition::INITIALIZED, condition::VALIDATING)
             || has_reason(condition::READY, condition::LEARNER)
+            || has_reason(condition::READY, condition::WAITING_TO_JOIN)
     }
 
     fn condition(&self, type_: &str) -> Option<&Condition> {
@@ -203,7 +204,11 @@ impl Member<'_> {
             }
             (_, Some(new)) => {
                 let created = new.creation_timestamp()?.0;
-                announced.filter(|at| created.duration_since(*at) < REPLACEMENT_TIME)
+                // A wake-up announces nothing, and creates its pods together with the setup.
+                let is_close = |at: &Timestamp| created.duration_since(*at).abs() < REPLACEMENT_TIME;
+                announced
+                    .filter(|at| created.duration_since(*at) < REPLACEMENT_TIME)
+                    .or_else(|| Some(self.changed_at).filter(is_close))
             }
             (Some(_), None) => transition(announced_restart(self.record.status.as_ref()?)),
         }
