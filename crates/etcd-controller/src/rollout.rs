@@ -285,15 +285,7 @@ async fn take_step(
             ))
         }
         RolloutStep::ReplaceBroken(member) => {
-            if rollback::is_on_probation(ctx, etcd) {
-                match serving::record_stop(ctx, etcd, member).await {
-                    // The record may be what is broken.
-                    Err(error) if error.is_not_found() => {}
-                    recorded => recorded?,
-                }
-            }
-            let why = why_broken(pod_of(etcd, &pods, member.ordinal), member);
-            replace(ctx.operator, etcd, &pods, member, &why).await?;
+            replace_broken(ctx, etcd, &pods, member).await?;
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
         RolloutStep::ReplaceServing(member) => {
@@ -306,6 +298,24 @@ async fn take_step(
             serving::take_turn(ctx, limit, etcd, cluster, member).await
         }
     }
+}
+
+async fn replace_broken(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &Member,
+) -> Result<(), ReconcileError> {
+    if rollback::is_on_probation(ctx, etcd) {
+        match serving::record_stop(ctx, etcd, member).await {
+            // The record may be what is broken.
+            Err(error) if error.is_not_found() => {}
+            recorded => recorded?,
+        }
+    }
+    let why = why_broken(pod_of(etcd, pods, member.ordinal), member);
+    replace(ctx.operator, etcd, pods, member, &why).await?;
+    Ok(())
 }
 
 /// Whether pods that serve may be replaced now.

@@ -63,6 +63,8 @@ enum Service {
 pub(crate) struct Judge {
     service: Service,
     may_warn: bool,
+    /// Whether a spec has had a mistake, or a member lacks the store.
+    had_fault: bool,
     /// The prefix of the backups when the Etcd was last healthy.
     healthy_prefix: &'static str,
     /// Whether a member was held a second ago. Its etcd stops in this one, even if the hold has ended meanwhile.
@@ -154,13 +156,15 @@ impl Judge {
     /// Notes the next step of a user. After a mistake, a Warning is due. A task may be refused for the state of the Etcd, and
     /// a controller whose cache lags reports what it sees.
     pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
-        self.may_warn |= match step {
-            // The custodian can't tell why members stop whose hibernation was taken back in that very second.
-            Step::Edit(spec) if spec.replicas > 0 && is_held(world) => true,
-            Step::Edit(spec) => has_mistake(world, spec) || world.members.without_store.is_some(),
-            Step::Snapshot | Step::Rewind | Step::Lag { .. } => true,
-            Step::CreateSecret | Step::Kill { .. } => false,
-        };
+        self.had_fault |= world.members.without_store.is_some()
+            || matches!(step, Step::Edit(spec) if has_mistake(world, spec));
+        self.may_warn |= self.had_fault
+            || match step {
+                // The custodian can't tell why members stop whose hibernation was taken back in that very second.
+                Step::Edit(spec) => spec.replicas > 0 && is_held(world),
+                Step::Snapshot | Step::Rewind | Step::Lag { .. } => true,
+                Step::CreateSecret | Step::Kill { .. } => false,
+            };
     }
 
     /// Edits without a mistake are quiet, also those in the middle of others.
@@ -178,6 +182,15 @@ impl Judge {
     pub(crate) fn at_the_end(&mut self, world: &World, spec: &Spec) -> Result<()> {
         if let Some(task) = unfinished_task(world) {
             bail!("a task doesn't end: {}", task["status"]);
+        }
+        let has_timed_out = |warning: &&String| warning.contains("not done within");
+        if let Some(warning) = world
+            .warnings
+            .iter()
+            .find(has_timed_out)
+            .filter(|_| !self.had_fault && !self.seen.contains(&Seen::Hibernation))
+        {
+            bail!("a task times out without a cause: {warning}");
         }
         let (status, error) = (
             &world.etcd()["status"],
