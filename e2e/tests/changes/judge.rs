@@ -20,6 +20,8 @@ use crate::{
 
 /// The longest limit of a planned stop, and the time to come back.
 const MAX_STOP_SECONDS: u32 = 11 * 60;
+/// How long a controller may take to notice a change. Its cache may lag.
+const MAX_NOTICE_SECONDS: u32 = 12;
 /// How long the announcement that a pod is replaced counts.
 const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(1);
 
@@ -63,6 +65,8 @@ enum Service {
 pub(crate) struct Judge {
     service: Service,
     may_warn: bool,
+    /// For how many seconds a task has waited for the members, while one of them was a spare one.
+    seconds_beside_spare: u32,
     /// Whether a spec has had a mistake, or a member lacks the store.
     had_fault: bool,
     /// The prefix of the backups when the Etcd was last healthy.
@@ -98,12 +102,31 @@ impl Judge {
         if is_healthy(world.etcd()) {
             self.note_healthy(spec);
         }
+        self.check_tasks(world)?;
         self.note(world);
         self.follow_service(world)
     }
 
     pub(crate) fn note_healthy(&mut self, spec: &Spec) {
         self.healthy_prefix = spec.prefix;
+    }
+
+    /// A spare member may stay for hours, so a task that can't work beside it has to say so, and end.
+    fn check_tasks(&mut self, world: &World) -> Result<()> {
+        let waits = |task: &Value| {
+            text(task, "/status/lastOperation/description").contains("all members have to serve")
+        };
+        let is_held_up = has_spare(world) && unfinished_task(world).is_some_and(waits);
+        self.seconds_beside_spare = if is_held_up {
+            self.seconds_beside_spare + 1
+        } else {
+            0
+        };
+        ensure!(
+            self.seconds_beside_spare <= MAX_NOTICE_SECONDS,
+            "a task waits for a spare member"
+        );
+        Ok(())
     }
 
     fn note(&mut self, world: &World) {
@@ -113,7 +136,7 @@ impl Judge {
                 Seen::Rollback,
                 text(status, "/lastErrors/0/description").contains("rolled back"),
             ),
-            (Seen::SpareMember, status["intendedMembers"][1]["role"] == "Spare"),
+            (Seen::SpareMember, has_spare(world)),
             (Seen::Rewind, world.members.rewound_by.is_some()),
         ];
         self.seen.extend(
@@ -237,6 +260,10 @@ impl Judge {
         }
         Ok(())
     }
+}
+
+fn has_spare(world: &World) -> bool {
+    world.etcd()["status"]["intendedMembers"][1]["role"] == "Spare"
 }
 
 fn is_held(world: &World) -> bool {
