@@ -124,10 +124,7 @@ fn outcome(
         Ok(Progress::Done) if hibernates_unproven(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
         Ok(Progress::Done) => status::outcome_of_members(&decoded(ctx.caches.members_of(etcd))),
         Ok(progress) => ReconcileOutcome::Unfinished(progress.clone()),
-        Err(error) if error.is_throttled() => ReconcileOutcome::Unfinished(Progress::UnderWay(format!(
-            "the API server is busy: {}",
-            error_chain(error)
-        ))),
+        Err(error) if error.is_throttled() => status::outcome_of_throttling(etcd, error, seen.now),
         Err(error) => ReconcileOutcome::Failed {
             code: error.reason(),
             description: error_chain(error),

@@ -15,11 +15,12 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use service::clock;
+use service::{Reason as _, clock, error_chain};
 use steward_client::StewardError;
 
 use crate::{
     diagnose::Diagnosis,
+    error::ReconcileError,
     etcd_version::EtcdVersion,
     observe::member_objects::configuration_refusal,
     operation::is_observed,
@@ -43,6 +44,7 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
 
 /// Code in `lastErrors`: a member can't run with its new configuration.
 const MEMBER_CANNOT_FOLLOW: &str = "MemberCannotFollow";
+const THROTTLED: &str = "the API server is busy";
 
 /// The limits of the CRD for `lastErrors`. The API server refuses a whole status that exceeds them.
 const MAX_ERRORS: usize = 10;
@@ -133,6 +135,30 @@ pub(crate) fn outcome_of_rollout(etcd: &Etcd, blockage: Option<Blockage>) -> Rec
         }
         (Some(POD_REFUSED | ROLLOUT_BLOCKED), None) => ReconcileOutcome::RolloutResumed,
         _ => ReconcileOutcome::Skipped,
+    }
+}
+
+/// The outcome of a reconcile that the API server has throttled. That is usual for a moment, and an error once it lasts.
+pub(crate) fn outcome_of_throttling(etcd: &Etcd, error: &ReconcileError, now: Timestamp) -> ReconcileOutcome {
+    let last = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.last_operation.as_ref());
+    let has_lasted = last.is_some_and(|last| {
+        let since = last.last_update_time.as_ref();
+        last.description.starts_with(THROTTLED)
+            && (last.state == LastOperationState::Error
+                || since.is_some_and(|since| since.0 + FAULT_PATIENCE <= now))
+    });
+    if has_lasted {
+        let description = format!("{THROTTLED}: {}", error_chain(error));
+        ReconcileOutcome::Failed {
+            code: error.reason(),
+            description,
+        }
+    } else {
+        // The time of the last operation only stays while its text does, so this doesn't name the request.
+        ReconcileOutcome::Unfinished(Progress::UnderWay(THROTTLED.to_owned()))
     }
 }
 
@@ -368,6 +394,23 @@ mod tests {
             }
             assert_eq!(first, again, "{outcome:?}");
         }
+    }
+
+    #[test]
+    fn throttling_is_an_error_once_it_lasts() {
+        let refusal = serde_json::from_value(json!({"code": 429})).unwrap();
+        let error = operator::request_error("list pods")(kube::Error::Api(refusal)).into();
+        let reconcile = |before: &Value, now| {
+            let outcome = outcome_of_throttling(&etcd(before), &error, now);
+            status(&etcd(before), None, &outcome, &Diagnosis::default(), None, None)
+        };
+        let first = reconcile(&json!({}), clock::now());
+        assert_eq!(first["lastErrors"], json!([]));
+        assert_eq!(reconcile(&first, clock::now()), first);
+
+        let lasting = reconcile(&first, clock::now() + FAULT_PATIENCE);
+        assert_eq!(lasting["lastErrors"][0]["code"], "ApiServer");
+        assert_eq!(reconcile(&lasting, clock::now()), lasting);
     }
 
     /// The API server refuses a status with null in place of a generation.
