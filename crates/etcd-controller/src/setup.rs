@@ -142,6 +142,49 @@ pub(crate) struct Applied<'a> {
     pub(crate) separates_templates: bool,
 }
 
+impl Applied<'_> {
+    /// Whether the members wake up with the `wanted` StatefulSet. A wake-up that was interrupted has left the new settings beside
+    /// the old template.
+    fn wakes_up_with(&self, wanted: &StatefulSet) -> bool {
+        Settings::read(self.config, None).is_none()
+            || (replicas(wanted) > 0 && self.set.is_some_and(|set| replicas(set) == 0))
+    }
+
+    fn is_proven(&self) -> bool {
+        self.set
+            .is_some_and(|set| self.members.all_serve_with(self.config, set))
+    }
+
+    /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup
+    /// that has failed.
+    fn record_for_hibernation(
+        &self,
+        current: Option<Setup>,
+        record: Option<LastServed>,
+        wanted_id: &str,
+        now: Timestamp,
+    ) -> Option<LastServed> {
+        let served = current.filter(|_| !self.is_failing);
+        let has_run = |set| self.members.all_have_run_with(self.config, set);
+        let is_proven = served.is_some() && self.set.is_some_and(has_run);
+        match record {
+            Some(record) if !is_proven => Some(LastServed::new(record.setup, wanted_id, record.changed_at)),
+            _ => served.map(|served| LastServed::new(served, wanted_id, now)),
+        }
+    }
+
+    /// Gives `settings` to the pods of the `wanted` template, in the `config` that is about to be applied.
+    fn add_settings(
+        &self,
+        config: &mut ConfigMap,
+        wanted: &StatefulSet,
+        settings: Settings,
+    ) -> Result<(), EncodeError> {
+        let existing = SettingsByTemplate::read(self.config).filter(|_| self.separates_templates);
+        distribute(existing, self.set, template_id(wanted), settings).write(config)
+    }
+}
+
 /// Adapts the objects that were built from the spec to the pods that exist, and to an earlier rollback. `wanted_id`
 /// identifies the setup in the spec.
 pub(crate) fn carry_over(
@@ -151,58 +194,46 @@ pub(crate) fn carry_over(
     applied: &Applied<'_>,
     now: Timestamp,
 ) -> Result<(), EncodeError> {
-    let record = LastServed::of(applied.config);
-    let rollback = record.clone().filter(|record| record.replaces(wanted_id));
-    // A wake-up that was interrupted has left the new settings beside the old template.
-    let wakes_up = Settings::read(applied.config, None).is_none()
-        || (replicas(set) > 0 && applied.set.is_some_and(|applied| replicas(applied) == 0));
+    let (record, wanted) = (LastServed::of(applied.config), Setup::of(config, set));
+    if let Some(rollback) = record.as_ref().filter(|record| record.replaces(wanted_id)) {
+        if wanted.is_some() {
+            rollback.setup.restore_template(set);
+            applied.add_settings(config, set, rollback.setup.settings.clone())?;
+        }
+        LastServed::write(Some(rollback), config);
+        return Ok(());
+    }
+
+    let wakes_up = applied.wakes_up_with(set);
     let current = applied
         .set
         .filter(|_| !wakes_up)
         .and_then(|set| Setup::of(applied.config, set));
-    let Some(mut next) = Setup::of(config, set) else {
-        // The Etcd hibernates. It must not wake up with a setup that has failed.
-        let kept = rollback.or_else(|| {
-            let served = current.filter(|_| !applied.is_failing);
-            let has_run = |set| applied.members.all_have_run_with(applied.config, set);
-            let is_proven = served.is_some() && applied.set.is_some_and(has_run);
-            let record = record.filter(|_| !is_proven);
-            let record = record.or_else(|| Some(LastServed::new(served?, wanted_id, now)))?;
-            Some(LastServed::new(record.setup, wanted_id, record.changed_at))
-        });
+    let Some(mut next) = wanted else {
+        let kept = applied.record_for_hibernation(current, record, wanted_id, now);
         LastServed::write(kept.as_ref(), config);
         return Ok(());
     };
-    if let Some(rollback) = &rollback {
-        next = rollback.setup.clone();
-        next.restore_template(set);
-    } else if let Some(current) = &current
+    if let Some(current) = &current
         && current.template_hash == next.template_hash
         && AppliedState::of(set).awaited_etcd_image.is_some()
     {
         // The options may be those of the version that the members are being prepared for.
         next.settings.etcd.clone_from(&current.settings.etcd);
     }
-
-    let existing = SettingsByTemplate::read(applied.config).filter(|_| applied.separates_templates);
-    distribute(existing, applied.set, template_id(set), next.settings.clone()).write(config)?;
+    applied.add_settings(config, set, next.settings.clone())?;
 
     let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
-    let is_proven = || {
-        applied
-            .set
-            .is_some_and(|set| applied.members.all_serve_with(applied.config, set))
-    };
-    let served = match &record {
-        Some(record) if wakes_up => Some(record.setup.clone()).filter(|served| served.may_wake_for(&next)),
-        // The previous edit is only on probation.
-        Some(_) if is_changed && is_proven() => current,
-        Some(record) => Some(record.setup.clone()),
-        None => current.filter(|_| is_changed && !applied.is_failing),
-    };
     let unchanged = record.as_ref().filter(|_| !is_changed);
     let changed_at = unchanged.map_or(now, |record| record.changed_at);
-    let record = rollback.or_else(|| Some(LastServed::new(served?, wanted_id, changed_at)));
+    let served = match record {
+        Some(record) if wakes_up => Some(record.setup).filter(|served| served.may_wake_for(&next)),
+        // The previous edit is only on probation.
+        Some(_) if is_changed && applied.is_proven() => current,
+        Some(record) => Some(record.setup),
+        None => current.filter(|_| is_changed && !applied.is_failing),
+    };
+    let record = served.map(|served| LastServed::new(served, wanted_id, changed_at));
     LastServed::write(record.as_ref(), config);
     Ok(())
 }

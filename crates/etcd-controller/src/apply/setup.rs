@@ -33,16 +33,14 @@ pub(super) async fn carry_over(
     objects: &mut Objects,
     wanted_id: &str,
 ) -> Result<(), ReconcileError> {
-    let (Some(config), set) = (
-        ctx.caches.applied_config(etcd),
-        ctx.caches.stateful_set(etcd).as_deref().cloned(),
-    ) else {
+    let Some(config) = ctx.caches.applied_config(etcd) else {
         return Ok(());
     };
+    let set = ctx.caches.stateful_set(etcd);
     let is_applied = |wanted_config: &ConfigMap, wanted_set: &StatefulSet| {
         wanted_config.data == config.data
             && wanted_config.annotations().get(LAST_SERVED) == config.annotations().get(LAST_SERVED)
-            && set.as_ref().map(AppliedState::of) == Some(AppliedState::of(wanted_set))
+            && set.as_deref().map(AppliedState::of) == Some(AppliedState::of(wanted_set))
     };
     if is_applied(&objects.config_map, &objects.stateful_set) {
         return Ok(());
@@ -70,7 +68,7 @@ pub(super) async fn carry_over(
         compat::keep_steward_file(&mut wanted_config, config);
         Ok::<_, ReconcileError>((wanted_config, wanted_set))
     };
-    let mut adapted = adapt(&config, set.as_ref())?;
+    let mut adapted = adapt(&config, set.as_deref())?;
     if !is_applied(&adapted.0, &adapted.1)
         && let (Some(config), set) = read(ctx, etcd).await?
     {
