@@ -165,8 +165,10 @@ impl Rollouts {
         Rollout { blockage, next_step }
     }
 
-    /// While the spec fails or members join a restored one, no pod is replaced for the spec. But an earlier edit must not keep
-    /// a member down, and a member that lacks the version of the restored data can't join.
+    /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
+    ///
+    /// This is all that a rollout may do while the spec is invalid, where an earlier edit must not keep a member down. The same
+    /// holds while members join a restored one: a pod with an older etcd than the restored data can't join until it is replaced.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
             let members_join = !is_suspended(etcd)

@@ -50,8 +50,10 @@ pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     missing.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
-/// Whether the pod of an interrupted or stuck member may be replaced. The member may still vote, or come back with its
-/// old template, so the pod is never traded for a template that fails.
+/// Whether the outdated pod of a member that doesn't serve may be replaced.
+///
+/// Such a member may still vote, or recover with its old template. Its pod is therefore kept while the new template is suspect,
+/// that is, while updated pods exist and none of them gets as far as it could.
 fn can_give_up(broken: &Member, members: &[Member]) -> bool {
     use Health::{Degraded, Serving, Stuck, Unsettled};
 

@@ -24,7 +24,7 @@ pub(super) enum Hold {
     Running,
     /// All have stopped, and this member has the newest database.
     Stopped { ordinal: u32, applied_index: u64 },
-    /// The steward of a new pod doesn't answer yet.
+    /// A pod is being replaced, or is so new that its steward doesn't answer yet. That is no failure.
     Starting,
     /// A steward is too old to stop its etcd.
     Unsupported,
