@@ -221,14 +221,19 @@ fn applied_state<K: Applicable>(wanted: &K) -> Result<Value, ApplyError> {
 
 /// Identifies the content of an object.
 pub fn hash(object: &impl Serialize) -> String {
-    let json = serde_json::to_value(object).unwrap_or_default();
-    hex::encode(&Sha256::digest(json.to_string())[..8])
+    hash_of_json(&serde_json::to_value(object).unwrap_or_default())
+}
+
+/// A `Value` has its keys in order, so equal contents have equal hashes.
+fn hash_of_json(json: &Value) -> String {
+    let text = serde_json::to_vec(json).unwrap_or_default();
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 fn add_type_and_hash(wanted: &mut Value, api_version: &str, kind: &str) {
     wanted["apiVersion"] = Value::from(api_version);
     wanted["kind"] = Value::from(kind);
-    let hash = hash(wanted);
+    let hash = hash_of_json(wanted);
     let metadata = &mut wanted["metadata"];
     if !metadata["annotations"].is_object() {
         metadata["annotations"] = Value::Object(Map::new());
