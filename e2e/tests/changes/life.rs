@@ -30,6 +30,9 @@ const MAX_IDLE_SECONDS: u32 = 20 * 60;
 /// How long a life may go on after its last step. Its tasks may time out one after the other.
 const MAX_SECONDS: u32 = 5 * TASK_SECONDS;
 const TASK_SECONDS: u32 = 40 * 60;
+/// The clock only leaps after so many seconds without a change: longer than any interval at which a controller polls a step.
+const LEAP_AFTER_SECONDS: u32 = 12;
+const MAX_LEAP_SECONDS: u32 = 15;
 
 pub(crate) struct Life {
     rng: StdRng,
@@ -213,10 +216,25 @@ impl Life {
             .each_second(&self.world.lock(), self.specs.last().unwrap())
     }
 
+    /// Lets several seconds pass at once if nothing has changed for a while. Polls that find nothing new would take a third of a
+    /// life's CPU time. To the controllers it is a pause of their process: all timers that have expired fire together.
+    async fn leap(&self, last_step: u32) {
+        let still_for = {
+            let world = self.world.lock();
+            world.still_for().min(world.second - last_step)
+        };
+        if still_for >= LEAP_AFTER_SECONDS {
+            let seconds = (still_for / 2).min(MAX_LEAP_SECONDS);
+            self.world.lock().second += seconds;
+            tokio::time::advance(Duration::from_secs(seconds.into())).await;
+        }
+    }
+
     /// Runs until the end is right, and the controllers have written nothing for a while.
     async fn settle(&mut self) -> Result<()> {
         let last_step = self.world.lock().second;
         loop {
+            self.leap(last_step).await;
             self.second().await?;
             let world = self.world.lock();
             let is_quiet = world.second >= world.written_at.max(last_step) + QUIET_SECONDS;

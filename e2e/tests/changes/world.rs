@@ -32,6 +32,8 @@ pub(crate) struct World {
     pub(crate) trace: Vec<String>,
     /// The resource version and the members that Kubernetes has last reacted to.
     reacted_to: (u64, Members),
+    /// When that was.
+    reacted_at: u32,
 }
 
 impl World {
@@ -41,6 +43,16 @@ impl World {
 
     pub(crate) fn etcd(&self) -> &Value {
         self.objects.get("etcds", ETCD).unwrap()
+    }
+
+    /// For how many seconds no object, member or cache has changed.
+    pub(crate) fn still_for(&self) -> u32 {
+        let news = self
+            .lags
+            .values()
+            .chain([&self.reacted_at, &self.written_at])
+            .max();
+        self.second.saturating_sub(*news.unwrap())
     }
 
     /// One second passes. With `syncs_files`, the kubelets update the mounted ConfigMap.
@@ -67,6 +79,7 @@ impl World {
             return;
         }
         self.reacted_to = (objects.resource_version(), members.clone());
+        self.reacted_at = self.second;
         members.report(objects);
         kubernetes::run_kubelets(objects, members);
         kubernetes::collect_garbage(objects);
