@@ -21,7 +21,7 @@ use crate::{
     error::ValidateError,
     etcd_version::{EtcdVersion, MemberVersions},
     extra_options,
-    observe::{dereference::Referenced, stateful_set::applied_storage},
+    observe::{dereference::Referenced, stateful_set::storage_before},
     tls::{material::tls_material, renewal},
 };
 
@@ -103,11 +103,13 @@ fn ports(etcd: &Etcd) -> Result<Ports, ValidateError> {
 }
 
 fn volume(etcd: &Etcd, referenced: &Referenced) -> Result<VolumeOptions, ValidateError> {
+    let storage = Storage::wanted_by(&etcd.spec).map_err(invalid_quantity("spec.storageCapacity"))?;
+    let set = referenced.stateful_set.as_ref();
     Ok(VolumeOptions {
         claim_template: etcd.volume_claim_template().to_owned(),
-        storage: Storage::wanted_by(&etcd.spec).map_err(invalid_quantity("spec.storageCapacity"))?,
+        before: set.and_then(|set| storage_before(set, &storage)),
+        storage,
         names_size: etcd.spec.storage_capacity.is_some(),
-        before: referenced.stateful_set.as_ref().and_then(applied_storage),
     })
 }
 

@@ -18,6 +18,20 @@ pub(crate) fn applied_storage(set: &StatefulSet) -> Option<Storage> {
     serde_json::from_value(AppliedState::of(set).storage?).ok()
 }
 
+/// What earlier specs have asked for in place of `wanted`. Besides the [applied](applied_storage) spec, that is the one in the
+/// claim template: claims may have followed it, even if the edit was taken back before it counted as applied.
+pub(crate) fn storage_before(set: &StatefulSet, wanted: &Storage) -> Option<Storage> {
+    let (applied, template) = (applied_storage(set)?, storage(set)?);
+    Some(Storage {
+        capacity: applied.capacity.max(template.capacity),
+        class: if applied.class == wanted.class {
+            template.class
+        } else {
+            applied.class
+        },
+    })
+}
+
 pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Option<Storage> {
     let spec = claim.spec.as_ref()?;
     Some(Storage {
