@@ -149,6 +149,7 @@ fn follow(
         ..Layout::settled(cluster)
     };
     choose_setup(seen, cluster, &mut layout);
+    let version_change = version::change(seen, &mut layout);
     let scaling = scaling::scale(seen, cluster, replacement.members(), &mut layout)?;
     let mut actions: Vec<_> = replacement.marks().collect();
     actions.extend(route_clients(seen, &mut layout));
@@ -159,7 +160,7 @@ fn follow(
         let waiting = capabilities::wait_for(etcd, &seen.formed_members, capability, change);
         actions.push(Action::Wait(waiting.unwrap_or_else(|| tls.peer_progress())));
     }
-    version::change(seen, &mut layout, &mut actions);
+    actions.extend(version_change);
     // The StatefulSet is created again for a resize, and must not forget with how many members the cluster forms.
     let knows_founders = cluster.has_formed || layout.replicas == replacement.members();
     if knows_founders && layout.replicas > 0 && !replacement.is_too_small() {

@@ -22,7 +22,7 @@ use self::{
     decision::{ScalingStep, Size, next_step},
     founders::must_start_over,
 };
-use super::{Action, capabilities};
+use super::{Action, capabilities, version};
 use crate::{
     cluster::{Layout, ValidatedCluster},
     error::ValidateError,
@@ -43,18 +43,18 @@ pub(super) fn scale(
     layout.replicas = size.running;
     let present = size.running.max(size.recorded);
     let action = match next_step(size) {
-        ScalingStep::Run(replicas)
-            if size.has_formed
-                && (1..replicas).contains(&present)
-                && creates_outdated_volumes(cluster, layout) =>
-        {
-            layout.replicas = present;
-            let text = "members are added when the StatefulSet creates the volumes that the spec wants";
-            Some(Action::Wait(Progress::WaitingForMembers(text.to_owned())))
-        }
         ScalingStep::Run(replicas) => {
-            layout.replicas = replicas;
-            Some(Action::Wait(progress_with(size, replicas)))
+            let scales_out = size.has_formed && (1..replicas).contains(&present);
+            let precondition = scales_out
+                .then(|| unmet_precondition(seen, cluster, layout))
+                .flatten();
+            layout.replicas = if precondition.is_some() { present } else { replicas };
+            Some(Action::Wait(match precondition {
+                Some(precondition) => {
+                    Progress::WaitingForMembers(format!("members are added when {precondition}"))
+                }
+                None => progress_with(size, replicas),
+            }))
         }
         ScalingStep::Remove(ordinal) => Some(remove_last(seen, cluster, size, layout, ordinal)),
         // The members keep running: a hibernation begins with the clients.
@@ -71,10 +71,20 @@ pub(super) fn scale(
     Ok(action)
 }
 
-/// A volume that is only too small can be enlarged in place.
-fn creates_outdated_volumes(cluster: &ValidatedCluster, layout: &Layout) -> bool {
+/// What has to hold before new members get the volumes and the image of `layout`, and doesn't yet.
+fn unmet_precondition(
+    seen: &Observed<'_>,
+    cluster: &ValidatedCluster,
+    layout: &Layout,
+) -> Option<&'static str> {
     let (created, wanted) = (&layout.storage, &cluster.volume.storage);
-    created.class != wanted.class || created.capacity > wanted.capacity
+    // A volume that is only too small can be enlarged in place.
+    if created.class != wanted.class || created.capacity > wanted.capacity {
+        return Some("the StatefulSet creates the volumes that the spec wants");
+    }
+    // An etcd can't join a cluster of a later version, and a member that doesn't answer keeps the cluster from converting its data.
+    version::is_any_ahead_of(seen, &layout.etcd_image)
+        .then_some("all others have gone back to the earlier version of etcd")
 }
 
 fn size(seen: &Observed<'_>, cluster: &ValidatedCluster, wanted: u32) -> Size {

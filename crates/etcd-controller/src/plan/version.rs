@@ -3,7 +3,7 @@
 
 mod decision;
 
-use api::{names::ETCD_CONTAINER, v1alpha1::Etcd};
+use api::{conditions::member_fault::IMAGE_NOT_PULLED, names::ETCD_CONTAINER, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
 
 pub(crate) use self::decision::VersionStep;
@@ -31,13 +31,14 @@ pub(crate) struct VersionChange {
 }
 
 /// If the image in `layout` needs preparations, plans those, and puts the image that the pods have in its place.
-pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout, actions: &mut Vec<Action>) {
+pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
+    let mut actions = Vec::new();
     let (Some(wanted), Some(members), Some(applied)) = (
         EtcdVersion::of_image(&layout.etcd_image),
         MemberVersions::of(&seen.formed_members),
         applied_image(seen),
     ) else {
-        return;
+        return actions;
     };
     let mut situation = Situation {
         raft_snapshots: seen.raft_snapshots,
@@ -66,10 +67,23 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout, actions: &mut Vec
             step,
         }));
     }
+    actions
+}
+
+/// Whether a member has a later minor version of etcd than `image`. A pod that is starting counts, although it hasn't reported yet.
+pub(super) fn is_any_ahead_of(seen: &Observed<'_>, image: &str) -> bool {
+    let pods = seen.pods.iter().flatten();
+    let of_pods = pods.filter_map(|pod| EtcdVersion::of_image(&etcd_image(pod.spec.as_ref()?)?));
+    let reported = MemberVersions::of(&seen.formed_members).map(|members| members.highest);
+    EtcdVersion::of_image(image).is_some_and(|version| {
+        of_pods
+            .chain(reported)
+            .any(|other| other.release() > version.release())
+    })
 }
 
 /// The image that the template keeps during the preparations. Those may need new pods, as for a snapshot into another store.
-/// So an `applied` image that no pod has, perhaps because it can't be pulled, gives way to the one of its version that serves.
+/// So an `applied` image that no pod has, or that can't be pulled, gives way to the one of its version that serves.
 fn proven_image(seen: &Observed<'_>, applied: String) -> String {
     let release = |image: &str| EtcdVersion::of_image(image).map(EtcdVersion::release);
     let served = || {
@@ -81,9 +95,11 @@ fn proven_image(seen: &Observed<'_>, applied: String) -> String {
                 .as_ref()?,
         )
     };
-    let is_unused = seen.set.as_ref().is_some_and(is_template_unused);
+    let mut errors = seen.etcd.status.iter().flat_map(|status| &status.last_errors);
+    let is_unproven = seen.set.as_ref().is_some_and(is_template_unused)
+        || errors.any(|error| error.code == IMAGE_NOT_PULLED);
     served()
-        .filter(|served| is_unused && release(served) == release(&applied))
+        .filter(|served| is_unproven && release(served) == release(&applied))
         .unwrap_or(applied)
 }
 
