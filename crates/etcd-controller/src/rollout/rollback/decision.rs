@@ -198,6 +198,7 @@ impl Member<'_> {
             .orders()
             .pod_replaced_at
             .filter(|at| *at >= self.changed_at);
+        let restart = transition(self.record.status.as_ref().and_then(announced_restart));
         match (self.pod, self.new_pod()) {
             (None, _) => {
                 announced.filter(|at| transition(self.condition(condition::INITIALIZED)) < Some(*at))
@@ -206,11 +207,13 @@ impl Member<'_> {
                 let created = new.creation_timestamp()?.0;
                 // A wake-up announces nothing, and creates its pods together with the setup.
                 let is_close = |at: &Timestamp| created.duration_since(*at).abs() < REPLACEMENT_TIME;
-                announced
+                let replaced = announced
                     .filter(|at| created.duration_since(*at) < REPLACEMENT_TIME)
-                    .or_else(|| Some(self.changed_at).filter(is_close))
+                    .or_else(|| Some(self.changed_at).filter(is_close))?;
+                // The previous pod may have been down already, since a restart for other options.
+                Some(restart.map_or(replaced, |restart| restart.min(replaced)))
             }
-            (Some(_), None) => transition(announced_restart(self.record.status.as_ref()?)),
+            (Some(_), None) => restart,
         }
     }
 }
