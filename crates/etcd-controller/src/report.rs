@@ -146,7 +146,8 @@ fn hibernates_unproven(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
 pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, description: &str) {
     let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
     if reported.all(|error| error.description != description) {
-        context.events.warning(etcd, "Reconcile", code, description).await;
+        let events = context.events.apart();
+        events.warning(etcd, "Reconcile", code, description).await;
     }
 }
 

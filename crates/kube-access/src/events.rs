@@ -13,6 +13,8 @@ const MAX_NOTE_BYTES: usize = 1024;
 /// Publishes Events with one controller as their reporter.
 #[derive(Clone)]
 pub struct Events {
+    client: Client,
+    reporter: Reporter,
     recorder: Recorder,
     related: Option<ObjectReference>,
 }
@@ -31,7 +33,9 @@ impl Events {
             instance: Some(instance.to_owned()),
         };
         Self {
-            recorder: Recorder::new(client, reporter),
+            recorder: Recorder::new(client.clone(), reporter.clone()),
+            client,
+            reporter,
             related: None,
         }
     }
@@ -40,8 +44,17 @@ impl Events {
     /// their notes as one, with the first note: the other object keeps them apart.
     pub fn related_to(&self, other: ObjectReference) -> Self {
         Self {
-            recorder: self.recorder.clone(),
             related: Some(other),
+            ..self.clone()
+        }
+    }
+
+    /// A publisher whose Events don't count as repetitions of earlier ones, so that each shows its own note. For callers that
+    /// only publish changes.
+    pub fn apart(&self) -> Self {
+        Self {
+            recorder: Recorder::new(self.client.clone(), self.reporter.clone()),
+            ..self.clone()
         }
     }
 
