@@ -180,13 +180,18 @@ impl ObservedCluster {
     /// Whether the etcd-controller has reconciled the newest spec.
     pub fn is_spec_reconciled(&self) -> bool {
         let observed = self.etcd.status.as_ref().and_then(|s| s.observed_generation);
-        // The cache of the StatefulSet may lag behind that of the Etcd.
-        let applied = self
-            .stateful_set
-            .as_deref()
-            .and_then(|set| AppliedState::of(set).generation);
         let generation = self.etcd.metadata.generation;
-        observed >= generation && applied.is_none_or(|applied| Some(applied) >= generation)
+        // The caches of the StatefulSet and of the members' records may lag behind that of the Etcd.
+        let of_set = self.stateful_set.as_deref().map(AppliedState::of);
+        let first = self.members.first().filter(|_| self.stateful_set_replicas() > 0);
+        let of_record = first
+            .and_then(|member| member.etcd_member.as_deref())
+            .map(AppliedState::of);
+        let mut applied = of_set
+            .into_iter()
+            .chain(of_record)
+            .filter_map(|state| state.generation);
+        observed >= generation && applied.all(|applied| Some(applied) >= generation)
     }
 
     /// What the etcd-controller is doing, in a change that takes several steps.

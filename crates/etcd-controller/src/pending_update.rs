@@ -20,7 +20,7 @@ use crate::operation::requested_operation;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequestedUpdate {
     /// The generation of the Etcd.
-    generation: i64,
+    pub(crate) generation: i64,
     /// See [`AppliedState::spec_hash`].
     spec_hash: String,
     /// Whether the spec has changed since it was last applied, or somebody requests a reconcile.

@@ -99,9 +99,9 @@ keys! {
     /// The size of all delta snapshots since the newest full one, before compression.
     ACCUMULATED_DELTA_SIZE = "druid.gardener.cloud/accumulated-delta-size",
         on "Lease of the delta snapshots", by [Steward], for [CompactionController];
-    /// The generation of the Etcd that the StatefulSet was last applied for.
+    /// The generation of the Etcd that the object was last applied for.
     APPLIED_GENERATION = "druid.gardener.cloud/applied-generation",
-        on "StatefulSet", by [EtcdController], for [EtcdController];
+        on "StatefulSet, first member's record", by [EtcdController], for [EtcdController, Custodian];
     /// The hash of the spec that the StatefulSet was last applied for, without `spec.maintenance`.
     APPLIED_SPEC_HASH = "druid.gardener.cloud/applied-spec-hash",
         on "StatefulSet", by [EtcdController], for [EtcdController];

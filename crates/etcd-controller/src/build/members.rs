@@ -1,7 +1,7 @@
 //! The objects in which each member reports its state.
 
 use api::{
-    MemberOrders,
+    AppliedState, MemberOrders,
     labels::{self, component},
     names,
     v1alpha1::{EtcdMember, EtcdMemberSpec},
@@ -69,4 +69,9 @@ fn give_orders(record: &mut impl Resource, cluster: &ValidatedCluster, layout: &
         orders.joins_as_learner = cluster.has_formed;
         orders.leaves = layout.leaving == Some(ordinal);
     });
+    // By this the custodian knows that its cache has the orders for the newest spec. A watch keeps the order of writes, so one
+    // record stands for all: the first member is either outdated, or has reported since the others got their orders.
+    if ordinal == 0 {
+        AppliedState::edit(record, |state| state.generation = Some(layout.update.generation));
+    }
 }

@@ -122,3 +122,16 @@ fn a_failed_compaction_is_the_reason_if_nothing_is_more_urgent() {
     let status = cluster.set(2, POD, Value::Null).status();
     assert_eq!(status.reason.as_deref(), Some("NotAllMembersReady"));
 }
+
+/// The outdated record still asks for the options that its etcd runs with.
+#[test]
+fn members_are_not_updated_while_the_cache_lacks_their_newest_orders() {
+    for (applied, expected) in [
+        ("3", ("False", "NotAllMembersUpdated")),
+        ("4", ("True", "AllMembersUpdated")),
+    ] {
+        let annotations = json!({"druid.gardener.cloud/applied-generation": applied});
+        let cluster = TestCluster::new(3).set(0, "/etcdMember/metadata/annotations", annotations);
+        assert_condition(&cluster.status(), all_members_updated::TYPE, expected);
+    }
+}
