@@ -103,7 +103,7 @@ model lives="100000" seed=`date +%s`:
 # Let the real controllers answer random edits, tasks and faults in simulated time. `model-changes 1 17` prints seed 17
 [group("by hand")]
 model-changes lives="1000" seed=`date +%s` profile="dev":
-    MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --cargo-profile {{ profile }} --test changes
+    MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --cargo-profile {{ profile }} --test changes each_change
 
 # Test both models: one has to fail with each Druid that lacks a rule
 [group("by hand")]

@@ -23,8 +23,7 @@ const DEFAULT_LIVES: u64 = 60;
 /// How many lines of a life are printed.
 const TRACE_LINES: usize = 2000;
 
-/// Lives `MODEL_LIVES` lives with the seeds from `MODEL_SEED` on, until one has a violation. That life is printed, because a
-/// seed doesn't fix the order of requests within a second.
+/// Lives `MODEL_LIVES` lives with the seeds from `MODEL_SEED` on, until one has a violation.
 #[test]
 fn each_change_ends_as_asked_or_is_refused() {
     let (lives, first) = (
@@ -33,15 +32,7 @@ fn each_change_ends_as_asked_or_is_refused() {
     );
     let mut seen = BTreeMap::<Seen, u64>::new();
     for seed in first..first + lives {
-        let world = SharedWorld::default();
-        let result = live(seed, &world);
-        if lives == 1 || result.is_err() {
-            for line in world.lock().trace.iter().take(TRACE_LINES) {
-                println!("{line}");
-            }
-        }
-        let events = result.map_err(|violation| format!("seed {seed}: violation: {violation:#}"));
-        for event in events.unwrap() {
+        for event in check(seed, lives == 1) {
             *seen.entry(event).or_default() += 1;
         }
     }
@@ -50,6 +41,28 @@ fn each_change_ends_as_asked_or_is_refused() {
         lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
         "a rule was never put to the test"
     );
+}
+
+#[test]
+fn rare_lives_have_no_violation() {
+    let seeds = include_str!("rare_seeds.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
+    for seed in seeds.flat_map(str::split_whitespace) {
+        check(seed.parse().unwrap(), false);
+    }
+}
+
+/// A life with a violation is always printed, because a seed doesn't fix the order of requests within a second.
+fn check(seed: u64, prints: bool) -> BTreeSet<Seen> {
+    let world = SharedWorld::default();
+    let result = live(seed, &world);
+    if prints || result.is_err() {
+        for line in world.lock().trace.iter().take(TRACE_LINES) {
+            println!("{line}");
+        }
+    }
+    result.unwrap_or_else(|violation| panic!("seed {seed}: violation: {violation:#}"))
 }
 
 /// Time only passes in this runtime while all of its tasks wait.
