@@ -94,7 +94,7 @@ impl Setup {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LastServed {
     pub(crate) setup: Setup,
-    /// Identifies the setup that the spec asks for.
+    /// Identifies the setup that the spec asked for when the members were last given another one.
     wanted_id: String,
     /// When the members were last given another setup.
     pub(crate) changed_at: Timestamp,
@@ -226,6 +226,9 @@ pub(crate) fn carry_over(
     let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
     let unchanged = record.as_ref().filter(|_| !is_changed);
     let changed_at = unchanged.map_or(now, |record| record.changed_at);
+    // An edit that is held back entirely, as for a change of version, isn't to blame if the previous one fails.
+    let on_trial = unchanged.filter(|record| record.failure.is_none());
+    let tried_id = on_trial.map_or(wanted_id, |record| &record.wanted_id).to_owned();
     let served = match record {
         Some(record) if wakes_up => Some(record.setup).filter(|served| served.may_wake_for(&next)),
         // The previous edit is only on probation.
@@ -233,7 +236,7 @@ pub(crate) fn carry_over(
         Some(record) => Some(record.setup),
         None => current.filter(|_| is_changed && !applied.is_failing),
     };
-    let record = served.map(|served| LastServed::new(served, wanted_id, changed_at));
+    let record = served.map(|served| LastServed::new(served, &tried_id, changed_at));
     LastServed::write(record.as_ref(), config);
     Ok(())
 }
