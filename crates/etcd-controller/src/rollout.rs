@@ -167,15 +167,15 @@ impl Rollouts {
 
     /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
     ///
-    /// This is all that a rollout may do while the spec is invalid, where an earlier edit must not keep a member down. The same
-    /// holds while members join a restored one: a pod with an older etcd than the restored data can't join until it is replaced.
+    /// This is all that a rollout may do while the spec is invalid, or while a recovery starts the members again: an earlier
+    /// edit must not keep them down. A pod with an older etcd than the restored data can't join, so it is replaced without a rollback.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
-            let members_join = !is_suspended(etcd)
-                && etcd
-                    .recovery()
-                    .is_some_and(|recovery| recovery.phase == RecoveryPhase::Joining);
-            if !may_roll_out(etcd) && !members_join {
+            let is_in = |phase| {
+                !is_suspended(etcd) && etcd.recovery().is_some_and(|recovery| recovery.phase == phase)
+            };
+            let members_join = is_in(RecoveryPhase::Joining);
+            if !may_roll_out(etcd) && !is_in(RecoveryPhase::Restoring) && !members_join {
                 return Ok(None);
             }
             if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_join {
@@ -245,7 +245,12 @@ async fn take_step(
     let mut members = observe(etcd, &set, &pods, &records, clock::now());
     etcd_druid::add_roles(ctx.caches, etcd, &pods, &mut members);
     offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
+    let is_rolled_back = rollback::known_failure(ctx, etcd).is_some();
     for member in &mut members {
+        // The template has served before, so a pod that crashes with the failed one needn't wait for a proof of it.
+        if is_rolled_back && member.is_outdated && member.is_crashing && member.health == Health::Stuck {
+            member.health = Health::NotRunning;
+        }
         member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
     }
     let mut are_asked = false;

@@ -83,7 +83,7 @@ pub(crate) async fn change_version(
         layout.etcd_image.clone_from(&change.image);
         if step != VersionStep::Apply {
             let note = format!("the members change to etcd {wanted}, one after the other");
-            let events = &ctx.operator.events;
+            let events = ctx.operator.events.apart();
             events.normal(etcd, "Update", "UpdatingEtcd", note).await;
         }
     }

@@ -68,8 +68,12 @@ fn can_give_up(broken: &Member, members: &[Member]) -> bool {
     if (broken.is_crashing || broken.is_learner()) && updated().any(|health| health == Serving) {
         return true;
     }
-    let quorum = majority(voters().count());
     let is_untried = updated().next().is_none();
+    // An etcd that crashes casts no vote, so it is the cheapest one to try the template on.
+    if broken.is_crashing && is_untried {
+        return true;
+    }
+    let quorum = majority(voters().count());
     if count(&[Serving, Degraded]) >= quorum {
         return is_untried || updated().any(|health| health == Serving);
     }

@@ -170,6 +170,7 @@ impl Member<'_> {
         self.record.orders().joins_as_learner
             || self.record.status.as_ref().is_some_and(is_restoring)
             || has_reason(condition::INITIALIZED, condition::VALIDATING)
+            || has_reason(condition::READY, condition::RECOVERING)
             || has_reason(condition::READY, condition::LEARNER)
             || has_reason(condition::READY, condition::WAITING_TO_JOIN)
     }
