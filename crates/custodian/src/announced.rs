@@ -103,6 +103,8 @@ impl Change<'_> {
             member_condition::NO_LEADER | member_condition::NO_QUORUM => of_any_member(),
             // The kubelet's probe lags behind a short restart, whose announcement may be gone by then.
             member_summary::CONTAINERS_NOT_READY if self.was_updating() => Some(RESTART_TIMEOUT),
+            // The order to leave is gone if scaling in was taken back.
+            member_condition::SCALED_IN => Some(TRANSFER_TIMEOUT),
             _ => self.of_stop(member, since),
         };
         match warning.reason {
