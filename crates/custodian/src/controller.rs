@@ -8,9 +8,9 @@ use std::{
 
 use api::{
     Namespaced,
-    conditions::{all_members_ready, ready},
+    conditions::{all_members_ready, all_members_updated, ready},
     labels::{self, annotation, component},
-    v1alpha1::{Condition, Etcd, EtcdMember, EtcdStatus, MemberStatus},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdStatus, MemberStatus, find_condition},
 };
 use async_trait::async_trait;
 use futures::{Stream, StreamExt as _};
@@ -229,7 +229,11 @@ impl Reconciler for Custodian {
             watched_since: self.caches.heartbeats.watched_since(),
         };
         let Report { status, valid_until } = Report::new(&cluster, &last.status, thresholds, clock::now());
-        let change = self.write_status(&etcd, &status).await?;
+        let change = match self.write_status(&etcd, &last.status, &status).await {
+            // The watch brings the newer Etcd.
+            Err(error) if error.is_conflict() => return Ok(Action::await_change()),
+            written => written?,
+        };
         let mut events = if change == Change::None {
             Vec::new()
         } else {
@@ -281,10 +285,27 @@ fn time_left(time: Duration, begin: Timestamp, now: Timestamp) -> Option<Duratio
 }
 
 impl Custodian {
-    async fn write_status(&self, etcd: &Etcd, status: &EtcdStatus) -> Result<Change, ApplyError> {
-        let status = serde_json::to_value(status).unwrap_or_default();
-        let applier = &self.context.applier;
-        applier.apply_status(etcd, &status, &STATUS_FIELDS).await
+    /// The end of a change is only reported for the newest Etcd: an outdated one may lack the error of a rollback.
+    async fn write_status(
+        &self,
+        etcd: &Etcd,
+        last: &EtcdStatus,
+        status: &EtcdStatus,
+    ) -> Result<Change, ApplyError> {
+        let is_updated = |status: &EtcdStatus| {
+            find_condition(&status.conditions, all_members_updated::TYPE).is_some_and(Condition::is_true)
+        };
+        let (applier, fields) = (
+            &self.context.applier,
+            serde_json::to_value(status).unwrap_or_default(),
+        );
+        if is_updated(status) && !is_updated(last) {
+            applier
+                .apply_status_if_current(etcd, &fields, &STATUS_FIELDS)
+                .await
+        } else {
+            applier.apply_status(etcd, &fields, &STATUS_FIELDS).await
+        }
     }
 
     /// Members of an Etcd that is being deleted stop because they have to.

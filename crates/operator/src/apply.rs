@@ -12,7 +12,7 @@ pub use api::labels::annotation::APPLIED_HASH;
 use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
-    api::{Patch, PatchParams},
+    api::{ObjectMeta, Patch, PatchParams},
     core::NamespaceResourceScope,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -51,6 +51,11 @@ impl ApplyError {
         };
         // For an unknown kind the answer is plain text, which `Status::is_not_found` doesn't recognize.
         matches!(&**source, kube::Error::Api(status) if status.code == 404)
+    }
+
+    /// Whether the object has changed since it was read.
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Request { source, .. } if matches!(&**source, kube::Error::Api(status) if status.is_conflict()))
     }
 
     fn request<K: Applicable>(object: &K, source: kube::Error) -> Self {
@@ -169,6 +174,28 @@ impl Applier {
         wanted: &Value,
         owned: &[&str],
     ) -> Result<Change, ApplyError> {
+        self.patch_status(object, wanted, owned, None).await
+    }
+
+    /// As [`Self::apply_status`], for a status that is only true of this version of `object`. Fails with a
+    /// [conflict](ApplyError::is_conflict) if there is a newer one.
+    pub async fn apply_status_if_current<K: Applicable>(
+        &self,
+        object: &K,
+        wanted: &Value,
+        owned: &[&str],
+    ) -> Result<Change, ApplyError> {
+        self.patch_status(object, wanted, owned, object.resource_version())
+            .await
+    }
+
+    async fn patch_status<K: Applicable>(
+        &self,
+        object: &K,
+        wanted: &Value,
+        owned: &[&str],
+        resource_version: Option<String>,
+    ) -> Result<Change, ApplyError> {
         let live = encode(object)?;
         if !status_differs(live.get("status").unwrap_or(&Value::Null), wanted, owned) {
             return Ok(Change::None);
@@ -177,7 +204,7 @@ impl Applier {
         let patch = serde_json::json!({
             "apiVersion": K::api_version(&()),
             "kind": K::kind(&()),
-            "metadata": {"name": name},
+            "metadata": ObjectMeta { name: Some(name.clone()), resource_version, ..ObjectMeta::default() },
             "status": wanted,
         });
         let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
