@@ -181,6 +181,10 @@ impl Judge {
     pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
         self.had_fault |= world.members.without_store.is_some()
             || matches!(step, Step::Edit(spec) if has_mistake(world, spec));
+        // An edit during a stop may be its repair, so Druid gives it the whole limit.
+        if let (Step::Edit(_), Service::Stopped(since)) = (step, &mut self.service) {
+            *since = world.second;
+        }
         self.may_warn |= self.had_fault
             || match step {
                 // The custodian can't tell why members stop whose hibernation was taken back in that very second.

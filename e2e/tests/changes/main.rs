@@ -37,8 +37,9 @@ fn each_change_ends_as_asked_or_is_refused() {
         }
     }
     println!("{lives} lives without a violation: {seen:?}");
+    // Another short series may lack a rare event by chance.
     assert!(
-        lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
+        first != 1 || lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
         "a rule was never put to the test"
     );
 }
@@ -54,6 +55,7 @@ fn rare_lives_have_no_violation() {
 }
 
 /// A life with a violation is always printed, because a seed doesn't fix the order of requests within a second.
+#[expect(clippy::print_stdout, reason = "the life is the output of the test")]
 fn check(seed: u64, prints: bool) -> BTreeSet<Seen> {
     let world = SharedWorld::default();
     let result = live(seed, &world);
@@ -62,7 +64,9 @@ fn check(seed: u64, prints: bool) -> BTreeSet<Seen> {
             println!("{line}");
         }
     }
-    result.unwrap_or_else(|violation| panic!("seed {seed}: violation: {violation:#}"))
+    result
+        .map_err(|violation| format!("seed {seed}: violation: {violation:#}"))
+        .unwrap()
 }
 
 /// Time only passes in this runtime while all of its tasks wait.
