@@ -94,7 +94,7 @@ impl Setup {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LastServed {
     pub(crate) setup: Setup,
-    /// Identifies the setup that the spec asked for when the members were last given another one.
+    /// Identifies the setup that the spec asks for.
     wanted_id: String,
     /// When the members were last given another setup.
     pub(crate) changed_at: Timestamp,
@@ -153,6 +153,14 @@ impl Applied<'_> {
     fn is_proven(&self) -> bool {
         self.set
             .is_some_and(|set| self.members.all_serve_with(self.config, set))
+    }
+
+    /// Whether etcd has run with the options of the `current` setup. `record` has the last setup that is known to have served.
+    fn has_proven_options(&self, current: &Setup, record: Option<&LastServed>) -> bool {
+        record.is_none_or(|record| record.setup.settings.etcd == current.settings.etcd)
+            || self
+                .set
+                .is_some_and(|set| self.members.all_have_run_with(self.config, set))
     }
 
     /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup
@@ -217,8 +225,10 @@ pub(crate) fn carry_over(
     if let Some(current) = &current
         && current.template_hash == next.template_hash
         && AppliedState::of(set).awaited_etcd_image.is_some()
+        && applied.has_proven_options(current, record.as_ref())
     {
-        // The options may be those of the version that the members are being prepared for.
+        // The wanted options may be those of the version that the members are being prepared for. Unproven ones aren't kept in their
+        // place: the edit may be their correction, and would be blamed for their failure.
         next.settings.etcd.clone_from(&current.settings.etcd);
     }
     applied.add_settings(config, set, next.settings.clone())?;
@@ -226,9 +236,6 @@ pub(crate) fn carry_over(
     let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
     let unchanged = record.as_ref().filter(|_| !is_changed);
     let changed_at = unchanged.map_or(now, |record| record.changed_at);
-    // An edit that is held back entirely, as for a change of version, isn't to blame if the previous one fails.
-    let on_trial = unchanged.filter(|record| record.failure.is_none());
-    let tried_id = on_trial.map_or(wanted_id, |record| &record.wanted_id).to_owned();
     let served = match record {
         Some(record) if wakes_up => Some(record.setup).filter(|served| served.may_wake_for(&next)),
         // The previous edit is only on probation.
@@ -236,7 +243,7 @@ pub(crate) fn carry_over(
         Some(record) => Some(record.setup),
         None => current.filter(|_| is_changed && !applied.is_failing),
     };
-    let record = served.map(|served| LastServed::new(served, &tried_id, changed_at));
+    let record = served.map(|served| LastServed::new(served, wanted_id, changed_at));
     LastServed::write(record.as_ref(), config);
     Ok(())
 }
