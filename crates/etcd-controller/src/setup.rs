@@ -155,12 +155,15 @@ impl Applied<'_> {
             .is_some_and(|set| self.members.all_serve_with(self.config, set))
     }
 
+    /// As [`Self::is_proven`], but the members may have been stopped since.
+    fn has_run(&self) -> bool {
+        self.set
+            .is_some_and(|set| self.members.all_have_run_with(self.config, set))
+    }
+
     /// Whether etcd has run with the options of the `current` setup. `record` has the last setup that is known to have served.
     fn has_proven_options(&self, current: &Setup, record: Option<&LastServed>) -> bool {
-        record.is_none_or(|record| record.setup.settings.etcd == current.settings.etcd)
-            || self
-                .set
-                .is_some_and(|set| self.members.all_have_run_with(self.config, set))
+        record.is_none_or(|record| record.setup.settings.etcd == current.settings.etcd) || self.has_run()
     }
 
     /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup
@@ -173,10 +176,11 @@ impl Applied<'_> {
         now: Timestamp,
     ) -> Option<LastServed> {
         let served = current.filter(|_| !self.is_failing);
-        let has_run = |set| self.members.all_have_run_with(self.config, set);
-        let is_proven = served.is_some() && self.set.is_some_and(has_run);
+        let supersedes_record = served.is_some() && self.has_run();
         match record {
-            Some(record) if !is_proven => Some(LastServed::new(record.setup, wanted_id, record.changed_at)),
+            Some(record) if !supersedes_record => {
+                Some(LastServed::new(record.setup, wanted_id, record.changed_at))
+            }
             _ => served.map(|served| LastServed::new(served, wanted_id, now)),
         }
     }

@@ -69,8 +69,8 @@ fn give_orders(record: &mut impl Resource, cluster: &ValidatedCluster, layout: &
         orders.joins_as_learner = cluster.has_formed;
         orders.leaves = layout.leaving == Some(ordinal);
     });
-    // By this the custodian knows that its cache has the orders for the newest spec. A watch keeps the order of writes, so one
-    // record stands for all: the first member is either outdated, or has reported since the others got their orders.
+    // The generation tells the custodian whether its cache has the orders for the newest spec. The first record is enough: if its
+    // options have changed, it counts as outdated until its steward reports them, and a watch delivers the other orders before that.
     if ordinal == 0 {
         AppliedState::edit(record, |state| state.generation = Some(layout.update.generation));
     }
