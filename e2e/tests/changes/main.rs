@@ -37,9 +37,8 @@ fn each_change_ends_as_asked_or_is_refused() {
         }
     }
     println!("{lives} lives without a violation: {seen:?}");
-    // Another short series may lack a rare event by chance.
     assert!(
-        first != 1 || lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
+        lives < DEFAULT_LIVES || seen.keys().eq(&Seen::ALL),
         "a rule was never put to the test"
     );
 }
