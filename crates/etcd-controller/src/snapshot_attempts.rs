@@ -23,6 +23,8 @@ struct Attempts {
     awaits_store: Option<(String, Instant)>,
     /// The generation of an Etcd whose hibernation waits for a periodic delta, and since when it does.
     awaits_delta: Option<(Option<i64>, Instant)>,
+    /// The generation of an Etcd whose stop was ended, because the member with the newest database had another store.
+    resumed_for_store: Option<i64>,
     failures: u32,
     /// When the last attempt failed, and why.
     last_failure: Option<(Instant, String)>,
@@ -82,6 +84,20 @@ impl SnapshotAttempts {
         attempts
             .get(uid)
             .is_some_and(|attempts| attempts.awaits_store.is_some())
+    }
+
+    /// Records that the members of this generation serve again, so that their pods can be replaced.
+    pub(crate) fn resume_for_store(&self, uid: &str, generation: Option<i64>) {
+        self.0.lock().entry(uid.to_owned()).or_default().resumed_for_store = generation;
+    }
+
+    pub(crate) fn has_resumed_for_store(&self, uid: &str, generation: Option<i64>) -> bool {
+        let resumed = self
+            .0
+            .lock()
+            .get(uid)
+            .and_then(|attempts| attempts.resumed_for_store);
+        resumed.is_some() && resumed == generation
     }
 
     /// How long this generation of the Etcd has waited for a periodic delta.

@@ -215,6 +215,7 @@ impl StewardApi for SharedWorld {
         response.into_result(target)
     }
 
+    /// Passes also with another store than the one that is asked for, as happens with stewards that are too old for the check.
     async fn check_store(
         &self,
         target: &Target,

@@ -43,6 +43,7 @@ pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
+const RESUMED_FOR_STORE: &str = "the members serve again, until new pods have the store that the spec names";
 /// The code of a hibernation that isn't tried again by itself.
 const TIMED_OUT: &str = "FinalSnapshotTimedOut";
 /// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
@@ -56,7 +57,7 @@ pub(crate) async fn hibernate(
     layout: &mut Layout,
 ) -> Result<Progress, RequestError> {
     let has_clients = layout.client_endpoints != ClientEndpoints::None;
-    let uid = etcd.uid().unwrap_or_default();
+    let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
     let progress = if let Some(blocked) = blocks_hibernation(ctx, etcd).await {
         blocked
     } else if required_store(etcd).is_none() {
@@ -74,16 +75,18 @@ pub(crate) async fn hibernate(
             "the stewards are too old for a final snapshot, so the pods are replaced first. To hibernate without one, \
              set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
         )
+    } else if has_clients && ctx.attempts.has_resumed_for_store(&uid, generation) && is_outdated(ctx, etcd) {
+        // Another stop would end like the last one, and would come before the rollout has its turn.
+        Progress::UnderWay(RESUMED_FOR_STORE.to_owned())
     } else if has_clients {
         check_backups(ctx, etcd).await?
     } else {
         match take_final_snapshot(ctx, etcd).await? {
             Ok(progress) if progress != Progress::Done && needs_new_pods_for_store(ctx, etcd) => {
                 resume(ctx, etcd).await?;
+                ctx.attempts.resume_for_store(&uid, generation);
                 layout.client_endpoints = serving;
-                Progress::UnderWay(
-                    "the members serve again, until new pods have the store that the spec names".to_owned(),
-                )
+                Progress::UnderWay(RESUMED_FOR_STORE.to_owned())
             }
             Ok(progress) => progress,
             Err(failure) => {
@@ -144,15 +147,17 @@ fn awaits_new_pods(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     // A pinned steward stays what it is, but only its next pod mounts another Secret.
     let needs_new_pod = (etcd.spec.backup.has_keys() && lacks(Capability::CompareSecrets))
         || (etcd.spec.steward_image().is_none() && lacks(Capability::HoldEtcd));
-    let set = ctx.caches.stateful_set(etcd);
-    needs_new_pod && set.is_some_and(|set| has_outdated_pods(&set))
+    needs_new_pod && is_outdated(ctx, etcd)
 }
 
 /// An edit during the stop may name another store. Pods are only replaced while their members serve.
 fn needs_new_pods_for_store(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default()) && is_outdated(ctx, etcd)
+}
+
+fn is_outdated(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let set = ctx.caches.stateful_set(etcd);
-    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default())
-        && set.is_some_and(|set| has_outdated_pods(&set))
+    set.is_some_and(|set| has_outdated_pods(&set))
 }
 
 /// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this
