@@ -208,7 +208,11 @@ async fn names_that_are_not_utf_8_hold_up_no_restore() -> anyhow::Result<()> {
     rig.kill_all();
     rig.members[0].wipe_volume()?;
     rig.start_all()?;
-    rig.wait_for_condition("Ready", "Serving").await?;
+    // The condition `Ready` can't show this: a new steward begins with the status of the last one.
+    rig.wait_until("the restored member serves", async || {
+        log_in(&rig, "root", "secret").await
+    })
+    .await?;
     let accounts = etcd_storage::auth::Accounts::of_data_dir(&rig.members[0].data_dir())?;
     ensure!(
         accounts.users.contains_key("the-caf\u{fffd}"),
