@@ -147,7 +147,8 @@ impl Rig {
         Ok(Client::connect(urls, None).await?)
     }
 
-    /// Waits until all members serve one cluster.
+    /// Waits until all members serve one cluster, and have recorded it. The record follows a moment later, and a member
+    /// that is stopped or added in between counts as one of a cluster that has never formed.
     pub async fn wait_until_ready(&self) -> anyhow::Result<()> {
         self.wait_until("all members serve", async || {
             let mut clusters = Vec::new();
@@ -159,7 +160,7 @@ impl Rig {
                 clusters.len() == 1,
                 "the members belong to clusters {clusters:x?}"
             );
-            Ok(())
+            self.check_etcd_members(clusters[0])
         })
         .await
     }

@@ -27,6 +27,8 @@ async fn data_put_back_to_an_earlier_state_gets_a_new_chain() -> anyhow::Result<
     let lost = rig.put("/lost/", 20).await?;
     rig.wait_until_stored(lost).await?;
     rig.kill_all();
+    // After a second heartbeat it would show that the data is old, and etcd wouldn't be started.
+    rig.api.reset_lease("t1-0");
     fs::remove_dir_all(&data)?;
     ensure!(copy(&aside, &data)?.success());
     rig.start_all()?;

@@ -34,9 +34,9 @@ async fn a_truncated_stream_leaves_no_object() -> anyhow::Result<()> {
     let port = free_port()?;
     let target = rig.members[0].set_client_proxy(port);
     rig.resize(1)?;
+    let proxy = Proxy::start(port, target).await?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    let proxy = Proxy::start(port, target).await?;
     rig.wait_until_stored(1).await?;
     let revision = rig.fill("/large/", 8).await?;
     rig.wait_until_stored(revision).await?;

@@ -186,12 +186,7 @@ async fn an_unreadable_store_is_not_an_empty_one() -> anyhow::Result<()> {
     fs::rename(&store, &aside)?;
     fs::write(&store, "not a folder")?;
     rig.start_all()?;
-    rig.wait_until("it waits for the store", async || {
-        let log = rig.members[0].steward_log();
-        ensure!(log.contains("store"), "{log}");
-        Ok(())
-    })
-    .await?;
+    rig.wait_for_condition("Initialized", "StoreUnreachable").await?;
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     ensure!(
         !rig.members[0].data_dir().join("member").exists(),

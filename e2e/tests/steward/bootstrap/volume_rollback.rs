@@ -36,6 +36,8 @@ async fn restart_with(rig: &mut Rig, member: usize, copy: &TempDir) -> anyhow::R
     loop {
         let term = raft_term(&rig.members[other]).await?;
         rig.members[member].kill();
+        // After a second heartbeat it would show that the volume is old, before etcd is started.
+        rig.api.reset_lease(&rig.members[member].name);
         roll_back_volume(&rig.members[member], copy)?;
         rig.members[member].start()?;
         rig.wait_until_ready().await?;
@@ -175,6 +177,8 @@ async fn a_single_members_volume_put_back_is_reported() -> anyhow::Result<()> {
     let newest = rig.put("/more/", 20).await?;
     rig.wait_until_stored(newest).await?;
     rig.kill_all();
+    // After a second heartbeat it would show that the volume is old, and etcd wouldn't be started.
+    rig.api.reset_lease("t1-0");
     roll_back_volume(&rig.members[0], &copy)?;
     rig.start_all()?;
     rig.wait_until("it is reported", async || {

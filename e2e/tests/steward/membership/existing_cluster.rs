@@ -73,8 +73,9 @@ async fn a_member_that_others_have_joined_rejoins_them_instead_of_restoring() ->
         joined.push(rig);
     }
     old.wait_until("it has recorded both", async || {
-        let (_, status) = old.members[0].call("GET", "/member").await?;
-        ensure!(status["foreignVoters"][1].is_object(), "{status}");
+        let status = old.api.member("t1-0").and_then(|member| member.status);
+        let voters = status.unwrap_or_default().foreign_voters;
+        ensure!(voters.len() == 2, "{voters:?}");
         Ok(())
     })
     .await?;

@@ -87,6 +87,9 @@ async fn a_member_joins_an_etcd_that_answers_new_connections_late() -> anyhow::R
     rig.start_all()?;
     rig.wait_until("both stewards report a voter", async || {
         for member in &rig.members {
+            // A new steward begins with the conditions of the last one, but without its role.
+            let (_, status) = member.call("GET", "/member").await?;
+            ensure!(status["role"].is_string(), "{}: {status}", member.name);
             let (reason, message) = member.condition("Ready").await?;
             ensure!(reason == "Serving", "{}: {reason}: {message}", member.name);
         }

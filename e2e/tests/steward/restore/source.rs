@@ -155,6 +155,13 @@ async fn lost_data_gives_an_empty_cluster_on_request_and_never_the_source_again(
     )?;
     rig.wait_until_ready().await?;
     ensure!(rig.members[0].steward_log().contains("data_revision: 39"));
+    // Until then the record says that the restore was interrupted, and it would be repeated.
+    rig.wait_until("the record says that etcd has run", async || {
+        let id = rig.api.member("t1-0").and_then(|member| member.status?.id);
+        ensure!(id.is_some(), "not yet");
+        Ok(())
+    })
+    .await?;
 
     rig.kill_all();
     rig.members[0].delete_data_dir()?;

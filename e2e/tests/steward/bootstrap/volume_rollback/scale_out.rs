@@ -20,8 +20,6 @@ async fn wait_until_cluster_recorded(rig: &Rig, member: &str) -> anyhow::Result<
 /// Adds two members to a single one. Returns its earlier volume.
 async fn scale_out(rig: &mut Rig) -> anyhow::Result<TempDir> {
     rig.put("/kept/", 10).await?;
-    // Before that, the new members would count as founders.
-    wait_until_cluster_recorded(rig, "t1-0").await?;
     rig.members[0].stop_launcher()?;
     rig.members[0].kill();
     let earlier = copy_volume(&rig.members[0])?;
