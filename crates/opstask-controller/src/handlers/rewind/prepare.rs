@@ -35,7 +35,7 @@ use crate::{
 
 /// The members that can write to the store.
 struct Able {
-    /// Not empty.
+    /// Not empty. Those with the earliest version of etcd come first.
     names: Vec<String>,
     /// Of their largest database. 0 if it is unknown.
     db_size_bytes: u64,
@@ -166,7 +166,9 @@ impl Run<'_> {
     async fn able(&self, members: &[Member]) -> Result<Able, TaskError> {
         let checks = join_all(members.iter().map(|member| self.check_store_of(&member.name))).await;
         let passed = members.iter().zip(&checks).filter(|(_, check)| check.is_ok());
-        let names: Vec<_> = passed.map(|(member, _)| member.name.clone()).collect();
+        let mut names: Vec<_> = passed.map(|(member, _)| member.name.clone()).collect();
+        // During a change of version, an earlier etcd couldn't join the cluster that a later one has restored.
+        names.sort_by_key(|name| self.minor_version_of(name).unwrap_or(u32::MAX));
         if names.is_empty() {
             let causes: Vec<_> = checks.into_iter().filter_map(Result::err).collect();
             let message = format!("no member can write to the store: {}", causes.join("; "));
@@ -176,6 +178,15 @@ impl Run<'_> {
             names,
             db_size_bytes: checks.into_iter().flatten().max().unwrap_or(0),
         })
+    }
+
+    fn minor_version_of(&self, member: &str) -> Option<u32> {
+        let mut records = self.context.members.iter();
+        let status = records
+            .find(|record| record.name_any() == member)?
+            .status
+            .as_ref()?;
+        status.etcd_version.as_ref()?.split('.').nth(1)?.parse().ok()
     }
 
     /// The size of the member's database if it can write to the store, or else why it can't.
