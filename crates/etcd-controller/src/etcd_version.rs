@@ -34,8 +34,7 @@ impl EtcdVersion {
     /// The version in the tag of an image. `None` if the image has no tag, or one that isn't a version of etcd 3: images
     /// of other makers may have their own versions.
     pub fn of_image(image: &str) -> Option<Self> {
-        let name = image.split('@').next()?;
-        let (_, tag) = name.rsplit_once(':')?;
+        let (_, tag) = repository_and_tag(image)?;
         Self::parse(tag).filter(|version| version.major == 3)
     }
 
@@ -61,6 +60,11 @@ impl EtcdVersion {
     fn is_that_of(self, tag: Self) -> bool {
         self == tag || self.release() == tag
     }
+}
+
+/// Splits an image, and drops its digest.
+pub(crate) fn repository_and_tag(image: &str) -> Option<(&str, &str)> {
+    image.split('@').next()?.rsplit_once(':')
 }
 
 /// What the members of a cluster have last reported about their versions.

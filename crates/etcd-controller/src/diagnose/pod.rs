@@ -15,6 +15,15 @@ use crate::{
     progress::Blockage,
 };
 
+/// The kubelet's reasons for a container whose image it doesn't get.
+const PULL_FAILURES: [&str; 5] = [
+    "ErrImagePull",
+    "ImagePullBackOff",
+    "ErrImageNeverPull",
+    "InvalidImageName",
+    "RegistryUnavailable",
+];
+const PULL_TIMEOUT: Duration = Duration::from_mins(2);
 /// For this long, it is usual that a pod waits for its volume or its node.
 const PATIENCE: Duration = Duration::from_secs(25);
 
@@ -97,11 +106,7 @@ fn container_fault(pod: &str, container: &ContainerStatus) -> Option<Blockage> {
     match reason {
         "PodInitializing" | "ContainerCreating" => None,
         "CrashLoopBackOff" => Some(crash(pod, &container.name, last_exit?)),
-        "ErrImagePull"
-        | "ImagePullBackOff"
-        | "ErrImageNeverPull"
-        | "InvalidImageName"
-        | "RegistryUnavailable" => {
+        _ if PULL_FAILURES.contains(&reason) => {
             // Between its attempts, the kubelet repeats the error with a prefix. The status must not alternate.
             let cause = excerpt(message.rsplit("ErrImagePull: ").next()?);
             Some(Blockage {
@@ -114,6 +119,19 @@ fn container_fault(pod: &str, container: &ContainerStatus) -> Option<Blockage> {
         }
         _ => Some(not_started(pod, message)),
     }
+}
+
+/// Whether the pod has waited for this image for longer than a registry is usually away.
+pub(crate) fn has_failed_to_pull(pod: &Pod, image: &str, now: Timestamp) -> bool {
+    let is_waiting = |container: &ContainerStatus| {
+        let reason = container
+            .state
+            .as_ref()
+            .and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+        container.image == image && reason.is_some_and(|reason| PULL_FAILURES.contains(&reason))
+    };
+    container_statuses(pod).any(is_waiting)
+        && has_lasted(pod.metadata.creation_timestamp.as_ref(), PULL_TIMEOUT, now)
 }
 
 fn crash(pod: &str, container: &str, exit: &ContainerStateTerminated) -> Blockage {

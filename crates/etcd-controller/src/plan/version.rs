@@ -3,18 +3,27 @@
 
 mod decision;
 
-use api::{conditions::member_fault::IMAGE_NOT_PULLED, names::ETCD_CONTAINER, v1alpha1::Etcd};
+use api::{
+    conditions::member_fault::IMAGE_NOT_PULLED,
+    names::{self, ETCD_CONTAINER},
+    v1alpha1::Etcd,
+};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
+use kube::ResourceExt as _;
 
 pub(crate) use self::decision::VersionStep;
 use self::decision::{Situation, next_step};
 use super::Action;
 use crate::{
     cluster::Layout,
-    etcd_version::{EtcdVersion, MemberVersions},
+    diagnose::pod::has_failed_to_pull,
+    etcd_version::{EtcdVersion, MemberVersions, repository_and_tag},
     extra_options::convert,
     observation::Observed,
-    observe::{pods::container, stateful_set::replicas},
+    observe::{
+        pods::{container, is_ready},
+        stateful_set::replicas,
+    },
     pending_update::{Due, next_window},
     setup::{LastServed, is_template_unused},
     validate::version::check_change,
@@ -49,6 +58,7 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
         has_pods: seen.set.as_ref().is_none_or(|set| replicas(set) > 0),
         wants_pods: seen.etcd.spec.replicas > 0,
         is_due: layout.update.has_etcd_image() || next_window(seen.etcd, seen.now) == Ok(Due::Now),
+        has_leaving_member: layout.leaving.is_some_and(|ordinal| can_leave(seen, ordinal)),
     };
     if seen.raft_snapshots.is_some() && !situation.needs_raft_snapshots() {
         actions.push(Action::ForgetRaftSnapshots);
@@ -60,14 +70,22 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
     }
     let step = next_step(&situation);
     if cancels_downgrade || step != VersionStep::Apply {
+        let kept = kept_image(seen, applied, layout);
         actions.push(Action::ChangeVersion(VersionChange {
-            image: std::mem::replace(&mut layout.etcd_image, proven_image(seen, applied)),
+            image: std::mem::replace(&mut layout.etcd_image, kept),
             wanted,
             cancels_downgrade,
             step,
         }));
     }
     actions
+}
+
+/// Whether all other pods are ready. Otherwise the member may never be removed, and another version may be the repair.
+fn can_leave(seen: &Observed<'_>, ordinal: u32) -> bool {
+    let own = names::pod(&seen.etcd.name_any(), ordinal);
+    let mut pods = seen.pods.iter().flatten();
+    pods.all(|pod| pod.name_any() == own || is_ready(pod))
 }
 
 /// Whether a member has a later minor version of etcd than `image`. A pod that is starting counts, although it hasn't reported yet.
@@ -82,25 +100,37 @@ pub(super) fn is_any_ahead_of(seen: &Observed<'_>, image: &str) -> bool {
     })
 }
 
-/// The image that the template keeps during the preparations. Those may need new pods, as for a snapshot into another store.
-/// So an `applied` image that no pod has, or that can't be pulled, gives way to the one of its version that serves.
-fn proven_image(seen: &Observed<'_>, applied: String) -> String {
+/// The image that the template keeps during the preparations for that of `layout`. Those need running members, and may need new
+/// pods, as for a snapshot into another store. So an `applied` image that no pod has, or that can't be pulled, gives way to the
+/// one of its version that has served. If none is known and the cluster is down, the requested repository may have that version.
+fn kept_image(seen: &Observed<'_>, applied: String, layout: &Layout) -> String {
     let release = |image: &str| EtcdVersion::of_image(image).map(EtcdVersion::release);
-    let served = || {
-        etcd_image(
-            LastServed::of(seen.config.as_ref()?)?
-                .setup
-                .template
-                .spec
-                .as_ref()?,
-        )
-    };
+    let wanted = &layout.etcd_image;
+    if release(wanted) == release(&applied) {
+        return wanted.clone();
+    }
+    let record = seen.config.as_ref().and_then(LastServed::of);
+    let served = record
+        .and_then(|record| etcd_image(record.setup.template.spec.as_ref()?))
+        .filter(|served| release(served) == release(&applied));
     let mut errors = seen.etcd.status.iter().flat_map(|status| &status.last_errors);
     let is_unproven = seen.set.as_ref().is_some_and(is_template_unused)
         || errors.any(|error| error.code == IMAGE_NOT_PULLED);
-    served()
-        .filter(|served| is_unproven && release(served) == release(&applied))
-        .unwrap_or(applied)
+    let mut pods = seen.pods.iter().flatten();
+    let is_down = seen.is_unready() && pods.any(|pod| has_failed_to_pull(pod, &applied, seen.now));
+    match served {
+        Some(served) if is_unproven => served,
+        None if is_down && layout.update.has_etcd_image() && release(&applied).is_some() => {
+            in_repository_of(wanted, &applied).unwrap_or(applied)
+        }
+        _ => applied,
+    }
+}
+
+/// The tag of `image` in the repository of `other`.
+fn in_repository_of(other: &str, image: &str) -> Option<String> {
+    let ((repository, _), (_, tag)) = (repository_and_tag(other)?, repository_and_tag(image)?);
+    Some(format!("{repository}:{tag}"))
 }
 
 /// The image that new pods get. While the StatefulSet is created again, its pods have it.
@@ -117,7 +147,7 @@ pub(crate) fn template_image(set: &StatefulSet) -> Option<String> {
     etcd_image(set.spec.as_ref()?.template.spec.as_ref()?)
 }
 
-pub(super) fn etcd_image(pod: &PodSpec) -> Option<String> {
+pub(crate) fn etcd_image(pod: &PodSpec) -> Option<String> {
     container(pod, ETCD_CONTAINER)?.image.clone()
 }
 
