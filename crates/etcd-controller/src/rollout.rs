@@ -168,17 +168,18 @@ impl Rollouts {
     /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
     ///
     /// This is all that a rollout may do while the spec is invalid, or while a recovery starts the members again: an earlier
-    /// edit must not keep them down. A pod with an older etcd than the restored data can't join, so it is replaced without a rollback.
+    /// edit must not keep them down. Then a broken pod is replaced even without a rollback: it may have options that were
+    /// corrected since, or an older etcd than the restored data.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
-            let is_in = |phase| {
-                !is_suspended(etcd) && etcd.recovery().is_some_and(|recovery| recovery.phase == phase)
-            };
-            let members_join = is_in(RecoveryPhase::Joining);
-            if !may_roll_out(etcd) && !is_in(RecoveryPhase::Restoring) && !members_join {
+            let members_start = !is_suspended(etcd)
+                && etcd.recovery().is_some_and(|recovery| {
+                    matches!(recovery.phase, RecoveryPhase::Restoring | RecoveryPhase::Joining)
+                });
+            if !may_roll_out(etcd) && !members_start {
                 return Ok(None);
             }
-            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_join {
+            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_start {
                 return Ok(None);
             }
             let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =

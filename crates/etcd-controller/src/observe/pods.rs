@@ -73,6 +73,13 @@ pub(crate) fn runs_steward(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && running_container(pod, names::STEWARD_CONTAINER).is_some()
 }
 
+/// Whether the steward runs in the pod, or has exited there.
+pub(crate) fn has_run_steward(pod: &Pod) -> bool {
+    let stewards = container_statuses(pod).filter(|status| status.name == names::STEWARD_CONTAINER);
+    let mut states = stewards.flat_map(|status| status.state.iter().chain(&status.last_state));
+    states.any(|state| state.running.is_some() || state.terminated.is_some())
+}
+
 pub(crate) fn running_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let is_running = |status: &&ContainerStatus| {
         let state = status.state.as_ref();

@@ -39,6 +39,8 @@ const MAX_LAG: u64 = 1000;
 /// How long a starting pod may show no progress: volumes are attached, data is checked, and other members have to
 /// start.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
+/// How long a member may wait for a recovery. It also waits while it can't learn that one has ended, which a new pod may repair.
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(30);
 /// The kubelet's first report sets a pod's start time and its conditions, at most this far apart. From then on it
 /// keeps the start time, and the time of `Ready` until its status changes, also across its own restarts
 /// (`updateStatusInternal` in its status manager). So a later time proves that the pod has been ready.
@@ -54,7 +56,8 @@ pub(super) enum Health {
     Interrupted,
     /// etcd was started, and keeps crashing or hasn't served for [`STUCK_AFTER`]. It may still vote.
     Stuck,
-    /// The member may serve soon: its data is restored, it is drained, it starts, or it has stopped serving a moment ago.
+    /// The member may serve soon: its data is restored, a recovery has stopped it, it is drained, it starts,
+    /// or it has stopped serving a moment ago.
     /// Also if its node doesn't report, and while its pod starts with a template that nobody has asked to replace.
     Unsettled,
     /// etcd serves, but the pod isn't ready or the steward has a fault.
@@ -145,6 +148,10 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
     if !etcd.ready && reported.is_some_and(|status| status.crash_loop.is_some()) {
         return Health::Stuck;
     }
+    let initialized = reported.and_then(|status| find_condition(&status.conditions, condition::INITIALIZED));
+    if initialized.is_some_and(|initialized| waits_for_recovery(initialized, now)) {
+        return Health::Unsettled;
+    }
     if etcd.started != Some(true) {
         return health_without_etcd(pod, now);
     }
@@ -172,7 +179,13 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
         ) => last_transition_time.as_ref(),
         (false, _) => {
             let running = etcd.state.as_ref().and_then(|state| state.running.as_ref());
-            readiness_changed_at(pod).max(running.and_then(|running| running.started_at.as_ref()))
+            // The container outlives its etcd, so the time of a planned stop would count as that of a failed start. On a
+            // full volume, etcd is started again and again without counting as a crash loop.
+            let is_full = not_ready.is_some_and(|ready| ready.reason == condition::VOLUME_UNWRITABLE);
+            let released = initialized.filter(|initialized| initialized.is_true() && !is_full);
+            readiness_changed_at(pod)
+                .max(running.and_then(|running| running.started_at.as_ref()))
+                .max(released.and_then(|released| released.last_transition_time.as_ref()))
         }
     };
     match since.filter(|since| has_passed(since, STUCK_AFTER, now)) {
@@ -180,6 +193,12 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
         Some(_) => Health::Stuck,
         None => Health::Unsettled,
     }
+}
+
+fn waits_for_recovery(initialized: &Condition, now: Timestamp) -> bool {
+    let since = initialized.last_transition_time.as_ref();
+    initialized.reason == condition::RECOVERING
+        && !since.is_some_and(|since| has_passed(since, RECOVERY_TIMEOUT, now))
 }
 
 /// The health of a pod for which the kubelet reports no started etcd. A pod that has served looks like this after each

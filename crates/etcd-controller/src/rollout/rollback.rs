@@ -8,7 +8,10 @@ mod sources;
 use std::time::Duration;
 
 use api::{AppliedState, names::ETCD_CONTAINER, v1alpha1::Etcd};
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, Pod},
+};
 use operator::{apply::hash, cache::decoded};
 use service::{backoff, clock};
 use tracing::warn;
@@ -21,7 +24,7 @@ use crate::{
     etcd_version::{EtcdVersion, MemberVersions},
     observe::{pods::list_pods, stateful_set::replicas},
     pending_update::is_marked,
-    plan::version::template_image,
+    plan::version::{etcd_image, template_image},
     setup::{self, LastServed, Members, Setup},
 };
 
@@ -137,7 +140,8 @@ async fn judge(
     {
         warn!(cause, "rolling back to the setup that has served");
         let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
-        record.failure = Some(match keep_version(&mut record.setup, set, versions.as_ref()) {
+        let kept = keep_version(&mut record.setup, set, &pods, versions.as_ref());
+        record.failure = Some(match kept {
             Some(version) => format!("{cause}. The members stay on etcd {version}, whose data they have"),
             None => cause,
         });
@@ -163,10 +167,11 @@ async fn roll_back(
 }
 
 /// etcd converts its data once all members have run the next minor version, and the earlier one can't read it then. In that
-/// case `served` gets the applied image, whose version is returned.
+/// case `served` gets an image of the data's version, which is returned: the applied one, or else that of a pod.
 fn keep_version(
     served: &mut Setup,
     applied: &StatefulSet,
+    pods: &[Pod],
     running: Option<&MemberVersions>,
 ) -> Option<EtcdVersion> {
     let containers = &mut served.template.spec.as_mut()?.containers;
@@ -182,7 +187,10 @@ fn keep_version(
     if of_data <= before.release() {
         return None;
     }
-    etcd.image = template_image(applied);
+    let of_pods = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
+    let mut images = template_image(applied).into_iter().chain(of_pods);
+    let reads_data = |image: &String| EtcdVersion::of_image(image).is_none_or(|version| version >= of_data);
+    etcd.image = images.find(reads_data).or_else(|| template_image(applied));
     served.template_hash = Some(hash(&served.template));
     Some(of_data)
 }

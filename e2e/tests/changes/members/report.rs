@@ -3,7 +3,7 @@
 use api::{capability::Capability, conditions::member as condition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use serde_json::{Value, json};
-use testkit::kube_objects::{Objects, now};
+use testkit::kube_objects::{Objects, items, now};
 
 use super::{Members, Pod};
 use crate::kubernetes::member_name;
@@ -67,18 +67,22 @@ fn conditions(members: &Members, ordinal: u32, pod: &Pod, before: &Value) -> Vec
         Some(listed) if listed.is_learner => condition::LEARNER,
         _ => condition::NO_LEADER,
     };
-    let (status, previous) = (
-        if members.serves(ordinal) { "True" } else { "False" },
-        &before["conditions"][0],
-    );
-    let since = if previous["status"] == status {
-        previous["lastTransitionTime"].clone()
-    } else {
-        now()
-    };
-    let ready = json!({"type": condition::READY, "status": status, "reason": reason, "message": reason, "lastTransitionTime": since});
+    let ready = condition_since(before, condition::READY, members.serves(ordinal), reason);
+    let was_started = pod.running.is_some() || pod.crashes > 0 || reason == condition::NOT_SERVING;
+    let wait = if was_started { condition::DONE } else { reason };
+    let initialized = condition_since(before, condition::INITIALIZED, was_started, wait);
     let restarting = pod.restarts_since.map(|since| {
         json!({"type": condition::RESTARTING, "status": "True", "reason": condition::CONFIGURATION_CHANGED, "lastTransitionTime": Time(since)})
     });
-    [ready].into_iter().chain(restarting).collect()
+    [ready, initialized].into_iter().chain(restarting).collect()
+}
+
+/// A condition that keeps the time of its last transition in the status of `before`.
+fn condition_since(before: &Value, type_: &str, is_true: bool, reason: &str) -> Value {
+    let status = if is_true { "True" } else { "False" };
+    let mut previous = items(&before["conditions"]).iter();
+    let since = previous
+        .find(|previous| previous["type"] == type_ && previous["status"] == status)
+        .map_or_else(now, |previous| previous["lastTransitionTime"].clone());
+    json!({"type": type_, "status": status, "reason": reason, "message": reason, "lastTransitionTime": since})
 }

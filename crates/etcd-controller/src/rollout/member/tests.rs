@@ -118,6 +118,38 @@ fn health_follows_from_the_containers() {
 }
 
 #[test]
+fn the_time_of_a_recovery_does_not_make_a_member_stuck() {
+    let pod = pod(
+        &running("etcd-steward", true, true),
+        &running("etcd", false, true),
+        LONG_AGO,
+    );
+    for (status, reason, since, not_ready, expected) in [
+        ("False", "Recovering", JUST_NOW, "Recovering", Health::Unsettled),
+        ("True", "Done", JUST_NOW, "NoLeader", Health::Unsettled),
+        ("True", "Done", LONG_AGO, "NoLeader", Health::Stuck),
+        ("True", "Done", JUST_NOW, "VolumeUnwritable", Health::Stuck),
+        (
+            "False",
+            "Recovering",
+            "2020-01-01T00:00:00Z",
+            "Recovering",
+            Health::Stuck,
+        ),
+    ] {
+        let conditions = json!([
+            {"type": "Ready", "status": "False", "reason": not_ready, "message": "", "lastTransitionTime": LONG_AGO},
+            {"type": "Initialized", "status": status, "reason": reason, "message": "", "lastTransitionTime": since},
+        ]);
+        assert_eq!(
+            health_of(&pod, &json!({"conditions": conditions})),
+            expected,
+            "{conditions}"
+        );
+    }
+}
+
+#[test]
 fn a_steward_that_runs_may_know_better() {
     let pod = serving_pod();
     let mut behind = reported("Follower", "True", LONG_AGO);

@@ -22,7 +22,7 @@ use crate::{
     diagnose::pod::fault,
     observe::{
         member_objects::is_restoring,
-        pods::{container_statuses, is_ready, pod_condition, pod_of, runs_steward},
+        pods::{container_statuses, has_run_steward, is_ready, pod_condition, pod_of, runs_steward},
         stateful_set::replicas,
     },
     rollout::member::has_been_ready,
@@ -164,15 +164,16 @@ impl Member<'_> {
         })
     }
 
-    /// Data takes as long as its size requires, with any setup.
+    /// Data takes as long as its size requires, with any setup. The record keeps the report of the previous pod until the
+    /// new steward has started.
     fn waits_for_data(&self) -> bool {
         let has_reason = |type_, reason| self.condition(type_).is_some_and(|found| found.reason == reason);
-        self.record.orders().joins_as_learner
-            || self.record.status.as_ref().is_some_and(is_restoring)
+        let reports_wait = self.record.status.as_ref().is_some_and(is_restoring)
             || has_reason(condition::INITIALIZED, condition::VALIDATING)
             || has_reason(condition::READY, condition::RECOVERING)
             || has_reason(condition::READY, condition::LEARNER)
-            || has_reason(condition::READY, condition::WAITING_TO_JOIN)
+            || has_reason(condition::READY, condition::WAITING_TO_JOIN);
+        self.record.orders().joins_as_learner || (reports_wait && self.pod.is_some_and(has_run_steward))
     }
 
     fn condition(&self, type_: &str) -> Option<&Condition> {
