@@ -136,8 +136,11 @@ fn follow(
     issuer: &Progress,
 ) -> Result<(Layout, Vec<Action>), ValidateError> {
     let (etcd, tls, set) = (seen.etcd, &cluster.tls, cluster.applied.as_ref());
-    let replacement = Replacement::new(seen, cluster);
+    let (setup_id, etcd_image) = choose_setup(seen, cluster);
+    let replacement = Replacement::new(seen, cluster, &etcd_image);
     let mut layout = Layout {
+        setup_id: Some(setup_id),
+        etcd_image,
         member_objects: seen.member_objects,
         // The API server would refuse the StatefulSet with other volumes.
         storage: set
@@ -148,7 +151,6 @@ fn follow(
         update: RequestedUpdate::of(etcd, is_observed(etcd), &cluster.images.etcd, set),
         ..Layout::settled(cluster)
     };
-    choose_setup(seen, cluster, &mut layout);
     let version_change = version::change(seen, &mut layout);
     let scaling = scaling::scale(seen, cluster, replacement.members(), &mut layout)?;
     let mut actions: Vec<_> = replacement.marks().collect();
@@ -176,8 +178,8 @@ fn follow(
     Ok((layout, actions))
 }
 
-/// Identifies the wanted setup. If that was rolled back, the cluster isn't prepared for its version of etcd either.
-fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster, layout: &mut Layout) {
+/// The ID of the wanted setup, and the image of etcd. If that setup was rolled back, the cluster isn't prepared for its version of etcd either.
+fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> (String, String) {
     let settled = Layout::settled(cluster);
     let options = config::etcd(cluster, &settled, 0).as_object().cloned();
     let settings = Settings::new(options.unwrap_or_default(), cluster.steward.backup.clone());
@@ -190,11 +192,8 @@ fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster, layout: &mut La
         .as_ref()
         .and_then(LastServed::of)
         .filter(|record| record.replaces(&id));
-    if let Some(image) = rollback.and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?))
-    {
-        layout.etcd_image = image;
-    }
-    layout.setup_id = Some(id);
+    let served = rollback.and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?));
+    (id, served.unwrap_or(settled.etcd_image))
 }
 
 /// The cluster keeps its members and volumes during a move, whatever the spec wants.

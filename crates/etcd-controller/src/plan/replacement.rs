@@ -8,7 +8,7 @@ use api::{capability::Capability, quantity, v1alpha1::EtcdSpec};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::{Action, capabilities, volumes::ComparedClaim};
+use super::{Action, capabilities, version, volumes::ComparedClaim};
 use crate::{
     cluster::{Layout, ValidatedCluster},
     error::ValidateError,
@@ -30,17 +30,21 @@ pub(super) struct Replacement<'a> {
     running: u32,
     /// Whether the data fits the new volumes.
     fit: Progress,
+    /// Whether members have yet to go back to an earlier version of etcd. If the last one with that version left, etcd would
+    /// convert its data for the later one, and the member couldn't join again.
+    awaits_downgrade: bool,
     /// What the next member has to wait for.
     obstacle: Progress,
 }
 
 impl<'a> Replacement<'a> {
-    pub(super) fn new(seen: &'a Observed<'a>, cluster: &'a ValidatedCluster) -> Self {
+    pub(super) fn new(seen: &'a Observed<'a>, cluster: &'a ValidatedCluster, etcd_image: &str) -> Self {
         let mut this = Self {
             seen,
             cluster,
             running: cluster.applied.as_ref().map_or(0, replicas),
             fit: Progress::Done,
+            awaits_downgrade: version::is_any_ahead_of(seen, etcd_image),
             obstacle: Progress::Done,
         };
         let in_use = cluster.wanted_replicas.max(this.running);
@@ -56,6 +60,10 @@ impl<'a> Replacement<'a> {
         let (members, change) = (&seen.formed_members, "a replacement of volumes");
         let too_old = capabilities::wait_for(seen.etcd, members, Capability::ScaleIn, change);
         this.obstacle = too_old.unwrap_or(Progress::Done).and(this.fit.clone());
+        if this.awaits_downgrade {
+            let text = "volumes are replaced when all members have gone back to the earlier version of etcd";
+            this.obstacle = this.obstacle.and(Progress::WaitingForMembers(text.to_owned()));
+        }
         this
     }
 
@@ -121,9 +129,10 @@ impl<'a> Replacement<'a> {
         pod_of(self.seen.etcd, self.seen.pods.as_deref()?, 0).filter(|pod| is_ready(pod))
     }
 
-    /// The mark that a claim is to have. If the data has outgrown the new size, a member that still has its claim loses its turn.
+    /// The mark that a claim is to have. A member that still has its claim loses its turn if it couldn't join again.
     fn mark(&self, found: ComparedClaim<'_>) -> Option<Mark> {
-        let stays = self.is_too_small() && found.claim.metadata.deletion_timestamp.is_none();
+        let stays = (self.is_too_small() || self.awaits_downgrade)
+            && found.claim.metadata.deletion_timestamp.is_none();
         match found.mark() {
             Some(Mark::Leaving) if stays => Some(Mark::Outdated),
             mark => mark,

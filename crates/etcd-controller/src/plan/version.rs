@@ -3,13 +3,8 @@
 
 mod decision;
 
-use api::{
-    conditions::member_fault::IMAGE_NOT_PULLED,
-    names::{self, ETCD_CONTAINER},
-    v1alpha1::Etcd,
-};
+use api::{conditions::member_fault::IMAGE_NOT_PULLED, names::ETCD_CONTAINER, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
-use kube::ResourceExt as _;
 
 pub(crate) use self::decision::VersionStep;
 use self::decision::{Situation, next_step};
@@ -20,10 +15,7 @@ use crate::{
     etcd_version::{EtcdVersion, MemberVersions, repository_and_tag},
     extra_options::convert,
     observation::Observed,
-    observe::{
-        pods::{container, is_ready},
-        stateful_set::replicas,
-    },
+    observe::{pods::container, stateful_set::replicas},
     pending_update::{Due, next_window},
     setup::{LastServed, is_template_unused},
     validate::version::check_change,
@@ -58,7 +50,6 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
         has_pods: seen.set.as_ref().is_none_or(|set| replicas(set) > 0),
         wants_pods: seen.etcd.spec.replicas > 0,
         is_due: layout.update.has_etcd_image() || next_window(seen.etcd, seen.now) == Ok(Due::Now),
-        has_leaving_member: layout.leaving.is_some_and(|ordinal| can_leave(seen, ordinal)),
     };
     if seen.raft_snapshots.is_some() && !situation.needs_raft_snapshots() {
         actions.push(Action::ForgetRaftSnapshots);
@@ -79,13 +70,6 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
         }));
     }
     actions
-}
-
-/// Whether all other pods are ready. Otherwise the member may never be removed, and another version may be the repair.
-fn can_leave(seen: &Observed<'_>, ordinal: u32) -> bool {
-    let own = names::pod(&seen.etcd.name_any(), ordinal);
-    let mut pods = seen.pods.iter().flatten();
-    pods.all(|pod| pod.name_any() == own || is_ready(pod))
 }
 
 /// Whether a member has a later minor version of etcd than `image`. A pod that is starting counts, although it hasn't reported yet.

@@ -29,8 +29,6 @@ pub(super) struct Situation {
     pub(super) wants_pods: bool,
     /// Whether the change may be made now: it is requested, or the maintenance window is open.
     pub(super) is_due: bool,
-    /// Whether a member is about to leave, and to join again with a new volume.
-    pub(super) has_leaving_member: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,9 +95,6 @@ pub(super) fn next_step(situation: &Situation) -> VersionStep {
         VersionStep::Apply
     } else if !wants_pods || !situation.is_due {
         VersionStep::Keep
-    } else if wanted < applied && has_pods && situation.has_leaving_member {
-        // It may be the last member with the earlier version. etcd converts its data for the later one once it has left.
-        VersionStep::Keep
     } else if !has_pods {
         VersionStep::WakeUp
     } else if wanted < applied && members.lowest.release() <= wanted {
@@ -140,7 +135,6 @@ mod tests {
             has_pods: true,
             wants_pods: true,
             is_due: true,
-            has_leaving_member: false,
         }
     }
 
@@ -184,15 +178,6 @@ mod tests {
                 assert_eq!(next_step(&situation), expected, "{situation:?}");
             }
         }
-    }
-
-    #[test]
-    fn an_update_is_not_taken_back_while_a_member_leaves() {
-        let situation = Situation {
-            has_leaving_member: true,
-            ..situation("3.5.30", "3.6.16", "3.6.16", "3.5.30")
-        };
-        assert_eq!(next_step(&situation), VersionStep::Keep);
     }
 
     /// Not even while there are no pods.
