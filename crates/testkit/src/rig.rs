@@ -17,6 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::{kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig, member::Member};
 
+/// The file in the rig's folder that leads to its own API server.
+const OWN_KUBECONFIG: &str = "own.kubeconfig";
+
 pub use self::{
     backups::{last_revision, restore_and_dump, restore_and_dump_with, revisions, snapshots_in},
     config::Setup,
@@ -48,7 +51,7 @@ impl Rig {
     /// Writes the configuration of all members, and starts nothing.
     pub fn new(setup: Setup) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("druid-rig-").tempdir()?;
-        let (api, kubeconfig) = (KubeApi::start()?, folder.path().join("own.kubeconfig"));
+        let (api, kubeconfig) = (KubeApi::start()?, folder.path().join(OWN_KUBECONFIG));
         write_kubeconfig(api.url(), &kubeconfig)?;
         let mut rig = Self {
             members: Vec::new(),
@@ -128,7 +131,7 @@ impl Rig {
 
     /// Checks that the records of all members name this cluster. Only the rig's own API server is asked.
     pub fn check_etcd_members(&self, cluster: u64) -> anyhow::Result<()> {
-        if self.kubeconfig.is_some() && self.namespace == NAMESPACE {
+        if self.kubeconfig == Some(self.folder.path().join(OWN_KUBECONFIG)) {
             for member in &self.members {
                 let recorded = self.api.recorded_cluster(&member.name);
                 ensure!(
