@@ -139,7 +139,9 @@ impl Applier {
     /// Fields of other managers stay; fields that they took over from this one are taken back.
     pub async fn apply<K: Applicable>(&self, wanted: &K, live: Option<&K>) -> Result<Change, ApplyError> {
         let patch = applied_state(wanted)?;
+        // After an edit that is taken back, a cache that lacks the last write has what is wanted, and the object hasn't.
         if let Some(live) = live
+            && !self.has_replaced(live)
             && contains(&encode(live)?, &patch)
         {
             return Ok(Change::None);
