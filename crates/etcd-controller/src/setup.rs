@@ -162,8 +162,12 @@ impl Applied<'_> {
     }
 
     /// Whether etcd has run with the options of the `current` setup. `record` has the last setup that is known to have served.
+    /// An edit of a failing cluster and some wake-ups leave no record.
     fn has_proven_options(&self, current: &Setup, record: Option<&LastServed>) -> bool {
-        record.is_none_or(|record| record.setup.settings.etcd == current.settings.etcd) || self.has_run()
+        let have_served = record.map_or(!self.is_failing, |record| {
+            record.setup.settings.etcd == current.settings.etcd
+        });
+        have_served || self.has_run()
     }
 
     /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup

@@ -149,10 +149,11 @@ async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), Re
 /// A cluster that has no quorum and no fault is starting.
 fn is_failing(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
-    let has_quorum =
-        usize::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready >= majority(replicas(set) as usize));
-    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     let members = ctx.caches.formed_members(etcd);
+    // A member that has never joined, such as a spare one without a volume, doesn't count for the quorum.
+    let voters = members.len().min(replicas(set) as usize);
+    let has_quorum = usize::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready >= majority(voters));
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     let mut reports = members.iter().filter_map(|member| member.status.as_ref());
     let crashes = errors.any(|error| [ETCD_FAILING, CONTAINER_FAILING].contains(&error.code.as_str()))
         || reports.any(|status| status.crash_loop.is_some());
