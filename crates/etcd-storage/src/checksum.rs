@@ -1,12 +1,16 @@
 //! The checksum that ends every snapshot, full or delta: the 32-byte SHA-256 of all bytes before it. It is
 //! computed before compression.
 
+mod background;
+
 use std::{
     fmt::{self, Write as _},
     io::{self, Read},
 };
 
 use aws_lc_rs::digest::{Context, SHA256};
+
+pub(crate) use self::background::BackgroundSha256;
 
 /// Length of the checksum in bytes.
 pub const LEN: usize = 32;
@@ -93,7 +97,8 @@ pub enum Error {
 /// Returns the data of a stream without its checksum, and hashes it on the way.
 pub(crate) struct ChecksummedReader<R> {
     source: R,
-    hasher: Sha256,
+    /// `None` if the source vouches for the data.
+    hasher: Option<BackgroundSha256>,
     buffer: Box<[u8]>,
     start: usize,
     /// End of the bytes that are data for certain, as 32 bytes follow. They are hashed already.
@@ -108,7 +113,7 @@ impl<R: Read> ChecksummedReader<R> {
         let buffer = vec![0; CHUNK + LEN].into_boxed_slice();
         Self {
             source,
-            hasher: Sha256::default(),
+            hasher: Some(BackgroundSha256::default()),
             buffer,
             start: 0,
             data_end: 0,
@@ -116,6 +121,11 @@ impl<R: Read> ChecksummedReader<R> {
             eof: false,
             position: 0,
         }
+    }
+
+    /// Takes the checksum as it is stated. Only for bytes that are known to equal some that were verified.
+    pub(crate) fn trust_checksum(&mut self) {
+        self.hasher = None;
     }
 
     /// Offset of the next byte that [`ChecksummedReader::fill_buf`] returns.
@@ -160,7 +170,9 @@ impl<R: Read> ChecksummedReader<R> {
                 }
             }
             self.data_end = self.end.saturating_sub(LEN);
-            self.hasher.update(&self.buffer[..self.data_end]);
+            if let Some(hasher) = &mut self.hasher {
+                hasher.update(&self.buffer[..self.data_end]);
+            }
         }
         Ok(())
     }
@@ -183,7 +195,7 @@ impl<R: Read> ChecksummedReader<R> {
                 });
             }
         };
-        let found = self.hasher.finish();
+        let found = self.hasher.map_or(stated, |mut hasher| hasher.sum());
         if stated == found {
             Ok(found)
         } else {

@@ -16,8 +16,8 @@ use crate::{
         UnknownTtl, assemble,
     },
     bolt::{self, Db},
-    checksum::{Sha256, Sha256Sum},
-    full::{IntegrityOverrides, Warnings},
+    checksum::Sha256Sum,
+    full::{IntegrityOverrides, Scanner, Warnings},
     object::{Chain, RestoreTarget},
     safe_path::SafePath,
     schema::bucket,
@@ -47,13 +47,15 @@ pub struct Compacted {
     pub db_size: u64,
     /// SHA-256 of the database, as in the snapshot's checksum.
     pub sha256: Sha256Sum,
+    /// Number of keys, as [`FullSummary`](crate::full::FullSummary) has it.
+    pub keys: Option<i64>,
     /// Faults of the full snapshot that the chain begins with.
     pub warnings: Warnings,
     pub leases: LeaseReport,
 }
 
-/// Writes the compacted chain to `out` as an uncompressed full snapshot. After an error, what was written
-/// isn't one.
+/// Writes the compacted chain to `out` as an uncompressed full snapshot, and checks it on the way as every snapshot is
+/// checked. After an error, what was written isn't one.
 pub fn compact(
     chain: &Chain,
     options: &Options,
@@ -101,14 +103,25 @@ pub fn compact(
         _ => BucketRewrite::Keep,
     };
     let finalized = assembly.finalize(&[bucket::META], UnknownTtl::LeftOpen, &rewrite)?;
+    let scanner =
+        write_snapshot(finalized.db.into_file(), out).map_err(Error::write("write of the snapshot"))?;
+    let found = scanner
+        .finish()
+        .map_err(|error| Error::Miscomputed(error.to_string()))?;
+    if (found.revision, found.compact_revision) != (finalized.revision, compact_revision) {
+        return Err(Error::Miscomputed(format!(
+            "{found:?} instead of revision {}, compacted at {compact_revision}",
+            finalized.revision
+        )));
+    }
     Ok(Compacted {
         revision: finalized.revision,
         compact_revision,
         records_kept: finalized.records,
         records_dropped,
-        db_size: finalized.db.size(),
-        sha256: write_snapshot(finalized.db.into_file(), out)
-            .map_err(Error::write("write of the snapshot"))?,
+        db_size: found.db_size,
+        sha256: found.sha256,
+        keys: found.keys,
         warnings,
         leases: finalized.leases,
     })
@@ -125,17 +138,16 @@ fn read_meta(db: &Db) -> Result<BucketContent, bolt::Error> {
     Ok(content)
 }
 
-/// Writes the database and its checksum.
-fn write_snapshot(mut db: File, mut out: impl Write) -> io::Result<Sha256Sum> {
+/// Writes the database and its checksum. Returns a scanner that has seen both.
+fn write_snapshot(mut db: File, mut out: impl Write) -> io::Result<Scanner> {
     db.rewind()?;
-    let (mut db, mut hasher) = (BufReader::with_capacity(CHUNK, db), Sha256::default());
+    let (mut db, mut scanner) = (BufReader::with_capacity(CHUNK, db), Scanner::new());
     while !db.fill_buf()?.is_empty() {
-        hasher.update(db.buffer());
+        scanner.update(db.buffer());
         out.write_all(db.buffer())?;
         db.consume(db.buffer().len());
     }
-    let sha256 = hasher.finish();
-    out.write_all(&sha256.0)?;
+    out.write_all(&scanner.append_checksum().0)?;
     out.flush()?;
-    Ok(sha256)
+    Ok(scanner)
 }

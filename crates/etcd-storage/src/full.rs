@@ -26,7 +26,7 @@ pub use self::{
     error::{Error, PreviousMeta},
     summary::{ChecksumFault, FullSummary, Warnings},
 };
-use crate::checksum::{self, Sha256, Sha256Sum};
+use crate::checksum::{self, BackgroundSha256, Sha256Sum};
 
 /// Damage to a full snapshot that the user accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct Scanner {
     /// The newest bytes, which are the checksum if nothing follows.
     tail: [u8; checksum::LEN],
     tail_len: usize,
-    hasher: Sha256,
+    hasher: BackgroundSha256,
     pages: PageScanner,
     /// Bytes of the database so far, without the tail.
     len: u64,
@@ -61,7 +61,7 @@ impl Scanner {
         Self {
             tail: [0; checksum::LEN],
             tail_len: 0,
-            hasher: Sha256::default(),
+            hasher: BackgroundSha256::default(),
             pages: PageScanner::new(temp_dir),
             len: 0,
             overrides,
@@ -81,6 +81,15 @@ impl Scanner {
         let rest = &bytes[passed - from_tail..];
         self.tail[self.tail_len..self.tail_len + rest.len()].copy_from_slice(rest);
         self.tail_len += rest.len();
+    }
+
+    /// Ends a bare database with its checksum, and returns that. It spares the writer of a snapshot a hash of its own.
+    pub(crate) fn append_checksum(&mut self) -> Sha256Sum {
+        let tail = self.tail;
+        self.pass(&tail[..self.tail_len]);
+        let sum = self.hasher.sum();
+        (self.tail, self.tail_len) = (sum.0, checksum::LEN);
+        sum
     }
 
     fn pass(&mut self, bytes: &[u8]) {
@@ -103,7 +112,7 @@ impl Scanner {
             .into());
         }
         let stated = Sha256Sum(self.tail);
-        let found = self.hasher.clone().finish();
+        let found = self.hasher.sum();
         let fault = self.checksum_fault(stated, found);
         if fault == Some(ChecksumFault::Missing) {
             let tail = self.tail;
@@ -123,7 +132,7 @@ impl Scanner {
             revision: contents.last_revision.max(contents.compact_revision).max(1),
             compact_revision: contents.compact_revision,
             keys: contents.keys,
-            sha256: self.hasher.finish(),
+            sha256: self.hasher.sum(),
             warnings: Warnings {
                 freelist: contents.freelist_fault,
                 previous: contents.previous,

@@ -24,6 +24,8 @@ pub struct Object {
     pub last: i64,
     /// Opens the compressed bytes.
     pub open: OpenObject,
+    /// Whether each reader fails before its end unless the bytes have one known hash. A second read then isn't hashed again.
+    pub is_pinned: bool,
 }
 
 impl fmt::Debug for Object {

@@ -117,6 +117,7 @@ pub fn is_damage(error: &assemble::Error) -> bool {
         | E::NoTime { .. }
         | E::TimeUnknown { .. }
         | E::RevisionTooHigh { .. }
+        | E::Miscomputed(_)
         | E::Write(_)
         | E::Io { .. }
         | E::Stopped => false,

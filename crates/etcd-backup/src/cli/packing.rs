@@ -34,6 +34,7 @@ pub(super) fn chain_of(path: &Path, encryption: Encryption) -> Result<Chain, Cli
         compression: compression_of(path, &encryption)?,
         start: 0,
         last: 0,
+        is_pinned: false,
         open: Box::new(move || open(&source, &encryption)),
     };
     Ok(Chain {

@@ -75,6 +75,7 @@ impl Downloads {
             compression: Compression::None,
             start: stored.name.start_revision,
             last: stored.name.last_revision,
+            is_pinned: manifest.is_some(),
             open: Box::new(move || {
                 let (sender, ranges) = mpsc::unbounded_channel();
                 // If the task is gone, the reader finds its channel closed.

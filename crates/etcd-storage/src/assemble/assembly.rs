@@ -11,6 +11,7 @@ use super::{
     writeback::with_writeback,
 };
 use crate::{
+    delta::Decoder,
     mvcc::MAX_START_REVISION,
     object::{Chain, Object, Readers, RestoreTarget, read_ahead},
 };
@@ -102,7 +103,7 @@ fn with_history(
     while appender.size() <= max_size
         && let Some((object, reader)) = readers.next()
     {
-        replay.apply(object, reader, progress, &mut |event| {
+        replay.apply(object, Decoder::new(reader), progress, &mut |event| {
             if appender.size() <= max_size {
                 appender.append_event(event)?;
             }

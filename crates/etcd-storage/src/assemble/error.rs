@@ -55,6 +55,9 @@ pub enum Error {
         MAX_START_REVISION
     )]
     RevisionTooHigh { revision: i64, amount: i64 },
+    /// The check of a compacted snapshot found something else than the compaction wrote.
+    #[error("the compacted snapshot is not what was computed: {0}")]
+    Miscomputed(String),
     #[error("write of the database failed")]
     Write(#[source] bolt::Error),
     /// A file or folder can't be created, written or removed.
@@ -96,6 +99,7 @@ impl Error {
             Self::TargetNotReached { .. }
             | Self::TimeUnknown { .. }
             | Self::RevisionTooHigh { .. }
+            | Self::Miscomputed(_)
             | Self::Write(_)
             | Self::Io { .. }
             | Self::Stopped => None,

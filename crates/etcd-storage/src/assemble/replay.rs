@@ -32,11 +32,10 @@ impl Replay {
     pub(super) fn apply(
         &mut self,
         object: &Object,
-        source: impl Read,
+        mut decoder: Decoder<impl Read>,
         progress: &mut ProgressReporter<'_, '_>,
         each: &mut dyn FnMut(&PositionedEvent) -> Result<(), Error>,
     ) -> Result<Option<Sha256Sum>, Error> {
-        let mut decoder = Decoder::new(source);
         let damaged = |source| Error::Delta {
             object: object.name.clone(),
             source,
@@ -138,6 +137,7 @@ mod tests {
             compression: Compression::None,
             start: 1,
             last: 1,
+            is_pinned: false,
             open: Box::new(|| Ok(Box::new(io::empty()))),
         };
         let hour = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     checksum::Sha256Sum,
-    delta::EventKind,
+    delta::{Decoder, EventKind},
     keep_index::{KeepIndex, KeepIndexBuilder},
     object::{Object, Readers, read_ahead},
 };
@@ -62,7 +62,7 @@ impl<'c> Selection<'c> {
         let mut deltas = Vec::new();
         for (object, reader) in readers {
             let (start, first) = (replay, count);
-            let sha256 = replay.apply(object, reader, progress, &mut |positioned| {
+            let sha256 = replay.apply(object, Decoder::new(reader), progress, &mut |positioned| {
                 count += 1;
                 let event = &positioned.event;
                 examine(&event.key, event.mod_revision, event.kind == EventKind::Delete)
@@ -114,7 +114,12 @@ impl<'c> Selection<'c> {
             drop(scratch);
             for (delta, (object, reader)) in needed.iter().zip(readers) {
                 let (mut replay, mut ordinal) = (delta.start, delta.records.start);
-                let sha256 = replay.apply(object, reader, progress, &mut |event| {
+                let decoder = if object.is_pinned {
+                    Decoder::of_verified(reader)
+                } else {
+                    Decoder::new(reader)
+                };
+                let sha256 = replay.apply(object, decoder, progress, &mut |event| {
                     if self.contains(ordinal) {
                         appender.append_event(event)?;
                     }

@@ -50,6 +50,13 @@ impl<R: Read> Decoder<R> {
         Self::with_parser(parser)
     }
 
+    /// As [`Decoder::new`], but hashes nothing. `source` must fail unless it has the bytes of a delta that was verified before.
+    pub(crate) fn of_verified(source: R) -> Self {
+        let mut parser = Parser::new(source);
+        parser.trust_checksum();
+        Self::with_parser(parser)
+    }
+
     fn with_parser(parser: Parser<R>) -> Self {
         Self {
             state: State::Start(parser),

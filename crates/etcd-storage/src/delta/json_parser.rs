@@ -34,6 +34,10 @@ impl<R: Read> Parser<R> {
         }
     }
 
+    pub(super) fn trust_checksum(&mut self) {
+        self.reader.trust_checksum();
+    }
+
     pub(super) fn position(&self) -> u64 {
         self.reader.position()
     }

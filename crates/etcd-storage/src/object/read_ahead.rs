@@ -137,6 +137,7 @@ mod tests {
                 compression: Compression::None,
                 start: 0,
                 last: 0,
+                is_pinned: false,
                 open: Box::new(move || {
                     opened.fetch_add(1, Ordering::Relaxed);
                     match byte {

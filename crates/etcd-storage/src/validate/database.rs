@@ -173,6 +173,7 @@ impl StoredDatabase {
             compression: Compression::None,
             start: 0,
             last: self.revision,
+            is_pinned: false,
             open: Box::new(open),
         };
         Chain {

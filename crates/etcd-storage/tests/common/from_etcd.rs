@@ -29,6 +29,7 @@ fn in_memory(name: &str, start: i64, last: i64, compression: Compression, bytes:
         compression,
         start,
         last,
+        is_pinned: false,
         open,
     }
 }

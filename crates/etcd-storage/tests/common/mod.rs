@@ -140,6 +140,7 @@ impl Stored {
             compression: self.compression,
             start: self.start,
             last: self.last,
+            is_pinned: false,
             open: Box::new(move || Ok(Box::new(File::open(&path)?) as Box<dyn Read + Send>)),
         }
     }

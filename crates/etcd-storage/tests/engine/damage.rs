@@ -24,6 +24,7 @@ fn with_bytes(stored: &Stored, bytes: &Arc<Vec<u8>>) -> Object {
     let bytes = Arc::clone(bytes);
     let open = Box::new(move || Ok(Box::new(Cursor::new(bytes.to_vec())) as Box<dyn Read + Send>));
     Object {
+        is_pinned: false,
         open,
         ..stored.object()
     }

@@ -277,6 +277,7 @@ fn a_delta_that_is_replaced_between_the_passes_fails_the_restore() {
         compression: Compression::None,
         start: 2,
         last: 2,
+        is_pinned: false,
         open: Box::new(move || {
             let key = if was_read.swap(true, Ordering::Relaxed) {
                 "b"

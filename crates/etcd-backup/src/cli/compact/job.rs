@@ -1,7 +1,7 @@
 //! One compaction: reads a chain, and uploads the new snapshot while it is written.
 
 use std::{
-    io::{self, Write},
+    io::Write,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -12,7 +12,6 @@ use etcd_storage::{
     assemble::{OnProgress, Progress},
     compact::{Compacted, Options, compact},
     compression::{Compression, Encoder},
-    full::Scanner,
 };
 use jiff::Timestamp;
 use snapstore::{Listing, SnapshotName, SnapshotStore, StoredSnapshot, manifest::SnapshotMetadata};
@@ -92,9 +91,9 @@ impl CompactionJob {
             interrupt.control_flow()
         };
         match self.write(&mut upload, &mut on_progress) {
-            Ok((made, keys)) => {
+            Ok(made) => {
                 let metadata = SnapshotMetadata {
-                    keys,
+                    keys: made.keys,
                     scheduled: Some(false),
                     database_sha256: Some(made.sha256.to_string()),
                     ..metadata
@@ -105,47 +104,11 @@ impl CompactionJob {
         }
     }
 
-    /// Writes the snapshot, and checks it on the way as every snapshot is checked. Returns the number of keys
-    /// too.
-    fn write(
-        &self,
-        upload: impl Write,
-        on_progress: OnProgress<'_>,
-    ) -> Result<(Compacted, Option<i64>), CliError> {
+    fn write(&self, upload: impl Write, on_progress: OnProgress<'_>) -> Result<Compacted, CliError> {
         let failed = || CliError::io("compress the snapshot");
-        let mut out = ScanningEncoder {
-            encoder: Encoder::new(self.compression, upload, COMPRESSION_THREADS).map_err(failed())?,
-            scanner: Scanner::new(),
-        };
-        let made = compact(&self.chain.objects, &self.options, &mut out, on_progress)?;
-        let found = out
-            .scanner
-            .finish()
-            .map_err(|error| CliError::Miscomputed(error.to_string()))?;
-        if (found.revision, found.compact_revision, found.sha256)
-            != (made.revision, made.compact_revision, made.sha256)
-        {
-            return Err(CliError::Miscomputed(format!("{found:?} instead of {made:?}")));
-        }
-        out.encoder.finish().map_err(failed())?;
-        Ok((made, found.keys))
-    }
-}
-
-/// Compresses, and scans the uncompressed bytes.
-struct ScanningEncoder<W: Write> {
-    encoder: Encoder<W>,
-    scanner: Scanner,
-}
-
-impl<W: Write> Write for ScanningEncoder<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.encoder.write(bytes)?;
-        self.scanner.update(&bytes[..count]);
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.encoder.flush()
+        let mut encoder = Encoder::new(self.compression, upload, COMPRESSION_THREADS).map_err(failed())?;
+        let made = compact(&self.chain.objects, &self.options, &mut encoder, on_progress)?;
+        encoder.finish().map_err(failed())?;
+        Ok(made)
     }
 }

@@ -188,6 +188,7 @@ fn of_stream(stream: Box<dyn Read + Send>) -> RemoteChain {
         compression: Compression::None,
         start: 0,
         last: 0,
+        is_pinned: false,
         open: Box::new(move || {
             let unread = stream.lock().unwrap_or_else(PoisonError::into_inner).take();
             unread.ok_or_else(|| io::Error::other("a stream can be read only once"))

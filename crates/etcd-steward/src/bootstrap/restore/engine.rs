@@ -293,6 +293,7 @@ mod tests {
             compression: Compression::Gzip,
             start: 0,
             last: 30,
+            is_pinned: false,
             open: Box::new(open),
         };
         Source {
