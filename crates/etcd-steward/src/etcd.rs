@@ -1,6 +1,7 @@
 //! Connections to etcd. Each one reads the certificates and the password from their files again, so that
 //! rotated ones are used.
 
+mod batching;
 pub mod downgrade;
 pub mod logins;
 pub mod peer_port;

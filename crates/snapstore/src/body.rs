@@ -27,6 +27,8 @@ pub struct Body {
     commit: CommitCheck,
     manifest: ManifestSource,
     token: Option<String>,
+    /// That of the content, if the caller knows it.
+    pub(crate) digest: Option<Digest>,
 }
 
 /// Where the manifest of a snapshot comes from.
@@ -61,6 +63,7 @@ impl Body {
             commit: CommitCheck { length, guard: None },
             manifest: ManifestSource::default(),
             token: None,
+            digest: None,
         }
     }
 
@@ -122,6 +125,13 @@ impl Body {
         self
     }
 
+    /// Spares the store the hash for the manifest. With a wrong `digest`, no reader accepts the snapshot.
+    #[must_use]
+    pub fn with_digest(mut self, digest: Digest) -> Self {
+        self.digest = Some(digest);
+        self
+    }
+
     /// Replaces the content by an encoding of it. The token is dropped: each attempt may send other bytes, so the object of
     /// an earlier one isn't this one.
     pub(crate) fn recode(
@@ -132,7 +142,7 @@ impl Body {
         self.content.stream = encode(self.content.stream);
         self.content.length = self.content.length.map(length);
         self.commit.length = self.content.length;
-        self.token = None;
+        (self.token, self.digest) = (None, None);
         self
     }
 

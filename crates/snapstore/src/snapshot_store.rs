@@ -158,20 +158,22 @@ impl SnapshotStore {
     async fn put_and_describe(
         &self,
         name: &SnapshotName,
-        body: Body,
+        mut body: Body,
         source: ManifestSource,
         encrypted_with: Option<&Key>,
     ) -> Result<StoredSnapshot> {
         // Before the snapshot is stored: one that can't be signed is of no use.
         let keys = self.keyring.keys()?;
-        let hasher = Arc::new(Mutex::new(Hasher::default()));
-        let hashed = Arc::clone(&hasher);
-        let body = body.inspect(move |bytes| lock(&hashed).update(bytes));
+        let (known, hasher) = (body.digest.take(), Arc::new(Mutex::new(Hasher::default())));
+        if known.is_none() {
+            let hasher = Arc::clone(&hasher);
+            body = body.inspect(move |bytes| lock(&hasher).update(bytes));
+        }
         let stored = self.put_snapshot(name, body).await;
         // After any other error the object may be there all the same.
         let refused = |error: &Error| matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::Corrupt);
         if stored.as_ref().err().is_none_or(|error| !refused(error)) {
-            let sent = lock(&hasher).clone().finish();
+            let sent = known.unwrap_or_else(|| lock(&hasher).clone().finish());
             let envelope = match source {
                 ManifestSource::Copy(envelope) => envelope,
                 ManifestSource::New(metadata) => {

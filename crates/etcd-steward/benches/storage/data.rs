@@ -4,6 +4,7 @@
 use std::{
     fs::{self, File},
     io::BufWriter,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -20,7 +21,7 @@ use etcd_storage::{
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use snapstore::{Body, Provider, SnapshotName, StoreConfig, manifest::Signing};
+use snapstore::{Body, Provider, SnapshotName, SnapshotStore, StoreConfig, manifest::Signing};
 use testkit::etcd_server::Etcd;
 
 /// Puts and bytes of a value, before the full snapshot and after it; number of keys that are written in
@@ -99,9 +100,10 @@ impl Data {
         Ok(())
     }
 
-    /// Makes deltas of the events after the full snapshot in the store.
-    pub(crate) fn make_deltas(&self) -> Result<()> {
-        let base = base_of(&self.store)?;
+    /// Makes deltas with manifests of the events after the full snapshot in the store.
+    #[tokio::main]
+    pub(crate) async fn make_deltas(&self) -> Result<()> {
+        let (base, store) = (base_of(&self.store)?, open_store(&self.store)?);
         let mut events = Vec::new();
         dump::for_each_record(&Db::open(&self.whole)?, |key, value| {
             let revision = key.revision.main;
@@ -115,36 +117,27 @@ impl Data {
             let events = revisions.iter().copied().flatten();
             let (first, last) = (events.clone().next(), events.clone().next_back());
             let (first, last) = first.zip(last).context("no events")?;
-            let mut sink = delta(&self.store, first.mod_revision, last.mod_revision)?;
-            for event in events {
-                sink.push(event)?;
-            }
-            finish(sink)?;
+            put_delta(&store, first.mod_revision..=last.mod_revision, events).await?;
         }
         Ok(())
     }
 
     /// Adds deltas with manifests to the full snapshot in `day`. The state at their end has keys from all of them.
     pub(crate) async fn make_day(&self) -> Result<()> {
-        let base = base_of(&self.day)?;
-        let store =
-            StoreConfig::new(Provider::Local, self.day.to_string_lossy(), "").open(&Signing::default())?;
+        let (base, store) = (base_of(&self.day)?, open_store(&self.day)?);
         for number in 0..DAY_DELTAS {
             let (first, last) = (
                 base + number * DAY_REVISIONS + 1,
                 base + (number + 1) * DAY_REVISIONS,
             );
-            let mut sink = delta::Encoder::new(Encoder::new(Compression::Gzip, Vec::new(), 1)?);
-            for revision in first..=last {
-                let mut event = put_of(revision, revision, 1024);
-                event.key = format!("/day/{number}").into_bytes();
-                (event.create_revision, event.version) = (first, revision - first + 1);
-                sink.push(&event)?;
-            }
-            let name = SnapshotName::delta(first, last, Timestamp::now(), Compression::Gzip);
-            store
-                .put(&name, Body::from_bytes(sink.finish()?.0.finish()?))
-                .await?;
+            let event = |revision| Event {
+                key: format!("/day/{number}").into_bytes(),
+                create_revision: first,
+                version: revision - first + 1,
+                ..put_of(revision, revision, 1024)
+            };
+            let events: Vec<_> = (first..=last).map(event).collect();
+            put_delta(&store, first..=last, &events).await?;
         }
         Ok(())
     }
@@ -232,6 +225,30 @@ pub(crate) fn base_of(store: &Path) -> Result<i64> {
         .find(|name| name.kind == snapstore::SnapshotKind::Full)
         .context("no full snapshot")?
         .last_revision)
+}
+
+fn open_store(folder: &Path) -> Result<SnapshotStore> {
+    Ok(StoreConfig::new(Provider::Local, folder.to_string_lossy(), "").open(&Signing::default())?)
+}
+
+/// Stores a delta as a steward does.
+async fn put_delta<'a>(
+    store: &SnapshotStore,
+    revisions: RangeInclusive<i64>,
+    events: impl IntoIterator<Item = &'a Event>,
+) -> Result<()> {
+    let mut sink = delta::Encoder::new(Encoder::fastest(Compression::Gzip, Vec::new())?);
+    events.into_iter().try_for_each(|event| sink.push(event))?;
+    let name = SnapshotName::delta(
+        *revisions.start(),
+        *revisions.end(),
+        Timestamp::now(),
+        Compression::Gzip,
+    );
+    store
+        .put(&name, Body::from_bytes(sink.finish()?.0.finish()?))
+        .await?;
+    Ok(())
 }
 
 fn delta(store: &Path, start: i64, last: i64) -> Result<Sink> {

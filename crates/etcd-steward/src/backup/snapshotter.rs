@@ -13,6 +13,7 @@ mod status;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use etcd_client::WatchResponse;
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot, ending::WRITE_DELAY};
 use tokio::{
@@ -46,6 +47,8 @@ use crate::{
 const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
 /// A delta of so many compressed bytes is stored before it is due.
 const MAX_DELTA_BYTES: u64 = 16 << 20;
+/// After so many responses of the watch, requests and timers get their turn.
+const MAX_BATCH: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Snapshotter {
@@ -146,7 +149,7 @@ impl Snapshotter {
                 self.collector.pause();
             }
             tokio::select! {
-                events = self.collector.next(), if self.has_room() => self.collect(events).await?,
+                events = self.collector.next(), if self.has_room() => self.collect_batch(events).await?,
                 finished = self.jobs.finished() => self.finish(finished).await?,
                 request = requests.recv() => self.accept(request.ok_or(BackupError::NotLeader)?).await?,
                 due = self.schedule.next_due() => self.handle_due(due).await?,
@@ -167,6 +170,17 @@ impl Snapshotter {
     fn has_room(&self) -> bool {
         self.collector.delta.len() < self.context.settings.memory_limit
             && self.collector.delta.compressed_len() < MAX_DELTA_BYTES
+    }
+
+    /// Also collects the responses that have arrived meanwhile. A turn of the loop for each would cost more than its event.
+    async fn collect_batch(&mut self, first: Result<WatchResponse, BackupError>) -> Result<(), BackupError> {
+        self.collect(first).await?;
+        for _ in 1..MAX_BATCH {
+            let arrived = self.has_room().then(|| self.collector.next().now_or_never());
+            let Some(events) = arrived.flatten() else { break };
+            self.collect(events).await?;
+        }
+        Ok(())
     }
 
     async fn collect(&mut self, events: Result<WatchResponse, BackupError>) -> Result<(), BackupError> {

@@ -323,7 +323,7 @@ async fn put(
     sent: &Digest,
     read_back: ReadBack,
 ) -> Result<StoredSnapshot, snapstore::Error> {
-    match context.store.put(name, body).await {
+    match context.store.put(name, body.with_digest(sent.clone())).await {
         Ok(stored) if read_back.skips(&stored) => Ok(stored),
         Ok(stored) => Box::pin(read_back::confirm(context, fence, stored, sent)).await,
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -10,7 +10,7 @@ use etcd_client::{WatchOptions, WatchResponse, WatchStream, proto::PbEvent};
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::{CALL_TIMEOUT, Connector, EtcdError, call};
+use super::{CALL_TIMEOUT, Connector, EtcdError, batching, call};
 
 /// The largest response that is taken in one piece, unless it deletes many keys.
 const MAX_WHOLE_BYTES: usize = 16 << 20;
@@ -43,6 +43,8 @@ pub struct Watch {
     /// The first revision that hasn't been returned.
     next: i64,
     mode: Mode,
+    /// Whether the connection is [read in batches](batching).
+    is_batched: bool,
     /// `None` after a change of the mode.
     stream: Option<WatchStream>,
 }
@@ -50,19 +52,32 @@ pub struct Watch {
 impl Watch {
     /// Watches all keys from revision `start` on.
     pub async fn all_keys(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
-        Self::new(connector, None, start).await
+        Self::new(connector, None, start).opened().await
     }
 
-    async fn new(connector: &Connector, key: Option<Vec<u8>>, start: i64) -> Result<Self, EtcdError> {
-        let mut watch = Self {
+    /// As [`Self::all_keys`], for a watch that lasts. It takes less CPU time, and each event comes a few milliseconds later.
+    pub async fn batched(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
+        let watch = Self {
+            is_batched: true,
+            ..Self::new(connector, None, start)
+        };
+        watch.opened().await
+    }
+
+    fn new(connector: &Connector, key: Option<Vec<u8>>, start: i64) -> Self {
+        Self {
             connector: connector.clone(),
             key,
             next: start,
             mode: Mode::Whole,
+            is_batched: false,
             stream: None,
-        };
-        watch.open().await?;
-        Ok(watch)
+        }
+    }
+
+    async fn opened(mut self) -> Result<Self, EtcdError> {
+        self.open().await?;
+        Ok(self)
     }
 
     /// The next response; `None` if etcd has closed the connection. Cancel safe.
@@ -138,7 +153,11 @@ impl Watch {
             // etcd never splits a value, and only its own request limit bounds the size of one.
             (options, limit) = (options.with_fragment(), usize::MAX);
         }
-        let client = Box::pin(self.connector.local()).await?;
+        let client = if self.is_batched {
+            batching::connect_local(&self.connector).await?
+        } else {
+            Box::pin(self.connector.local()).await?
+        };
         let mut watches = client.watch_client().max_decoding_message_size(limit);
         let watching = watches.watch(self.key.clone().unwrap_or_default(), Some(options));
         self.stream = Some(call(CALL, CALL_TIMEOUT, watching).await?);
@@ -163,6 +182,7 @@ fn is_too_large(error: &etcd_client::Error) -> bool {
 pub async fn has_deletion(connector: &Connector, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
     let is_at_revision = |event: &PbEvent| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision);
     let events = Watch::new(connector, Some(key), revision)
+        .opened()
         .await?
         .past_events()
         .await?;

@@ -13,6 +13,7 @@ use super::{Compression, parallel_gzip::ParallelGzip};
 
 /// The default of zlib and Go. libdeflate compresses gzip as well at this level, at twice the speed.
 const DEFLATE_LEVEL: u8 = 6;
+const FASTEST_DEFLATE_LEVEL: u8 = 1;
 
 /// Bytes of compressed LZW output that are written at a time.
 const LZW_BUFFER: usize = 64 << 10;
@@ -37,12 +38,22 @@ impl<W: Write> Encoder<W> {
     /// caller's thread does the work, as it does for the other compressions. Fails only for zstd, if memory
     /// runs out.
     pub fn new(compression: Compression, sink: W, threads: usize) -> io::Result<Self> {
+        Self::with_level(compression, sink, threads, DEFLATE_LEVEL)
+    }
+
+    /// Compresses on the caller's thread, with the least CPU time. For deltas, which take that time from a busy etcd's
+    /// node, and are kept for a shorter time than full snapshots.
+    pub fn fastest(compression: Compression, sink: W) -> io::Result<Self> {
+        Self::with_level(compression, sink, 1, FASTEST_DEFLATE_LEVEL)
+    }
+
+    fn with_level(compression: Compression, sink: W, threads: usize, deflate_level: u8) -> io::Result<Self> {
         let inner = match compression {
             Compression::None => Inner::None(sink),
-            Compression::Gzip => Inner::Gzip(ParallelGzip::new(sink, DEFLATE_LEVEL.into(), threads)),
+            Compression::Gzip => Inner::Gzip(ParallelGzip::new(sink, deflate_level.into(), threads)),
             Compression::Zlib => Inner::Zlib(Box::new(ZlibEncoder::new(
                 sink,
-                flate2::Compression::new(DEFLATE_LEVEL.into()),
+                flate2::Compression::new(deflate_level.into()),
             ))),
             Compression::Lzw => Inner::Lzw(Box::new(Lzw::new(sink))),
             Compression::Zstd => {

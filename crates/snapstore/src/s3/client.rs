@@ -10,13 +10,13 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use etcd_storage::checksum::Sha256Sum;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use md5::{Digest as _, Md5};
 use object_store::{
     aws::{AmazonS3, AmazonS3ConfigKey, AwsAuthorizer},
     client::{HttpClient, HttpResponse},
 };
-use sha2::Sha256;
 
 use super::{
     features::Features,
@@ -181,7 +181,7 @@ pub(super) struct Digest([u8; 32]);
 
 impl Digest {
     pub(super) fn of(content: &[u8]) -> Self {
-        Self(Sha256::digest(content).into())
+        Self(Sha256Sum::of(content).0)
     }
 
     pub(super) fn base64(self) -> String {

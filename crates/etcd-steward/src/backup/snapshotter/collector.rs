@@ -75,7 +75,7 @@ impl Collector {
     ) -> Result<Self, BackupError> {
         let mut collector = Self {
             session: Session::local(connector).await?,
-            watch: Watch::all_keys(connector, base + 1).await?,
+            watch: Watch::batched(connector, base + 1).await?,
             delay: Delay { since, until: None },
             delta: NextDelta::new(base, compression),
             lease_ttls: HashMap::new(),

@@ -85,7 +85,7 @@ impl NextDelta {
             } else {
                 let buffer = ChunkedBuffer::default();
                 self.compressed_len = buffer.shared_len();
-                let compressing = compression::Encoder::new(self.compression, buffer, 1)?;
+                let compressing = compression::Encoder::fastest(self.compression, buffer)?;
                 self.encoder.insert(Encoder::new(compressing))
             };
             encoder.push(&event)?;
