@@ -1,7 +1,7 @@
 //! etcd's authentication, users and roles, as a database has them. Their changes make neither a revision nor an event, so
 //! only full snapshots have them.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -164,6 +164,29 @@ impl Accounts {
     }
 }
 
+/// The accounts that were read last from a data directory.
+#[derive(Clone, Debug)]
+pub struct KnownAccounts {
+    /// Of the database. Another database may have other accounts at the same revision.
+    inode: u64,
+    pub accounts: Arc<Accounts>,
+}
+
+impl KnownAccounts {
+    /// Reads as [`Accounts::of_data_dir`] does, but decodes users and roles only if they have changed since `last`.
+    pub fn read(data_dir: &Path, last: Option<Self>) -> io::Result<Self> {
+        let inode = database_in(data_dir).open()?.metadata()?.ino();
+        let state = AuthState::of_data_dir(data_dir)?;
+        match last.filter(|last| last.inode == inode && last.accounts.state == state) {
+            Some(unchanged) => Ok(unchanged),
+            None => Ok(Self {
+                inode,
+                accounts: Arc::new(Accounts::of_data_dir(data_dir)?),
+            }),
+        }
+    }
+}
+
 /// The authentication that restored data starts with, whatever its full snapshot has.
 #[derive(Clone, Debug)]
 pub enum WantedAuth {
@@ -233,7 +256,7 @@ fn by_name<S, T: From<S>>(records: BTreeMap<Vec<u8>, S>) -> BTreeMap<String, T> 
 }
 
 fn read_beside_etcd<T>(data_dir: &Path, read: impl Fn(&Db) -> Result<T, bolt::Error>) -> io::Result<T> {
-    let path = SafePath::in_trusted_parent(data_dir).join("member/snap/db");
+    let path = database_in(data_dir);
     let open = || Db::from_file(path.open()?).map_err(io::Error::other);
     for _ in 0..MAX_READS {
         let db = open()?;
@@ -244,4 +267,8 @@ fn read_beside_etcd<T>(data_dir: &Path, read: impl Fn(&Db) -> Result<T, bolt::Er
         }
     }
     Err(io::Error::other("the database changed during each read"))
+}
+
+fn database_in(data_dir: &Path) -> SafePath {
+    SafePath::in_trusted_parent(data_dir).join("member/snap/db")
 }

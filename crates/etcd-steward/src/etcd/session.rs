@@ -10,7 +10,7 @@ use super::{Connector, EtcdError};
 
 /// Clones share the connection.
 #[derive(Clone)]
-pub struct Session(Arc<(Connector, Mutex<Client>)>);
+pub struct Session(Arc<(Connector, Mutex<Option<Client>>)>);
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -19,24 +19,36 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    pub async fn local(connector: &Connector) -> Result<Self, EtcdError> {
-        let client = connector.local().await?;
-        Ok(Self(Arc::new((connector.clone(), Mutex::new(client)))))
+    /// Connects with the first request.
+    pub fn new(connector: &Connector) -> Self {
+        Self(Arc::new((connector.clone(), Mutex::default())))
     }
 
-    /// Makes a request. If etcd refuses the login, connects anew, and makes it once more.
+    pub async fn local(connector: &Connector) -> Result<Self, EtcdError> {
+        let client = connector.local().await?;
+        Ok(Self(Arc::new((connector.clone(), Mutex::new(Some(client))))))
+    }
+
+    /// Makes a request. If etcd refuses the login, connects anew, and makes it once more. After any other failure the next request
+    /// connects anew, because a client keeps the certificates and the scheme that it was made with.
     pub async fn request<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, EtcdError>
     where
         F: Future<Output = Result<T, EtcdError>>,
     {
         let (connector, shared) = &*self.0;
-        let client = shared.lock().await.clone();
-        match Box::pin(request(client)).await {
-            Err(error) if has_outdated_login(&error) => {}
-            answer => return answer,
+        let known = shared.lock().await.clone();
+        if let Some(client) = known {
+            let error = match Box::pin(request(client)).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            *shared.lock().await = None;
+            if !has_outdated_login(&error) {
+                return Err(error);
+            }
         }
         let client = Box::pin(connector.local()).await?;
-        shared.lock().await.clone_from(&client);
+        *shared.lock().await = Some(client.clone());
         Box::pin(request(client)).await
     }
 }

@@ -1,7 +1,7 @@
 //! Acts on the [`Access`] to the member's database: chooses the login for new connections, keeps it on the volume, and
 //! reports the condition `LoginAccepted`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use api::{
     conditions::member as condition,
@@ -24,21 +24,21 @@ const REPORT_AFTER: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct LoginCheck {
     /// The last verdict with its inputs, because bcrypt is slow on purpose.
-    last: Option<(Accounts, Logins, Access)>,
+    last: Option<(Arc<Accounts>, Logins, Access)>,
     /// The reason of the present refusal, and when that began.
     refusal: Option<(&'static str, Instant)>,
 }
 
 impl LoginCheck {
     /// Judges the database of a running voter. Any other may be outdated, or about to be replaced.
-    pub(super) async fn run(&mut self, context: &MemberContext, accounts: Option<&Accounts>) {
+    pub(super) async fn run(&mut self, context: &MemberContext, accounts: Option<&Arc<Accounts>>) {
         let runs = context.etcd.running().borrow().is_some();
         let is_learner = context
             .status
             .read(|status| status.role == Some(MemberRole::Learner));
         let logins = context.connector.logins();
         let is_judged =
-            |(known, tried, _): &(Accounts, Logins, Access)| Some(known) == accounts && *tried == logins;
+            |(known, tried, _): &(Arc<Accounts>, Logins, Access)| Some(known) == accounts && *tried == logins;
         match accounts.filter(|_| runs && !is_learner).cloned() {
             None => (self.last, self.refusal) = (None, None),
             Some(_) if self.last.as_ref().is_some_and(is_judged) => {}

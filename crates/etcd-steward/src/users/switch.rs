@@ -2,21 +2,24 @@
 //! the database, so another steward can go on after any step. With `true`, a steward that is locked out lets itself in again,
 //! unless [another one](super::other_stewards) gets in.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use api::{
     steward::auth::STEWARD,
     v1alpha1::{EtcdMemberStatus, MemberAuthentication, MemberRole, USER_SUFFIX},
 };
-use etcd_storage::auth::{Accounts, ROOT};
+use etcd_storage::auth::{Accounts, KnownAccounts, ROOT};
 use rand::distr::{Alphanumeric, SampleString as _};
 use service::{Backoff, Reason as _, error_chain};
 use sha2::{Digest as _, Sha256};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 use tracing::warn;
 
 use super::{
-    COMMIT_DELAY, PasswordChecks, UsersError, accounts, carry_out,
+    COMMIT_DELAY, PasswordChecks, UsersError, carry_out,
     changes::{self, Password},
     check_own_cluster,
     login_check::LoginCheck,
@@ -36,11 +39,17 @@ const USUAL_FAILURES: u32 = 3;
 /// The pause after a look at the others' records, or after proposals, during a lock-out.
 const UNLOCK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The accounts, and whether the cluster has foreign voters.
+type HashInputs = (Arc<Accounts>, bool);
+
 #[derive(Debug)]
 pub struct Switch {
     context: MemberContext,
     /// `spec.etcd.authentication`.
     wanted: Option<bool>,
+    known: Option<KnownAccounts>,
+    /// The last [`users_hash`], with its inputs.
+    hashed: Option<(HashInputs, Option<String>)>,
     passwords: PasswordChecks,
     logins: LoginCheck,
     others: OtherStewards,
@@ -51,6 +60,8 @@ impl Switch {
         Self {
             wanted: context.connector.user.authentication,
             context,
+            known: None,
+            hashed: None,
             passwords: PasswordChecks::default(),
             logins: LoginCheck::default(),
             others: OtherStewards::default(),
@@ -84,7 +95,7 @@ impl Switch {
         let password = self.context.connector.user.wanted_password();
         let prepared = password.as_ref().map(|_| MemberAuthentication::Prepared);
         let status = self.context.status.clone();
-        let accounts = accounts(&self.context).await;
+        let accounts = self.read_accounts().await;
         self.logins.run(&self.context, accounts.as_ref().ok()).await;
         let accounts = match accounts {
             Ok(accounts) => accounts,
@@ -97,9 +108,10 @@ impl Switch {
         };
         let is_enabled = accounts.state.enabled;
         let is_kept = is_enabled && (accounts.users.contains_key(STEWARD) || self.wanted == Some(false));
+        let users_hash = self.users_hash(&accounts);
         status.update(|status| {
             status.authentication = is_kept.then_some(MemberAuthentication::Enabled).or(prepared);
-            status.observed_users_hash = users_hash(&accounts, !status.foreign_voters.is_empty());
+            status.observed_users_hash = users_hash;
         });
         let own = password.as_deref().unwrap_or_default();
         let change = self.passwords.compare(&accounts, STEWARD, own).await;
@@ -125,6 +137,23 @@ impl Switch {
             }
         }
         Ok(recorded?)
+    }
+
+    async fn read_accounts(&mut self) -> Result<Arc<Accounts>, UsersError> {
+        let (data_dir, last) = (self.context.data_dir.clone(), self.known.take());
+        let read = spawn_blocking(move || KnownAccounts::read(&data_dir, last)).await;
+        let known = read.unwrap_or_else(|aborted| Err(aborted.into()));
+        Ok(Arc::clone(
+            &self.known.insert(known.map_err(UsersError::Database)?).accounts,
+        ))
+    }
+
+    fn users_hash(&mut self, accounts: &Arc<Accounts>) -> Option<String> {
+        let has_foreign_voters = check_own_cluster(&self.context).is_err();
+        let inputs = (Arc::clone(accounts), has_foreign_voters);
+        self.hashed.take_if(|(hashed, _)| *hashed != inputs);
+        let hash = || (inputs, users_hash(accounts, has_foreign_voters));
+        self.hashed.get_or_insert_with(hash).1.clone()
     }
 
     /// Any steward may do this: without a login, it may not know whether it leads.

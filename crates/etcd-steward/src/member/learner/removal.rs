@@ -15,7 +15,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members},
+    etcd::{
+        CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members,
+        session::Session,
+    },
     member::context::MemberContext,
 };
 
@@ -53,8 +56,9 @@ impl LearnerRemoval {
             }
             // A new leader measures from its own start.
             let mut unreachable = UnreachableSince::new();
+            let session = Session::new(&self.context.connector);
             while self.context.status.read(is_leader) {
-                if let Err(error) = self.remove_overdue(&mut unreachable).await {
+                if let Err(error) = self.remove_overdue(&session, &mut unreachable).await {
                     debug!(%error, "failed to check for unreachable learners");
                 }
                 sleep(interval).await;
@@ -62,9 +66,13 @@ impl LearnerRemoval {
         }
     }
 
-    async fn remove_overdue(&self, unreachable: &mut UnreachableSince) -> Result<(), EtcdError> {
-        let mut client = self.context.connector.local().await?;
-        let listed = list_members(&mut client, Consistency::Quorum).await?;
+    async fn remove_overdue(
+        &self,
+        session: &Session,
+        unreachable: &mut UnreachableSince,
+    ) -> Result<(), EtcdError> {
+        let list = |mut client| async move { list_members(&mut client, Consistency::Quorum).await };
+        let listed = session.request(list).await?;
         let unstarted = listed
             .members()
             .iter()
@@ -74,6 +82,7 @@ impl LearnerRemoval {
         let ids = found.iter().map(|member| member.id()).collect();
         let overdue = update_overdue(unreachable, &ids, Instant::now(), self.timeout);
         for learner in found.iter().filter(|member| overdue.contains(&member.id())) {
+            let mut client = self.context.connector.local().await?;
             let removing = client.member_remove(learner.id());
             call("remove a learner that never came", CALL_TIMEOUT, removing).await?;
             unreachable.remove(&learner.id());
