@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::{Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space};
 use crate::{
-    etcd::{CALL_TIMEOUT, call, hex_id},
+    etcd::{CALL_TIMEOUT, EtcdError, call, hex_id},
     member::view::ConnectedMember,
     operations::ProgressReporter,
 };
@@ -27,9 +27,8 @@ pub(super) struct Alarms {
     pub(super) corrupt: Vec<u64>,
 }
 
-impl Maintenance {
-    pub(super) async fn alarms(&self) -> Result<Alarms, MaintenanceError> {
-        let mut client = self.connector.local().await?;
+impl Alarms {
+    pub(super) async fn list(mut client: Client) -> Result<Self, EtcdError> {
         let listing = client.alarm(AlarmAction::Get, AlarmType::None, None);
         let response = call("list alarms", CALL_TIMEOUT, listing).await?;
         let members = |alarm: AlarmType| {
@@ -37,10 +36,16 @@ impl Maintenance {
             let raised = raised.filter(|raised| raised.alarm() == alarm);
             raised.map(etcd_client::AlarmMember::member_id).collect()
         };
-        Ok(Alarms {
+        Ok(Self {
             no_space: members(AlarmType::Nospace),
             corrupt: members(AlarmType::Corrupt),
         })
+    }
+}
+
+impl Maintenance {
+    pub(super) async fn alarms(&self) -> Result<Alarms, MaintenanceError> {
+        Ok(Alarms::list(self.connector.local().await?).await?)
     }
 
     /// Compacts the history, defragments all members, and disarms NOSPACE if there is enough space then.

@@ -95,6 +95,22 @@ pub(super) async fn is_readable(client: &mut Client, revision: i64) -> Result<bo
     }
 }
 
+/// The revision at which the member's history is compacted. It must be later than `lost`, whose state [is gone](is_readable).
+pub(super) async fn compact_revision(connector: &Connector, lost: i64) -> Result<i64, MaintenanceError> {
+    let mut watch = Watch::all_keys(connector, lost).await?;
+    while let Some(response) = timeout(CALL_TIMEOUT, watch.message()).await.unwrap_or(Ok(None))? {
+        if response.compact_revision() > 0 {
+            return Ok(response.compact_revision());
+        }
+        if !response.created() {
+            break;
+        }
+    }
+    Err(MaintenanceError::WatchEnded(
+        "etcd hasn't named its compact revision".to_owned(),
+    ))
+}
+
 /// Reads the events of a revision. `None` if the history is compacted up to there already.
 async fn check_revision(
     connector: &Connector,

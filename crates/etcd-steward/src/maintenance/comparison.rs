@@ -1,16 +1,22 @@
 //! Finds members whose data differs, by comparing the hashes of one revision. The majority decides. etcd's
 //! own checks are off by default, and blame the member that isn't the leader.
+//!
+//! etcd has two kinds of hashes. For a *scan* it reads its whole database, and applies no write meanwhile (`hashByRev` in
+//! `mvcc/kvstore.go`). A *compaction* reads all records up to its revision anyway, in small batches, and etcd keeps their hash.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use api::quorum::majority;
-use futures::future::join_all;
+use etcd_client::Member;
+use tokio::time::timeout;
 
-use super::{Maintenance, MaintenanceError, members::disk_time_of};
+use super::{Maintenance, MaintenanceError, compaction::compact_physically, members::disk_time_of};
 use crate::etcd::{self, Consistency, call, list_members};
 
 /// A member reads its whole database for its hash.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
+/// No alarm is handled during the wait for a compaction.
+const COMPACTION_WAIT: Duration = Duration::from_secs(10);
 
 /// The hash of a member's data. It covers the history too, so only hashes after the same compaction are
 /// comparable.
@@ -45,37 +51,97 @@ impl Comparison {
     }
 }
 
+#[derive(Debug)]
+pub(super) enum CompactionResult {
+    /// A member is still at it.
+    Running,
+    /// A member had no hash, and has scanned instead. It has restarted, or its compactions overlap.
+    HashLost,
+    /// As the result of [`Maintenance::compare`].
+    Compared(Option<Comparison>),
+}
+
 impl Maintenance {
-    /// Compares the members' data at the newest revision. `None` if fewer than a majority of all members
+    /// Compares the members' data at the newest revision, by a scan. `None` if fewer than a majority of all members
     /// answer and agree.
     pub(super) async fn compare(&self) -> Result<Option<Comparison>, MaintenanceError> {
         let mut client = self.connector.local().await?;
         let revision = etcd::revision(&mut client).await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
-        let hashes = listed.members().iter().map(|member| async move {
-            let mut client = self.connector.member(member).await.ok()?;
-            let limit = HASH_TIMEOUT + disk_time_of(&mut client).await;
-            let response = call("hash the data", limit, client.hash_kv(revision))
-                .await
-                .ok()?;
-            let hash = DataHash {
-                compact_revision: response.compact_version(),
-                hash: response.hash(),
-            };
+        let hashes = self.hashes(listed.members(), revision).await;
+        Ok(compare_members(listed.members(), &hashes))
+    }
+
+    /// Compares the data up to a compaction that has just begun.
+    pub(super) async fn compare_compaction(
+        &self,
+        revision: i64,
+    ) -> Result<CompactionResult, MaintenanceError> {
+        let listed = list_members(&mut self.connector.local().await?, Consistency::Quorum).await?;
+        for member in listed.members() {
+            // etcd refuses to compact again, and does so when the first compaction has ended.
+            if let Ok(mut client) = self.connector.member(member).await
+                && timeout(COMPACTION_WAIT, compact_physically(&mut client, revision))
+                    .await
+                    .is_err()
+            {
+                return Ok(CompactionResult::Running);
+            }
+        }
+        let hashes = self.hashes(listed.members(), revision).await;
+        // The hash of a compaction names the compaction before it.
+        if hashes.iter().any(|(_, hash)| hash.compact_revision == revision) {
+            return Ok(CompactionResult::HashLost);
+        }
+        Ok(CompactionResult::Compared(compare_members(
+            listed.members(),
+            &hashes,
+        )))
+    }
+
+    /// The hashes of the members that answer. They are asked one at a time, so that a scan never stalls all clients.
+    async fn hashes(&self, members: &[Member], revision: i64) -> Vec<(MemberId, DataHash)> {
+        let mut hashes = Vec::new();
+        if members.len() == 1 {
+            return hashes;
+        }
+        for member in members {
             let id = MemberId {
                 id: member.id(),
                 name: member.name().to_owned(),
             };
-            Some((id, hash))
-        });
-        let hashes: Vec<_> = join_all(hashes).await.into_iter().flatten().collect();
-        let comparison = compare_hashes(&hashes, listed.members().len());
-        let all_vote = !listed.members().iter().any(etcd_client::Member::is_learner);
-        Ok(comparison.map(|comparison| Comparison {
-            all_agree: comparison.all_agree && all_vote,
-            ..comparison
-        }))
+            hashes.extend(self.hash(member, revision).await.map(|hash| (id, hash)));
+        }
+        hashes
     }
+
+    async fn hash(&self, member: &Member, revision: i64) -> Option<DataHash> {
+        let mut client = self.connector.member(member).await.ok()?;
+        let limit = HASH_TIMEOUT + disk_time_of(&mut client).await;
+        let response = call("hash the data", limit, client.hash_kv(revision))
+            .await
+            .ok()?;
+        Some(DataHash {
+            compact_revision: response.compact_version(),
+            hash: response.hash(),
+        })
+    }
+}
+
+fn compare_members(members: &[Member], hashes: &[(MemberId, DataHash)]) -> Option<Comparison> {
+    // A single member has nothing to be compared with, and isn't asked for a hash.
+    if members.len() == 1 {
+        return Some(Comparison {
+            differing: Vec::new(),
+            all_agree: true,
+            members: 1,
+        });
+    }
+    let all_vote = !members.iter().any(Member::is_learner);
+    compare_hashes(hashes, members.len()).map(|comparison| Comparison {
+        all_agree: comparison.all_agree && all_vote,
+        ..comparison
+    })
 }
 
 fn compare_hashes(hashes: &[(MemberId, DataHash)], members: usize) -> Option<Comparison> {

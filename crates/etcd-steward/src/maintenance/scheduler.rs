@@ -2,6 +2,7 @@
 //! and comparisons of the members' data. Without Kubernetes, also defragmentation by schedule.
 
 mod consistency;
+mod large_database;
 mod space;
 mod term;
 
@@ -17,14 +18,15 @@ use api::{
 use jiff::Timestamp;
 use service::backoff::until;
 use steward_proto::v1::{Operation, OperationState, operation};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use self::term::TermState;
+use self::term::{EarlierTerms, TermState};
 use super::{Maintenance, Selection, Threshold};
 use crate::{
     backup_handle::BackupHandle,
+    etcd::session::Session,
     member::MemberContext,
     operations::{OperationFailure, Operations, wait},
 };
@@ -41,6 +43,8 @@ const QUOTA_PRESSURE_PERCENT: u64 = 80;
 const MIN_QUOTA_GAIN_PERCENT: u64 = 10;
 /// etcd has no watch for alarms.
 const ALARM_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a former leader goes on reporting a member that differs, for the next leader to read.
+const DOUBT_HANDOVER_TIME: Duration = Duration::from_mins(1);
 /// What the Events of maintenance have as their action.
 const ACTION: &str = "Maintain";
 
@@ -60,40 +64,35 @@ impl MaintenanceScheduler {
     /// Works while this member leads. Work that has begun continues when the leadership moves: defragmentation
     /// itself moves it.
     pub async fn run(self, shutdown: CancellationToken) {
-        let mut status = self.context.status.subscribe();
-        let mut last_replacement = None;
-        loop {
-            tokio::select! {
-                leads = status.wait_for(|status| status.role == Some(MemberRole::Leader)) => {
-                    if leads.is_err() { return }
+        let mut earlier = EarlierTerms::default();
+        let terms = async {
+            loop {
+                self.wait_for_leadership(true).await;
+                earlier = self.lead(earlier).await;
+                self.context.metrics.set_differing(0);
+                if earlier.has_difference {
+                    let _ = timeout(DOUBT_HANDOVER_TIME, self.wait_for_leadership(true)).await;
                 }
-                () = shutdown.cancelled() => return,
+                self.context.status.remove_condition(condition::DATA_CONSISTENT);
             }
-            tokio::select! {
-                replacement = self.lead(last_replacement) => {
-                    last_replacement = replacement;
-                    self.context.status.remove_condition(condition::DATA_CONSISTENT);
-                    self.context.metrics.set_differing(0);
-                }
-                () = shutdown.cancelled() => return,
-            }
-        }
+        };
+        shutdown.run_until_cancelled(terms).await;
     }
 
-    /// Works until another member leads. Takes and returns when a member was last replaced, which counts for
-    /// the next term too.
-    async fn lead(&self, last_replacement: Option<Instant>) -> Option<Instant> {
+    /// Works until another member leads.
+    async fn lead(&self, earlier: EarlierTerms) -> EarlierTerms {
         let mut term = TermState::new(
             self.defragmentation_schedule.as_ref(),
             self.comparison_period,
-            last_replacement,
+            earlier,
         );
+        let session = Session::new(&self.context.connector);
         while self.is_leader() {
             tokio::select! {
                 () = sleep(ALARM_POLL_INTERVAL) => {}
                 () = sleep_until(term.next_defragmentation) => {}
                 () = sleep_until(term.next_comparison) => {}
-                () = self.leadership_lost() => break,
+                () = self.wait_for_leadership(false) => break,
             }
             if is_due(term.next_defragmentation) {
                 let succeeded = self.defragment(reason::SCHEDULED).await;
@@ -105,12 +104,13 @@ impl MaintenanceScheduler {
                 term.last_unscheduled_defragmentation = Some(Instant::now());
                 self.defragment(reason::NEAR_QUOTA).await;
             }
-            self.handle_alarms(&mut term).await;
+            self.handle_alarms(&mut term, &session).await;
+            self.spare_large_database(&mut term, &session).await;
             if is_due(term.next_comparison) {
                 self.check_consistency(&mut term).await;
             }
         }
-        term.last_replacement
+        term.end()
     }
 
     fn is_leader(&self) -> bool {
@@ -118,10 +118,11 @@ impl MaintenanceScheduler {
         status.read(|status| status.role == Some(MemberRole::Leader))
     }
 
-    async fn leadership_lost(&self) {
+    /// Waits until this member leads, or until it doesn't.
+    async fn wait_for_leadership(&self, leads: bool) {
         let mut status = self.context.status.subscribe();
         if status
-            .wait_for(|status| status.role != Some(MemberRole::Leader))
+            .wait_for(|status| (status.role == Some(MemberRole::Leader)) == leads)
             .await
             .is_err()
         {

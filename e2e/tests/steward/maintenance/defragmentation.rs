@@ -4,6 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, DeleteOptions, GetOptions};
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::{
     defragmentation::{DEFRAGMENT, writes_go_on},
@@ -266,6 +267,57 @@ async fn a_member_with_different_data_is_replaced() -> anyhow::Result<()> {
     let set_aside = rig.members[altered].set_aside()?;
     ensure!(!set_aside.is_empty(), "the altered data was deleted");
     Ok(())
+}
+
+/// A scan would stall the writes of each member.
+#[tokio::test]
+async fn a_large_database_is_compared_by_its_compactions() -> anyhow::Result<()> {
+    const SCANS: &str = "etcd_mvcc_hash_rev_duration_seconds_count";
+    let mut rig = Rig::start(Setup {
+        backup: Value::Null,
+        ..Setup::default()
+    })
+    .await?;
+    put_key(&mut rig.client().await?, "/altered", "the true value").await?;
+    rig.fill("/large/", 150).await?;
+    let compact = async |rig: &Rig| {
+        // Not the newest revision, so that a scan doesn't get the hash of the compaction.
+        rig.compact(rig.put("/later/", 2).await? - 1).await?;
+        // Longer than the leader's poll.
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        anyhow::Ok(())
+    };
+    rig.wait_until("the members agree", async || {
+        compact(&rig).await?;
+        let (reason, _) = rig.members[rig.leader().await?]
+            .condition("DataConsistent")
+            .await?;
+        ensure!(reason == "MembersAgree");
+        Ok(())
+    })
+    .await?;
+    // On a slow machine, the first scan may have been due before the database was large.
+    let scans =
+        async |rig: &Rig| try_join_all(rig.members.iter().map(|member| member.etcd_metric(SCANS))).await;
+    let before = scans(&rig).await?;
+    compact(&rig).await?;
+    ensure!(scans(&rig).await? == before);
+
+    let altered = (rig.leader().await? + 1) % 3;
+    let old = rig.members[altered].id().await?;
+    rig.members[altered].kill();
+    alter_value(&rig.members[altered].data_dir().join("member/snap/db"))?;
+    // It loses the hash of the last compaction, so a slow leader must be done with that first.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    rig.members[altered].start()?;
+    rig.wait_until_ready().await?;
+    rig.wait_until("the member is reported", async || {
+        compact(&rig).await?;
+        ensure!(!logged_differences(&rig).is_empty());
+        Ok(())
+    })
+    .await?;
+    wait_until_replaced(&rig, altered, old).await
 }
 
 /// Log lines about members with different data.

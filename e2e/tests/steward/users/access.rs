@@ -1,6 +1,6 @@
 //! Logins that etcd refuses: in restored data, after an edit, in a lock-out, and beside another Etcd.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use api::{
@@ -15,6 +15,7 @@ use testkit::{
     member::Member,
     rig::{Rig, Setup, put_key},
 };
+use tokio::time::sleep;
 
 use super::{APP, apply, log_in, switch_on, user, wait_for_steward};
 
@@ -73,6 +74,23 @@ async fn start_protected() -> anyhow::Result<Rig> {
     })
     .await?;
     Ok(rig)
+}
+
+/// Each login costs etcd a comparison with bcrypt.
+#[tokio::test]
+async fn an_idle_steward_stops_logging_in() -> anyhow::Result<()> {
+    const LOGINS: &str = r#"grpc_server_started_total{grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary"}"#;
+    /// Longer than the leader's intervals for alarms and for learners.
+    const IDLE: Duration = Duration::from_secs(16);
+    let rig = start_protected().await?;
+    rig.wait_until("no login is made for a while", async || {
+        let before = rig.members[0].etcd_metric(LOGINS).await?;
+        sleep(IDLE).await;
+        let logins = rig.members[0].etcd_metric(LOGINS).await? - before;
+        ensure!(before > 0.0 && logins < 1.0, "{logins} logins after {before}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test]

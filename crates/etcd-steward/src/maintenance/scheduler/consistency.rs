@@ -9,7 +9,7 @@ use snapstore::SnapshotKind;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::{MaintenanceScheduler, term::TermState};
+use super::{MaintenanceScheduler, large_database::Compactions, term::TermState};
 use crate::{
     backup_handle::SnapshotMarks,
     maintenance::{
@@ -27,6 +27,13 @@ impl MaintenanceScheduler {
         let result = self.compare_twice().await;
         let all_agree = matches!(&result, Ok(Some(comparison)) if comparison.all_agree);
         term.compared(self.comparison_period, all_agree);
+        term.compactions = Compactions::Unseen;
+        term.has_difference = match &result {
+            Ok(None) => true,
+            Ok(Some(comparison)) if !comparison.differing.is_empty() => true,
+            // The member that differs may not have answered.
+            _ => term.has_difference && !all_agree,
+        };
         if mem::take(&mut term.has_unreported_corruption) {
             self.report_corruption(&result).await;
         }
@@ -123,7 +130,7 @@ impl MaintenanceScheduler {
 
     /// Sets the condition and the metric, and publishes an Event when the number of differing members has
     /// changed.
-    async fn report_differences(&self, comparison: &Comparison) {
+    pub(super) async fn report_differences(&self, comparison: &Comparison) {
         let number = comparison.differing.len();
         let previous = self.context.metrics.set_differing(number);
         if number == 0 {

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     backup_handle::{BackupError, SnapshotMarks},
-    etcd,
-    maintenance::MaintenanceError,
+    etcd::{self, session::Session},
+    maintenance::{MaintenanceError, alarms::Alarms},
     operations::{OperationFailure, wait},
 };
 
@@ -23,8 +23,8 @@ use crate::{
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl MaintenanceScheduler {
-    pub(super) async fn handle_alarms(&self, term: &mut TermState) {
-        let alarms = match self.maintenance.alarms().await {
+    pub(super) async fn handle_alarms(&self, term: &mut TermState, session: &Session) {
+        let alarms = match session.request(Alarms::list).await {
             Ok(alarms) => alarms,
             Err(error) => return debug!(%error, "the alarms can't be listed"),
         };

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use api::schedule::Schedule;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use service::Backoff;
 use tokio::time::Instant;
 
+use super::large_database::Compactions;
 use crate::maintenance::alarms::Alarms;
 
 const FIRST_RETRY: Duration = Duration::from_mins(1);
@@ -42,6 +43,15 @@ struct SpaceRetry {
     due_if_changed: Instant,
 }
 
+/// What a steward keeps from one term of its leadership to the next.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct EarlierTerms {
+    last_replacement: Option<Instant>,
+    /// How long it has led since its last comparison.
+    uncompared: SignedDuration,
+    pub(super) has_difference: bool,
+}
+
 /// The scheduler's state in one term of this member's leadership.
 #[derive(Debug)]
 pub(super) struct TermState {
@@ -53,6 +63,11 @@ pub(super) struct TermState {
     pub(super) alarms: Alarms,
     pub(super) next_comparison: Option<Timestamp>,
     comparison_backoff: Backoff,
+    /// Since when this steward has led without a comparison, as if its terms had no gaps between them.
+    uncompared_since: Timestamp,
+    /// Whether a comparison has found a member that differs, or no majority, and not all members have agreed since.
+    pub(super) has_difference: bool,
+    pub(super) compactions: Compactions,
     /// CORRUPT was raised, and the next comparison has to be reported.
     pub(super) has_unreported_corruption: bool,
     pub(super) last_replacement: Option<Instant>,
@@ -64,7 +79,7 @@ impl TermState {
     pub(super) fn new(
         defragmentation: Option<&Schedule>,
         comparison_period: Option<Duration>,
-        last_replacement: Option<Instant>,
+        earlier: EarlierTerms,
     ) -> Self {
         let now = Timestamp::now();
         let backoff = Backoff::new(FIRST_RETRY, MAX_RETRY_INTERVAL);
@@ -84,9 +99,20 @@ impl TermState {
             next_comparison: comparison_period
                 .and_then(|period| now.checked_add(period.min(FIRST_COMPARISON_AFTER)).ok()),
             comparison_backoff: backoff,
+            uncompared_since: now.checked_sub(earlier.uncompared).unwrap_or(now),
+            has_difference: earlier.has_difference,
+            compactions: Compactions::Unseen,
             has_unreported_corruption: false,
-            last_replacement,
+            last_replacement: earlier.last_replacement,
             last_replacement_note: None,
+        }
+    }
+
+    pub(super) fn end(self) -> EarlierTerms {
+        EarlierTerms {
+            last_replacement: self.last_replacement,
+            uncompared: Timestamp::now().duration_since(self.uncompared_since),
+            has_difference: self.has_difference,
         }
     }
 
@@ -98,7 +124,20 @@ impl TermState {
         } else {
             self.comparison_backoff.next_wait()
         };
-        self.next_comparison = period.and_then(|period| Timestamp::now().checked_add(period.min(retry)).ok());
+        self.uncompared_since = Timestamp::now();
+        self.next_comparison =
+            period.and_then(|period| self.uncompared_since.checked_add(period.min(retry)).ok());
+    }
+
+    /// Leaves out the scans that would come before the period is over: a new leader's first one, and retries.
+    pub(super) fn postpone_scan(&mut self, period: Duration) {
+        self.next_comparison = self
+            .next_comparison
+            .max(self.uncompared_since.checked_add(period).ok());
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.has_difference || !self.alarms.corrupt.is_empty()
     }
 
     /// Sets the time of the next defragmentation. It skips the members that are done, so a retry is cheap.
@@ -167,7 +206,9 @@ mod tests {
     #[test]
     fn a_new_leader_repeats_a_defragmentation_that_may_be_unfinished() {
         let wait = |cron: &str| {
-            seconds_until(TermState::new(Some(&schedule(cron)), None, None).next_defragmentation)
+            seconds_until(
+                TermState::new(Some(&schedule(cron)), None, EarlierTerms::default()).next_defragmentation,
+            )
         };
         assert!(wait("* * * * *") <= 60, "the schedule comes first");
         // 20 minutes ago.
@@ -177,8 +218,23 @@ mod tests {
     }
 
     #[test]
+    fn a_postponed_scan_comes_a_period_after_the_last_comparison() {
+        let period = Duration::from_hours(1);
+        let mut term = TermState::new(None, Some(period), EarlierTerms::default());
+        assert!(seconds_until(term.next_comparison) <= 120);
+        term.uncompared_since -= Duration::from_mins(50);
+        // Short terms add up.
+        let mut term = TermState::new(None, Some(period), term.end());
+        term.postpone_scan(period);
+        assert!((9 * 60..=10 * 60).contains(&seconds_until(term.next_comparison)));
+        term.compared(Some(period), false);
+        term.postpone_scan(period);
+        assert!(seconds_until(term.next_comparison) > 59 * 60);
+    }
+
+    #[test]
     fn space_is_freed_again_when_the_history_can_be_compacted() {
-        let mut term = TermState::new(None, None, None);
+        let mut term = TermState::new(None, None, EarlierTerms::default());
         let at = |current, compactable| Revisions { current, compactable };
         assert!(term.may_recover_space(at(5, None)));
         term.space_not_recovered(at(5, None), Duration::ZERO);
@@ -202,7 +258,7 @@ mod tests {
     fn a_failed_defragmentation_is_retried_before_the_next_scheduled_one() {
         // Nothing is due for months, most of the year.
         let schedule = schedule("0 0 1 1 *");
-        let mut term = TermState::new(Some(&schedule), None, None);
+        let mut term = TermState::new(Some(&schedule), None, EarlierTerms::default());
         let scheduled = schedule.next_after(Timestamp::now());
         for minutes in [1, 2, 4] {
             term.defragmented(Some(&schedule), false);
