@@ -60,6 +60,14 @@ use crate::{
 
 /// Doubles with each attempt, up to a limit that depends on the reason.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// Waits that end by the work of another member. Nothing tells this one when they do.
+const WAITS_FOR_PEERS: [&str; 5] = [
+    condition::FIRST_MEMBER_RESTORING,
+    condition::MEMBERS_UNKNOWN,
+    condition::NO_CLUSTER_TO_JOIN,
+    condition::PEERS_UNREACHABLE,
+    condition::WAITING_TO_JOIN,
+];
 /// After this time without progress, an Event says what the member waits for.
 const PUBLISH_AFTER: Duration = Duration::from_secs(20);
 /// What a member waits for in a planned change. If that is stuck, the etcd-controller reports the cause within a minute.
@@ -134,6 +142,16 @@ impl Notice {
     }
 }
 
+/// Limits the pause to an eighth of a wait for other members: a doubling pause could make a repair twice as long. It still grows,
+/// because each attempt without data lists the store.
+fn limit_for_peers(reason: &str, waited: Duration) -> Duration {
+    if WAITS_FOR_PEERS.contains(&reason) {
+        (waited / 8).max(2 * FIRST_PAUSE)
+    } else {
+        Duration::MAX
+    }
+}
+
 impl Attempts {
     fn new(setbacks: Setbacks) -> Self {
         Self {
@@ -152,7 +170,7 @@ impl Bootstrap {
     /// Returns etcd's configuration once etcd can be started, however long that takes. Meanwhile the member's
     /// conditions say why.
     async fn prepare(&self, setbacks: Setbacks) -> StartConfig {
-        let mut attempts = Attempts::new(setbacks);
+        let (mut attempts, began) = (Attempts::new(setbacks), Instant::now());
         let mut recovery = RecoveryWatch::new(&self.context);
         loop {
             let (reason, message, max_pause) = match self.attempt(&mut attempts).await {
@@ -173,7 +191,8 @@ impl Bootstrap {
                 Err(error) => (error.reason(), error_chain(&error), error.max_pause()),
             };
             attempts.setbacks.was_blocked = true;
-            attempts.pause = attempts.pause.min(max_pause);
+            let for_peers = limit_for_peers(reason, began.elapsed());
+            attempts.pause = attempts.pause.min(max_pause).min(for_peers);
             self.report_blocked(&mut attempts, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
             attempts.pause = if has_changed {
@@ -464,6 +483,17 @@ fn with_notes(message: &impl ToString, observation: &Observation) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_wait_for_other_members_has_short_pauses() {
+        for (seconds, reason, expected) in [
+            (0, condition::WAITING_TO_JOIN, Duration::from_millis(400)),
+            (16, condition::FIRST_MEMBER_RESTORING, Duration::from_secs(2)),
+            (32, condition::STORE_UNREACHABLE, Duration::MAX),
+        ] {
+            assert_eq!(limit_for_peers(reason, Duration::from_secs(seconds)), expected);
+        }
+    }
 
     #[test]
     fn a_usual_wait_is_only_a_warning_if_it_lasts() {

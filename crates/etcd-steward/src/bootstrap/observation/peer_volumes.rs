@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use api::steward::ClusterMember;
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use steward_proto::v1::{GetVolumeRequest, Volume, VolumeData, members_service_client::MembersServiceClient};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::{
@@ -15,11 +15,14 @@ use crate::{
     volume::contents::VolumeContents,
 };
 
+const HEDGED_REQUESTS: u32 = 4;
+const HEDGE_DELAY: Duration = Duration::from_millis(700);
+
 /// Asks the stewards of all other members at once. The contents are unknown for those that don't answer in
 /// time.
 pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> Vec<PeerVolume> {
     let queries = context.other_members().map(|member| async move {
-        let volume = match timeout(limit, query_volume(context, member)).await {
+        let volume = match timeout(limit, query_hedged(context, member)).await {
             Ok(Ok(volume)) => volume,
             Ok(Err(error)) => {
                 let error = format!("{error:#}");
@@ -34,6 +37,18 @@ pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> V
         report_of(volume, &context.cluster.uid, &member.name)
     });
     join_all(queries).await
+}
+
+/// Takes the first result of several requests. When all pods are new, the first one may go to the address that the member had
+/// before, where nothing answers.
+async fn query_hedged(context: &MemberContext, member: &ClusterMember) -> anyhow::Result<Volume> {
+    let requests = (0..HEDGED_REQUESTS).map(|number| {
+        Box::pin(async move {
+            sleep(HEDGE_DELAY * number).await;
+            query_volume(context, member).await
+        })
+    });
+    select_all(requests).await.0
 }
 
 async fn query_volume(context: &MemberContext, member: &ClusterMember) -> anyhow::Result<Volume> {
