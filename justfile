@@ -152,12 +152,13 @@ bench-storage size="1" profile="dev":
     {{ tools }} etcd-3.6
     cargo bench --profile {{ profile }} --workspace --bench storage -- {{ size }}
 
-# Seconds and failed writes of a snapshot, a defragmentation, a rollout and scaling, with so many MiB and optimized programs
+# Seconds and failed writes of a snapshot, a defragmentation, a rollout, scaling and repairs, with so many MiB and optimized programs
 [group("by hand")]
 bench-planned-work mebibytes="200":
     cargo build --release --workspace --bins
     DRUID_PROGRAMS=release just install
     DATABASE_MIB={{ mebibytes }} {{ unlimited }} --test drills planned_work
+    DATABASE_MIB={{ mebibytes }} {{ unlimited }} --test drills cluster::repairs
 
 # Requests, CPU time and memory of the controllers for so many Etcds, built as for their images
 [group("by hand")]

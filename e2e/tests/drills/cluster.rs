@@ -4,6 +4,7 @@ mod changes;
 mod gcs;
 mod planned_work;
 mod reactions;
+mod repairs;
 mod soak;
 mod steady;
 mod takeover;

@@ -23,7 +23,7 @@ async fn planned_work() -> anyhow::Result<()> {
     let mebibytes: usize = setting("DATABASE_MIB", 200)?;
     run("planned", |ns| async move {
         let mut etcd = TestEtcd::new(ns.clone()).await?;
-        let volume = Edit::Storage(u32::try_from(1 + mebibytes / 256)?);
+        let volume = Edit::Storage(u32::try_from(1 + mebibytes / 128)?);
         etcd.start(&[Edit::Replicas(3), volume]).await?;
         let url = fill(&ns, "t1", mebibytes).await?;
         println!("| {mebibytes} MiB | seconds | failed writes | handovers | slowest write | errors |");
@@ -59,7 +59,7 @@ async fn planned_work() -> anyhow::Result<()> {
 }
 
 /// Fills a cluster with random values, and returns the URL of its client Service.
-async fn fill(ns: &TestNamespace, cluster: &str, mebibytes: usize) -> anyhow::Result<String> {
+pub(super) async fn fill(ns: &TestNamespace, cluster: &str, mebibytes: usize) -> anyhow::Result<String> {
     let url = format!("http://{}:2379", client_address(ns, cluster).await?);
     let mut client = connect_when_served(std::slice::from_ref(&url), None).await?;
     for mebibyte in 0..mebibytes {
