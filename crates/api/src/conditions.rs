@@ -123,6 +123,8 @@ pub mod backup_ready {
 pub mod data_volumes_ready {
     pub const TYPE: &str = "DataVolumesReady";
     pub const BOUND: &str = "VolumesBound";
+    /// True: a database is about to leave its volume no room for a defragmentation or a restore.
+    pub const OUTGROWN: &str = "VolumeOutgrown";
     /// True: volumes are being enlarged.
     pub const RESIZING: &str = "VolumesResizing";
     /// Unknown: a member has no PersistentVolumeClaim with the labels of the Etcd.

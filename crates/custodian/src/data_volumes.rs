@@ -28,6 +28,7 @@ const ONLINE_RESIZE_TIME: Duration = Duration::from_mins(3);
 /// Something to report about a volume. The variants are in the order of their urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Finding {
+    Outgrown,
     Different,
     Resizing,
     RestartRequired,
@@ -43,6 +44,7 @@ enum Finding {
 impl Finding {
     fn reason(self) -> &'static str {
         match self {
+            Self::Outgrown => reason::OUTGROWN,
             Self::Different => reason::DIFFERENT,
             Self::Resizing => reason::RESIZING,
             Self::RestartRequired => reason::RESTART_REQUIRED,
@@ -58,7 +60,9 @@ impl Finding {
 
     fn status(self) -> ConditionStatus {
         match self {
-            Self::Different | Self::Resizing | Self::RestartRequired => ConditionStatus::True,
+            Self::Outgrown | Self::Different | Self::Resizing | Self::RestartRequired => {
+                ConditionStatus::True
+            }
             Self::ClaimNotFound => ConditionStatus::Unknown,
             _ => ConditionStatus::False,
         }
@@ -72,7 +76,7 @@ pub(crate) fn data_volumes_ready(
     now: Timestamp,
 ) -> Condition {
     let wanted = cluster.wanted_members();
-    let findings: Vec<_> = cluster
+    let mut findings: Vec<_> = cluster
         .members
         .iter()
         .filter(|member| member.ordinal < wanted)
@@ -88,12 +92,39 @@ pub(crate) fn data_volumes_ready(
             Some((finding, format!("{}: {detail}", observed.name)))
         })
         .collect();
+    let mut intended = members.iter().filter(|member| member.observed.ordinal < wanted);
+    let outgrown = intended.find_map(|member| outgrown(member, &cluster.etcd.spec));
+    findings.extend(outgrown.map(|detail| (Finding::Outgrown, detail)));
     let Some(worst) = findings.iter().map(|(finding, _)| *finding).max() else {
         let message = "each member has its volume";
         return Condition::new(reason::TYPE, ConditionStatus::True, reason::BOUND, message);
     };
     let details: Vec<_> = findings.into_iter().map(|(_, detail)| detail).collect();
     Condition::new(reason::TYPE, worst.status(), worst.reason(), details.join("; "))
+}
+
+/// Whether the volume would lack room for a second copy of the data, if the database grew by another quarter.
+///
+/// The text leaves out the size of the database, which would change the status with each report.
+fn outgrown(member: &AssessedMember<'_>, spec: &EtcdSpec) -> Option<String> {
+    let (claim, reported) = (member.observed.claim.as_ref()?.status.as_ref()?, member.reported?);
+    // A volume that can't even hold the log has a Warning of the etcd-controller, and is most likely larger than its claim says.
+    let capacity =
+        size(claim.capacity.as_ref()?.get("storage")?).filter(|bytes| *bytes > EtcdSpec::LOG_SIZE)?;
+    let database = size(reported.db_size.as_ref()?)?;
+    let in_use = size(reported.db_size_in_use.as_ref()?)?;
+    // A database exceeds a quota that was lowered, or that is 0 for etcd's own default.
+    let limit = spec.etcd.quota().ok()?.max(database);
+    let grown = |bytes: u64| bytes.saturating_add(bytes / 4).min(limit);
+    (grown(database).saturating_add(grown(in_use)) > capacity - EtcdSpec::LOG_SIZE).then(|| {
+        format!(
+            "{}: its database is outgrowing the volume of {}, on which a defragmentation or a restore writes a second copy: \
+             raise spec.storageCapacity to as much as {}, or delete keys and defragment",
+            member.name(),
+            quantity::from_bytes(capacity).0,
+            quantity::from_bytes(EtcdSpec::advised_storage_capacity(limit)).0,
+        )
+    })
 }
 
 /// What the claim doesn't show: its volume is another member's, out of reach, or deleted on purpose.

@@ -1,7 +1,7 @@
 //! The Events for what has changed between two statuses. Pure.
 
 use api::{
-    conditions::{backup_ready, cluster_id_mismatch, ready, shared},
+    conditions::{backup_ready, cluster_id_mismatch, data_volumes_ready, ready, shared},
     v1alpha1::{Condition, ConditionStatus, EtcdMemberSummary, EtcdStatus, MemberStatus, find_condition},
 };
 use jiff::Timestamp;
@@ -20,6 +20,7 @@ pub mod event {
     pub const CLUSTER_ID_AGREED: &str = "ClusterIDAgreed";
     pub const BACKUP_FAILED: &str = "BackupFailed";
     pub const BACKUP_RECOVERED: &str = "BackupRecovered";
+    pub const VOLUME_OUTGROWN: &str = "VolumeOutgrown";
 }
 
 /// A change of the status, to be published as an Event.
@@ -58,6 +59,7 @@ pub fn between(before: &EtcdStatus, after: &EtcdStatus, last_leader: Option<&str
         .chain(conditions(ready::TYPE).and_then(|(old, new)| quorum_transition(old, new)))
         .chain(conditions(cluster_id_mismatch::TYPE).and_then(|(old, new)| cluster_id_transition(old, new)))
         .chain(conditions(backup_ready::TYPE).and_then(|(old, new)| backup_transition(old, new)))
+        .chain(conditions(data_volumes_ready::TYPE).and_then(|(old, new)| volume_transition(old, new)))
         .collect()
 }
 
@@ -151,6 +153,12 @@ fn backup_transition(old: Option<&Condition>, new: &Condition) -> Option<Transit
         }
         _ => None,
     }
+}
+
+fn volume_transition(old: Option<&Condition>, new: &Condition) -> Option<Transition> {
+    let is_outgrown = |volumes: &Condition| volumes.reason == data_volumes_ready::OUTGROWN;
+    (is_outgrown(new) && !old.is_some_and(is_outgrown))
+        .then(|| warning(event::VOLUME_OUTGROWN, new.message.clone()))
 }
 
 fn is_hibernated(status: &EtcdStatus) -> bool {

@@ -143,8 +143,12 @@ impl Observed<'_> {
         let set = self.set.as_ref();
         // Only the custodian watches the claims.
         let may_differ = etcd.condition(data_volumes_ready::TYPE).is_some_and(|volumes| {
-            ![data_volumes_ready::BOUND, data_volumes_ready::CLAIM_NOT_FOUND]
-                .contains(&volumes.reason.as_str())
+            ![
+                data_volumes_ready::BOUND,
+                data_volumes_ready::OUTGROWN,
+                data_volumes_ready::CLAIM_NOT_FOUND,
+            ]
+            .contains(&volumes.reason.as_str())
         });
         let may_have_spare = wanted == 1 && self.members.len() > 1;
         let may_change = is_edited || differs(set.and_then(storage)) || may_differ || may_have_spare;

@@ -202,6 +202,11 @@ sections:
     with: "True"
     passing: never
     meaning: Each member has its volume.
+  - reasons: [VolumeOutgrown]
+    with: "True"
+    passing: never
+    meaning: If a database grows by another quarter, its volume lacks room for the second copy that a defragmentation or a restore writes.
+    next: "[Enlarge the volumes](../usage/members.md#enlarge-volumes), or delete keys and defragment."
   - reasons: [VolumesDifferFromSpec]
     with: "True"
     passing: never

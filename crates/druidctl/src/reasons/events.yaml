@@ -63,6 +63,9 @@ sections:
   - reasons: [MemberReady, LeaderChanged, Quorate, ClusterIDAgreed, BackupRecovered]
     with: Normal
     meaning: A member serves, another member leads, the quorum is back, all members belong to one cluster again, or backups work again.
+  - reasons: [VolumeOutgrown]
+    with: Warning
+    meaning: A database is about to leave its volume no room for a defragmentation or a restore. The message has the size that the quota needs.
   - reasons: [MemberNotReady]
     with: Normal, Warning
     meaning: An existing member doesn't serve. If Druid has announced the stop, the Event is Normal. A Warning follows when a fault is found, or after 5 minutes, or after 30 if a database is copied or rewritten.

@@ -265,9 +265,11 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         let advisory = ADVISORY_CONDITIONS
             .iter()
             .filter_map(|type_| etcd.condition(type_));
+        let volumes = etcd.condition(data_volumes_ready::TYPE);
         warnings.extend(
             advisory
                 .filter(|found| found.is_false())
+                .chain(volumes.filter(|volumes| volumes.reason == data_volumes_ready::OUTGROWN))
                 .map(|found| Problem::of_condition(etcd, found, false)),
         );
     }
@@ -302,6 +304,18 @@ pub(super) fn near_quota(etcd: &Etcd, percent: Option<usize>, known: &[Problem])
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outgrown_volume_is_a_warning_and_no_problem() {
+        let etcd = serde_json::from_value(serde_json::json!({
+            "metadata": {"name": "main"}, "spec": {"replicas": 1},
+            "status": {"conditions": [{"type": "DataVolumesReady", "status": "True", "reason": "VolumeOutgrown"}]},
+        }))
+        .unwrap();
+        let is_about_volumes = |problem: &Problem| problem.about == data_volumes_ready::TYPE;
+        assert!(warnings(&etcd, &[]).iter().any(is_about_volumes));
+        assert!(!of_health(&etcd, &[]).iter().any(is_about_volumes));
+    }
 
     #[test]
     fn a_hibernated_etcd_is_unhealthy_if_its_store_lacks_the_backups() {

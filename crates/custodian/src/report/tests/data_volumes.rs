@@ -79,6 +79,45 @@ fn each_fault_of_a_volume_has_its_reason() {
     }
 }
 
+/// The defaults are a quota of 8Gi on 16Gi.
+#[test]
+fn a_database_that_outgrows_its_volume_is_reported_in_time() {
+    let cluster = |database: &str, volume: &str| {
+        TestCluster::new(3)
+            .set(1, "/etcdMember/status/dbSize", json!(database))
+            .set(1, "/etcdMember/status/dbSizeInUse", json!(database))
+            .set(1, "/claim/status/capacity", json!({"storage": volume}))
+    };
+    for (database, volume, reason) in [
+        ("6Gi", "16Gi", "VolumesBound"),
+        ("6400Mi", "16Gi", "VolumeOutgrown"),
+        ("8Gi", "16896Mi", "VolumesBound"),
+        ("9Gi", "16896Mi", "VolumeOutgrown"),
+    ] {
+        let status = cluster(database, volume).status();
+        assert_condition(&status, data_volumes_ready::TYPE, ("True", reason));
+    }
+    let (small, large) = (cluster("6Gi", "16Gi"), cluster("7Gi", "16Gi"));
+    assert_eq!(small.events(&large), [event::VOLUME_OUTGROWN]);
+    let mostly_free = large
+        .clone()
+        .set(1, "/etcdMember/status/dbSizeInUse", json!("1Gi"));
+    assert_condition(
+        &mostly_free.status(),
+        data_volumes_ready::TYPE,
+        ("True", "VolumesBound"),
+    );
+    assert!(large.events(&cluster("8Gi", "16Gi")).is_empty());
+    let status = large.status();
+    let message = &find_condition(&status.conditions, data_volumes_ready::TYPE)
+        .unwrap()
+        .message;
+    assert!(
+        message.starts_with("main-1") && message.contains("16896Mi"),
+        "{message}"
+    );
+}
+
 /// The claim is bound, but the node with its volume is gone.
 #[test]
 fn a_volume_out_of_reach_is_lost_until_the_member_serves() {
