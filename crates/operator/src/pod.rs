@@ -48,10 +48,10 @@ pub fn add_default_env(env: &mut Vec<EnvVar>, mut defaults: Vec<EnvVar>) {
     env.extend(defaults);
 }
 
-/// Limits glibc's malloc to two arenas. By default it has eight for each core, which keep freed memory: under
-/// load the steward needs nearly twice as much.
+/// Limits glibc's malloc to one arena. By default it has eight for each core, and each keeps the memory of its own peak: what a
+/// restore has freed would be of no use to the snapshot after it.
 pub fn malloc_arena_env() -> EnvVar {
-    env_var("MALLOC_ARENA_MAX", "2")
+    env_var("MALLOC_ARENA_MAX", "1")
 }
 
 /// A container of the restricted Pod Security Standard, unless it runs as root.

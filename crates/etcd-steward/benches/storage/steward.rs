@@ -110,7 +110,7 @@ impl<'a> Steward<'a> {
 
     fn run(&self, args: &[&str], store: &Path) -> Result<Usage> {
         // As in a pod.
-        let mut command = vec!["MALLOC_ARENA_MAX=2".to_owned()];
+        let mut command = vec!["MALLOC_ARENA_MAX=1".to_owned()];
         command.extend(
             self.s3
                 .map(|s3| format!("AWS_APPLICATION_CREDENTIALS={}", s3.credentials())),

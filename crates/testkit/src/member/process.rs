@@ -85,7 +85,7 @@ impl Member {
             .envs(self.kubeconfig.iter().map(|file| ("KUBECONFIG", file)))
             .env("POD_NAME", &self.name)
             // As in the pod.
-            .env("MALLOC_ARENA_MAX", "2")
+            .env("MALLOC_ARENA_MAX", "1")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .spawn()?;
         self.steward = Some(child);

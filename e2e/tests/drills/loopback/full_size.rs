@@ -254,7 +254,7 @@ async fn job(rig: &Rig, peak: &Cell<u64>, args: &[&str]) -> anyhow::Result<Value
         .args(args)
         .args(["--output=json", "--store-provider=Local"])
         .arg(format!("--store-container={}", rig.store().display()))
-        .env("MALLOC_ARENA_MAX", "2")
+        .env("MALLOC_ARENA_MAX", "1")
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
