@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -40,12 +41,24 @@ pub const CONTROLLERS: [&str; 4] = [
 pub struct Controllers {
     processes: Vec<Child>,
     folder: TempDir,
+    /// The file that the processes see as /etc/hosts.
+    hosts: Option<PathBuf>,
 }
 
 impl Controllers {
     /// Starts them. Each setting is the name of a controller, and a `KEY=VALUE` of its configuration.
     pub fn start(api: &ApiServer, settings: &[(&str, &str)]) -> Result<Self> {
+        Self::start_with_hosts(api, settings, None)
+    }
+
+    /// As [`Self::start`]. With `hosts`, each gets a mount namespace in which that file is /etc/hosts.
+    pub fn start_with_hosts(
+        api: &ApiServer,
+        settings: &[(&str, &str)],
+        hosts: Option<&Path>,
+    ) -> Result<Self> {
         let mut controllers = Self::none()?;
+        controllers.hosts = hosts.map(Path::to_owned);
         for name in CONTROLLERS {
             let own = settings.iter().filter(|(controller, _)| *controller == name);
             let flags: Vec<_> = own.flat_map(|(_, setting)| ["--set", setting]).collect();
@@ -58,6 +71,7 @@ impl Controllers {
         Ok(Self {
             processes: Vec::new(),
             folder: tempfile::Builder::new().prefix("druid-controllers-").tempdir()?,
+            hosts: None,
         })
     }
 
@@ -92,7 +106,14 @@ impl Controllers {
         let kubeconfig = self.folder.path().join(format!("{name}.kubeconfig"));
         api.write_kubeconfig(user, api.port, &kubeconfig)?;
         let program = built_binary(name)?;
-        let process = Command::new(&program)
+        let mut command = Command::new(&program);
+        if let Some(hosts) = &self.hosts {
+            let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+            command = Command::new("unshare");
+            command.args(["--mount", "--map-root-user", "sh", "-c", script]);
+            command.args([hosts, &program]);
+        }
+        let process = command
             .args(["--set", "server.bindAddress=127.0.0.1", "--set"])
             .arg(format!("server.port={}", free_port()?))
             .args(flags)

@@ -189,8 +189,13 @@ impl Reconciler for UsersOfEtcd {
             key(etcd.meta().namespace.as_deref(), &etcd.name_any()),
         );
         let members = self.caches.formed_members(&etcd);
-        let own = ObjectRef::new(&etcd.name_any()).within(&etcd.namespace_any());
-        let is_own = |user: &Guarded<EtcdUser>| user.0.as_ref().is_ok_and(|user| etcd_of(user) == own);
+        let is_own = |user: &Guarded<EtcdUser>| {
+            user.meta().namespace == etcd.meta().namespace
+                && user
+                    .0
+                    .as_ref()
+                    .is_ok_and(|user| Some(&user.spec.etcd_name) == etcd.meta().name.as_ref())
+        };
         let has_users = has_stored_users(&members) || !self.users.state_filter(is_own).is_empty();
         if !has_users && !wants_gateway_secret(&etcd) {
             done.forget(&key);

@@ -35,7 +35,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// An unused connection is dropped after this time: its Etcd may be gone.
 const MAX_UNUSED: Duration = Duration::from_mins(5);
-const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
+/// How many connections are kept. Each takes about 100 KiB, and a controller that starts may call every steward of its fleet.
+const MAX_CONNECTIONS: usize = 64;
 
 /// The controllers' certificate with its key, and the authority that signs the stewards' certificates. All
 /// PEM.
@@ -52,20 +53,26 @@ struct Connection {
     last_used: Instant,
 }
 
+/// The connections that were used last. A call or a stream that runs keeps its connection open, also after it is dropped here.
 #[derive(Default)]
 struct Connections {
     by_target: HashMap<Target, Connection>,
-    next_sweep: Option<Instant>,
 }
 
 impl Connections {
-    /// Drops the unused ones, though not at each call: there may be thousands. A running stream keeps its connection open.
-    fn sweep(&mut self, now: Instant) {
-        if self.next_sweep.is_none_or(|due| now >= due) {
-            self.by_target
-                .retain(|_, connection| now - connection.last_used < MAX_UNUSED);
-            self.next_sweep = Some(now + SWEEP_INTERVAL);
+    fn drop_unused(&mut self, now: Instant) {
+        self.by_target
+            .retain(|_, connection| now - connection.last_used < MAX_UNUSED);
+    }
+
+    /// Drops the least recently used connection if there are too many.
+    fn insert(&mut self, target: Target, connection: Connection) {
+        if self.by_target.len() >= MAX_CONNECTIONS
+            && let Some((oldest, _)) = self.by_target.iter().min_by_key(|(_, kept)| kept.last_used)
+        {
+            self.by_target.remove(&oldest.clone());
         }
+        self.by_target.insert(target, connection);
     }
 }
 
@@ -164,7 +171,7 @@ impl StewardClient {
         };
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        channels.sweep(now);
+        channels.drop_unused(now);
         if let Some(connection) = channels.by_target.get_mut(target)
             && connection.identity == identity
         {
@@ -175,7 +182,7 @@ impl StewardClient {
             address: target.address.clone(),
             source,
         })?;
-        channels.by_target.insert(
+        channels.insert(
             target.clone(),
             Connection {
                 identity,
@@ -304,18 +311,35 @@ mod tests {
         }
     }
 
+    fn named(name: &impl ToString) -> Target {
+        Target {
+            address: "127.0.0.1:0".to_owned(),
+            server_name: format!("steward-{}", name.to_string()),
+            direct: None,
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn unused_connections_are_dropped() {
         let client = client();
         for name in ["gone", "used", "used"] {
-            let target = Target {
-                address: "127.0.0.1:0".to_owned(),
-                server_name: name.to_owned(),
-                direct: None,
-            };
-            client.channel(&target).unwrap();
+            client.channel(&named(&name)).unwrap();
             tokio::time::advance(MAX_UNUSED / 2).await;
         }
         assert_eq!(client.channels.lock().unwrap().by_target.len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_connections_that_were_used_last_are_kept() {
+        let client = client();
+        for number in 0..2 * MAX_CONNECTIONS {
+            for target in [named(&"busy"), named(&number)] {
+                client.channel(&target).unwrap();
+                tokio::time::advance(Duration::from_millis(1)).await;
+            }
+        }
+        let kept = &client.channels.lock().unwrap().by_target;
+        assert_eq!(kept.len(), MAX_CONNECTIONS);
+        assert!(kept.contains_key(&named(&"busy")) && !kept.contains_key(&named(&0)));
     }
 }

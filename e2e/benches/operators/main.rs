@@ -4,17 +4,19 @@
 #![expect(clippy::print_stdout, reason = "a program for people")]
 
 mod report;
+mod stewards;
 
 use std::{env, time::Duration};
 
 use anyhow::{Context as _, Result};
-use api::v1alpha1::Etcd;
+use api::v1alpha1::{Etcd, EtcdUser};
 use e2e::{
     TestNamespace,
     api_server::{ApiServer, GARBAGE_COLLECTOR, install_crds},
     audit::{AuditLog, NAMESPACE},
     controllers::{CONTROLLERS, Controllers},
     simulation::{self, ETCD},
+    users::user,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
@@ -22,7 +24,10 @@ use k8s_openapi::api::core::v1::Service;
 use kube::{ResourceExt as _, api::DeleteParams};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::report::{Phase, Report};
+use self::{
+    report::{Phase, Report},
+    stewards::Stewards,
+};
 
 const IDLE_TIME: Duration = Duration::from_mins(1);
 /// Deleted Services, one after the other.
@@ -51,6 +56,7 @@ struct Bench {
     namespaces: Vec<TestNamespace>,
     audit: AuditLog,
     controllers: Controllers,
+    stewards: Stewards,
     report: Report,
     api: ApiServer,
 }
@@ -62,15 +68,17 @@ impl Bench {
         install_crds(&client).await?;
         TestNamespace::create(&client, NAMESPACE).await?;
         let names = (0..number).map(|number| format!("shoot-{number:04}"));
-        let namespaces = stream::iter(names)
+        let namespaces: Vec<_> = stream::iter(names)
             .map(|name| TestNamespace::create(&client, name))
             .buffered(PARALLEL)
             .try_collect()
             .await?;
+        let stewards = Stewards::start(&namespaces).await?;
         Ok(Self {
             namespaces,
             audit: AuditLog::new(api.audit_log()),
-            controllers: start_controllers(&api)?,
+            controllers: start_controllers(&api, &stewards)?,
+            stewards,
             report: Report { etcds: number },
             api,
         })
@@ -84,6 +92,12 @@ impl Bench {
         self.idle("idle, members don't run").await?;
         self.measure("all members start", for_each(&namespaces, simulation::start))
             .await?;
+        let stewards = self.stewards.clone();
+        self.measure(
+            "an EtcdUser for each",
+            for_each(&namespaces, |ns| add_user(ns, &stewards)),
+        )
+        .await?;
         let rounds = vec![namespaces.clone(); HEARTBEATS].concat();
         self.measure(
             "a minute's heartbeats",
@@ -136,7 +150,7 @@ impl Bench {
         self.controllers.stop().await?;
         self.audit.skip()?;
         let begin = Timestamp::now();
-        self.controllers = start_controllers(&self.api)?;
+        self.controllers = start_controllers(&self.api, &self.stewards)?;
         let end = self.settle().await?;
         self.add_phase("restart", end.duration_since(begin), Duration::ZERO)
     }
@@ -156,7 +170,7 @@ impl Bench {
 }
 
 /// Neither they nor the members may lose their Leases while the machine is busy with a long phase.
-fn start_controllers(api: &ApiServer) -> Result<Controllers> {
+fn start_controllers(api: &ApiServer, stewards: &Stewards) -> Result<Controllers> {
     let mut settings = vec![("custodian", "controller.unknownThreshold=24h")];
     for setting in [
         "leaderElection.leaseDuration=120s",
@@ -164,7 +178,7 @@ fn start_controllers(api: &ApiServer) -> Result<Controllers> {
     ] {
         settings.extend(CONTROLLERS.map(|name| (name, setting)));
     }
-    Controllers::start(api, &settings)
+    Controllers::start_with_hosts(api, &settings, Some(stewards.hosts()))
 }
 
 async fn for_each<'a, F>(namespaces: &'a [TestNamespace], work: impl Fn(&'a TestNamespace) -> F) -> Result<()>
@@ -176,6 +190,14 @@ where
         .buffer_unordered(PARALLEL)
         .try_collect()
         .await
+}
+
+async fn add_user(ns: &TestNamespace, stewards: &Stewards) -> Result<()> {
+    stewards.load_certificate(ns).await?;
+    let mut manifest = user("app", "Password");
+    manifest["spec"]["etcdName"] = ETCD.into();
+    ns.apply::<EtcdUser>(&manifest).await?;
+    ns.wait_for_user("app", "AccessGranted").await
 }
 
 async fn delete(ns: &TestNamespace) -> Result<()> {
