@@ -9,7 +9,10 @@ use snapstore::SnapshotKind;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::{MaintenanceScheduler, large_database::Compactions, term::TermState};
+use super::{
+    MaintenanceScheduler,
+    term::{Compactions, TermState},
+};
 use crate::{
     backup_handle::SnapshotMarks,
     maintenance::{

@@ -14,7 +14,10 @@ use api::{
 use jiff::Timestamp;
 use tracing::debug;
 
-use super::{MaintenanceScheduler, term::TermState};
+use super::{
+    MaintenanceScheduler,
+    term::{Compactions, TermState},
+};
 use crate::{
     etcd::session::Session,
     maintenance::{
@@ -26,17 +29,6 @@ use crate::{
 
 /// Bytes in use from which clients notice a scan.
 const LARGE_FROM_BYTES: u64 = 128 << 20;
-
-/// What the leader knows about the compactions of the history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compactions {
-    /// Nothing yet. Members may have lost the hashes of those before the first look.
-    Unseen,
-    /// The oldest revision that could be read at the last look.
-    SeenUntil(i64),
-    /// A member has lost a hash. If that goes on, each compaction would cost a scan, so none is compared until the next scan.
-    Ignored,
-}
 
 impl MaintenanceScheduler {
     pub(super) async fn spare_large_database(&self, term: &mut TermState, session: &Session) {

@@ -7,7 +7,6 @@ use jiff::{SignedDuration, Timestamp};
 use service::Backoff;
 use tokio::time::Instant;
 
-use super::large_database::Compactions;
 use crate::maintenance::alarms::Alarms;
 
 const FIRST_RETRY: Duration = Duration::from_mins(1);
@@ -41,6 +40,17 @@ struct SpaceRetry {
     tried: Revisions,
     due: Instant,
     due_if_changed: Instant,
+}
+
+/// What the leader knows about the compactions of the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compactions {
+    /// Nothing yet. Members may have lost the hashes of those before the first look.
+    Unseen,
+    /// The oldest revision that could be read at the last look.
+    SeenUntil(i64),
+    /// A member has lost a hash. If that goes on, each compaction would cost a scan, so none is compared until the next scan.
+    Ignored,
 }
 
 /// What a steward keeps from one term of its leadership to the next.
