@@ -35,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// An unused connection is dropped after this time: its Etcd may be gone.
 const MAX_UNUSED: Duration = Duration::from_mins(5);
-/// How many connections are kept. Each takes about 100 KiB, and a controller that starts may call every steward of its fleet.
+/// How many connections are kept. Each holds buffers, and a controller that starts may call every steward of its fleet.
 const MAX_CONNECTIONS: usize = 64;
 
 /// The controllers' certificate with its key, and the authority that signs the stewards' certificates. All

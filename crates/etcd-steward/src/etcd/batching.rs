@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Connector, EtcdError};
 
-/// The longest time by which this delays an event.
+/// How long packets gather before the next read.
 const PAUSE: Duration = Duration::from_millis(10);
 
 static RUNTIME: LazyLock<io::Result<Handle>> = LazyLock::new(|| {

@@ -15,7 +15,7 @@ use crate::etcd::{self, Consistency, call, list_members};
 
 /// A member reads its whole database for its hash.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
-/// No alarm is handled during the wait for a compaction.
+/// How long a member's compaction is waited for. That is short, because the leader handles no alarm meanwhile.
 const COMPACTION_WAIT: Duration = Duration::from_secs(10);
 
 /// The hash of a member's data. It covers the history too, so only hashes after the same compaction are
@@ -53,7 +53,7 @@ impl Comparison {
 
 #[derive(Debug)]
 pub(super) enum CompactionResult {
-    /// A member is still at it.
+    /// The compaction of a member has not ended yet.
     Running,
     /// A member had no hash, and has scanned instead. It has restarted, or its compactions overlap.
     HashLost,
@@ -79,7 +79,7 @@ impl Maintenance {
     ) -> Result<CompactionResult, MaintenanceError> {
         let listed = list_members(&mut self.connector.local().await?, Consistency::Quorum).await?;
         for member in listed.members() {
-            // etcd refuses to compact again, and does so when the first compaction has ended.
+            // A second request for the same compaction compacts nothing, and is answered when the first one has ended.
             if let Ok(mut client) = self.connector.member(member).await
                 && timeout(COMPACTION_WAIT, compact_physically(&mut client, revision))
                     .await
