@@ -69,8 +69,8 @@ pub(crate) struct Judge {
     seconds_beside_spare: u32,
     /// Whether a spec has had a mistake, or a member lacks the store.
     had_fault: bool,
-    /// The prefix of the backups when the Etcd was last healthy.
-    healthy_prefix: &'static str,
+    /// The prefixes of the backups with which the members may have served since the Etcd was last healthy.
+    served_prefixes: BTreeSet<&'static str>,
     /// Whether a member was held a second ago. Its etcd stops in this one, even if the hold has ended meanwhile.
     was_held: bool,
     pub(crate) seen: BTreeSet<Seen>,
@@ -101,6 +101,8 @@ impl Judge {
         }
         if is_healthy(world.etcd()) {
             self.note_healthy(spec);
+        } else if matches!(self.service, Service::Up) {
+            self.served_prefixes.insert(spec.prefix);
         }
         self.check_tasks(world)?;
         self.note(world);
@@ -108,7 +110,7 @@ impl Judge {
     }
 
     pub(crate) fn note_healthy(&mut self, spec: &Spec) {
-        self.healthy_prefix = spec.prefix;
+        self.served_prefixes = [spec.prefix].into();
     }
 
     /// A spare member may stay for hours, so a task that can't work beside it has to say so, and end.
@@ -224,8 +226,8 @@ impl Judge {
             text(world.etcd(), "/status/lastErrors/0/description"),
         );
         // A wake-up isn't rolled back to a store that the spec has left.
-        let has_left_store =
-            matches!(self.service, Service::Hibernating) && spec.prefix != self.healthy_prefix;
+        let has_left_store = matches!(self.service, Service::Hibernating)
+            && self.served_prefixes.iter().any(|served| *served != spec.prefix);
         if has_left_store && spec.replicas > 0 && has_mistake(world, spec) {
             return Ok(());
         }

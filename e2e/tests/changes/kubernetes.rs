@@ -1,4 +1,4 @@
-//! The StatefulSet controller, the provisioner of volumes and the kubelets. Each of their steps takes a second.
+//! The StatefulSet controller, the provisioner of volumes, the scheduler and the kubelets. Each of their steps takes a second.
 
 use api::labels::POD_REVISION;
 use operator::apply::hash;
@@ -186,6 +186,9 @@ pub(crate) fn run_kubelets(objects: &mut Objects, members: &Members) {
         ));
     }
     for (name, uid, obstacle, status) in reports {
+        if obstacle != Some(Obstacle::Volume) {
+            schedule(objects, &name);
+        }
         objects.set_status(PODS, &name, status);
         if obstacle == Some(Obstacle::Secret) && objects.get("events", uid.as_str().unwrap()).is_none() {
             let event = json!({
@@ -194,6 +197,16 @@ pub(crate) fn run_kubelets(objects: &mut Objects, members: &Members) {
             });
             objects.put("events", uid.as_str().unwrap(), event);
         }
+    }
+}
+
+/// Binds a pod to a node of its own.
+fn schedule(objects: &mut Objects, name: &str) {
+    let is_bound = |pod: &Value| pod["spec"]["nodeName"].is_string();
+    if !objects.get(PODS, name).is_some_and(is_bound) {
+        objects.update(PODS, name, |pod| {
+            pod["spec"]["nodeName"] = json!(format!("node-of-{name}"));
+        });
     }
 }
 
