@@ -3,6 +3,7 @@
 //! the watch.
 
 mod budget;
+mod compression;
 mod listing;
 mod storage;
 

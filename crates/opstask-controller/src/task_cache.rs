@@ -58,14 +58,17 @@ impl Storage<EtcdOpsTask> for TaskCache {
         let Self { store, index } = cache.clone();
         let writer = move |event: &Event<Guarded<EtcdOpsTask>>| {
             let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
+            // After a gap in the watch, the cached task of this name may be an earlier one, of another Etcd.
+            if let Event::Apply(task) | Event::Delete(task) = event
+                && let Some(cached) = store.get(&TaskRef::from_obj(task))
+            {
+                for entry in index_entries(&cached) {
+                    index.remove(&entry);
+                }
+            }
             write(event);
             match event {
                 Event::Apply(task) => index.extend(index_entries(task)),
-                Event::Delete(task) => {
-                    for entry in index_entries(task) {
-                        index.remove(&entry);
-                    }
-                }
                 Event::InitDone => {
                     *index = store
                         .state()
@@ -73,7 +76,7 @@ impl Storage<EtcdOpsTask> for TaskCache {
                         .flat_map(|task| index_entries(task))
                         .collect();
                 }
-                Event::Init | Event::InitApply(_) => {}
+                Event::Init | Event::InitApply(_) | Event::Delete(_) => {}
             }
         };
         (cache, Box::new(writer))
@@ -117,6 +120,9 @@ mod tests {
         write(&Event::Apply(task("other", "main", "d")));
         write(&Event::Delete(task("ns", "main", "b")));
         write(&Event::Apply(task("ns", "main-2", "b")));
+        // The watch has missed the deletion between these two.
+        write(&Event::Apply(task("ns", "main", "e")));
+        write(&Event::Apply(task("ns", "main-2", "e")));
         let names: String = cache
             .of_etcd("ns", "main")
             .iter()

@@ -1,5 +1,8 @@
-//! Writes the events of one watch to a storage. If each namespace has a watch of its own, they share the storage, and the
-//! listing of one must not replace the objects of the others.
+//! Writes the events of one watch to a storage.
+//!
+//! Only the first listing of all namespaces replaces the storage as a whole. Other listings update it in place:
+//! - If each namespace has a watch of its own, they share the storage, and one must not replace the objects of the others.
+//! - All watches list again when the API server restarts, and a second copy of each object would double the memory.
 
 use std::{collections::HashSet, mem, sync::Arc};
 
@@ -64,10 +67,11 @@ impl<K: Cacheable> Listing<K> {
             }
             Event::Init | Event::Delete(_) => {}
         }
-        match (&self.namespace, &event) {
-            (Some(_), Event::Init) => {}
-            (Some(_), Event::InitApply(object)) => write(&Event::Apply(object.clone())),
-            (Some(_), Event::InitDone) => {
+        let is_in_place = self.namespace.is_some() || self.is_repeated;
+        match &event {
+            Event::Init if is_in_place => {}
+            Event::InitApply(object) if is_in_place => write(&Event::Apply(object.clone())),
+            Event::InitDone if is_in_place => {
                 for deleted in &objects {
                     write(&Event::Delete(Guarded::<K>::clone(deleted)));
                 }
@@ -103,7 +107,10 @@ impl<K: Cacheable> Listing<K> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use k8s_openapi::api::core::v1::ConfigMap;
+    use kube::{ResourceExt as _, runtime::reflector::Store};
     use serde_json::json;
 
     use super::{super::Cache, *};
@@ -128,5 +135,39 @@ mod tests {
         );
         assert!(cache.get("a", "old").is_none());
         assert!(cache.get("a", "new").is_some() && cache.get("b", "kept").is_some());
+    }
+
+    #[test]
+    fn a_repeated_listing_makes_no_second_copy() {
+        let (store, mut write) = Store::<Guarded<ConfigMap>>::with_writer();
+        let listed = |name: &str, version: &str| {
+            let metadata = json!({"namespace": "ns", "name": name, "resourceVersion": version});
+            Event::InitApply(serde_json::from_value(json!({"metadata": metadata})).unwrap())
+        };
+        let mut listing = Listing::new(None);
+        // The versions of the cached objects afterwards.
+        let mut apply = |event| {
+            listing.apply(event, &store, &mut write, |_, _| true);
+            let versions = store
+                .state()
+                .into_iter()
+                .filter_map(|object| object.resource_version());
+            Vec::from_iter(versions.collect::<BTreeSet<_>>()).join(" ")
+        };
+        for (event, versions) in [
+            (Event::Init, ""),
+            (listed("changed", "1"), ""),
+            (listed("deleted", "2"), ""),
+            (Event::InitDone, "1 2"),
+            (Event::Init, "1 2"),
+            (listed("changed", "3"), "2 3"),
+            // The listing breaks off, and begins again.
+            (listed("brief", "4"), "2 3 4"),
+            (Event::Init, "2 3 4"),
+            (listed("changed", "3"), "2 3 4"),
+            (Event::InitDone, "3"),
+        ] {
+            assert_eq!(apply(event), versions);
+        }
     }
 }

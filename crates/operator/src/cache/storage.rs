@@ -20,7 +20,10 @@ use kube::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::budget::{Budget, placeholder};
+use super::{
+    budget::{Budget, placeholder},
+    compression::{Compressed, Compressor},
+};
 use crate::reconcile::Guarded;
 
 /// How many objects of a kind stay decoded: those of the reconciles that run at one time.
@@ -68,8 +71,8 @@ impl<K: Cacheable> Storage<K> for Store<Guarded<K>> {
     }
 }
 
-/// Namespaced objects, by name and by the Etcd that they belong to. They are kept as JSON, which takes a fraction of the
-/// memory of Kubernetes' types: those have room for every optional field.
+/// Namespaced objects, by name and by the Etcd that they belong to. They are kept as compressed JSON, which takes a fraction
+/// of the memory of Kubernetes' types: those have room for every optional field.
 #[derive(Clone)]
 pub struct Cache<K>(Arc<Mutex<Contents<K>>>);
 
@@ -101,10 +104,7 @@ impl<K: Cacheable> Storage<K> for Cache<K> {
             Event::Apply(object) => shared.contents().insert(object),
             Event::Delete(object) => shared.contents().remove(&key(object)),
             Event::Init => listed = Contents::new(),
-            Event::InitApply(object) => {
-                listed.insert(object);
-                listed.share_if_unchanged(&key(object), &shared.contents());
-            }
+            Event::InitApply(object) => listed.insert(object),
             Event::InitDone => *shared.contents() = mem::replace(&mut listed, Contents::new()),
         };
         (cache, Box::new(writer))
@@ -146,10 +146,11 @@ struct Contents<K> {
     /// The objects that were read last, because a reconcile reads each of its objects several times.
     decoded: HashMap<String, Arc<Guarded<K>>>,
     budget: Budget,
+    compressor: Compressor,
 }
 
 enum Entry<K> {
-    Json(Arc<str>),
+    Json(Compressed),
     /// An object that has no JSON, because it couldn't be decoded.
     Whole(Arc<Guarded<K>>),
 }
@@ -161,6 +162,7 @@ impl<K: Cacheable> Contents<K> {
             by_owner: BTreeSet::new(),
             decoded: HashMap::new(),
             budget: Budget::default(),
+            compressor: Compressor::default(),
         }
     }
 
@@ -169,10 +171,11 @@ impl<K: Cacheable> Contents<K> {
             return Some(Arc::clone(object));
         }
         let object = match self.objects.get(key)? {
-            Entry::Json(json) => {
+            Entry::Json(compressed) => {
+                let json = self.compressor.decompress(compressed);
                 // The guard's own decoding is slower. It keeps an object that doesn't read back from counting as absent.
-                let direct = serde_json::from_str(json).map(|object| DeserializeGuard(Ok(object)));
-                Arc::new(direct.or_else(|_| serde_json::from_str(json)).ok()?)
+                let direct = serde_json::from_slice(&json).map(|object| DeserializeGuard(Ok(object)));
+                Arc::new(direct.or_else(|_| serde_json::from_slice(&json)).ok()?)
             }
             Entry::Whole(object) => Arc::clone(object),
         };
@@ -186,11 +189,11 @@ impl<K: Cacheable> Contents<K> {
     fn insert(&mut self, object: &Guarded<K>) {
         let key = key(object);
         self.remove(&key);
-        let entry = match object.0.as_ref().map(serde_json::to_string) {
+        let entry = match object.0.as_ref().map(serde_json::to_vec) {
             Ok(Ok(json)) if !self.budget.reserve(&key, json.len()) => {
                 return self.insert(&placeholder(object));
             }
-            Ok(Ok(json)) => Entry::Json(json.into()),
+            Ok(Ok(json)) => Entry::Json(self.compressor.compress(&json)),
             _ => Entry::Whole(Arc::new(object.clone())),
         };
         self.objects.insert(key, entry);
@@ -205,16 +208,6 @@ impl<K: Cacheable> Contents<K> {
         self.objects.remove(key);
         self.budget.release(key);
         self.decoded.remove(key);
-    }
-
-    /// Keeps a repeated listing from doubling the memory: all watches list again when the API server restarts.
-    fn share_if_unchanged(&mut self, key: &str, old: &Self) {
-        if let (Some(Entry::Json(new)), Some(Entry::Json(old))) =
-            (self.objects.get_mut(key), old.objects.get(key))
-            && *new == *old
-        {
-            *new = Arc::clone(old);
-        }
     }
 }
 
