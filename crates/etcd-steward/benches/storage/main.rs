@@ -247,11 +247,7 @@ impl Bench<'_> {
             (get, &|build| build.keys(store, &["get", &data::key(0)])),
             (diff, &|build| build.keys(store, &["diff", &from])),
         ];
-        // Releases up to 0.2.0 lack the command.
-        let baseline = self.baseline.take();
-        let compared = self.compare(Some((restore, &|| current.restore(store, None))), &cases);
-        self.baseline = baseline;
-        compared
+        self.compare(Some((restore, &|| current.restore(store, None))), &cases)
     }
 
     /// The chain, and a day of small deltas, from an S3 that takes 30 ms for each request.

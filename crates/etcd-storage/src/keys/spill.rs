@@ -67,15 +67,12 @@ impl<'a, V: Summary> SpillMap<'a, V> {
 
     fn spill(&mut self) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(WRITE_BUFFER, self.scratch.file(self.bytes as u64)?);
+        let mut encoded = Vec::new();
         for (key, summary) in mem::take(&mut self.memory) {
-            for field in [key, summary.encode_to_vec()] {
-                out.write_all(
-                    &u32::try_from(field.len())
-                        .map_err(io::Error::other)?
-                        .to_le_bytes(),
-                )?;
-                out.write_all(&field)?;
-            }
+            encoded.clear();
+            summary.encode(&mut encoded).map_err(io::Error::other)?;
+            write_field(&mut out, &key)?;
+            write_field(&mut out, &encoded)?;
         }
         self.runs
             .push(BufReader::with_capacity(READ_AHEAD, out.into_inner()?));
@@ -90,6 +87,7 @@ impl<'a, V: Summary> SpillMap<'a, V> {
         let mut sorted = Sorted {
             runs: self.runs,
             heads: BinaryHeap::new(),
+            encoded: Vec::new(),
             summaries: PhantomData,
         };
         sorted.rewind().map_err(self.scratch.error())?;
@@ -103,6 +101,8 @@ pub(super) struct Sorted<V> {
     runs: Vec<BufReader<File>>,
     /// The next key of each run. Its summary may be large, and is read only when it is due.
     heads: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
+    /// The summary that was read last. It keeps its capacity for the next one.
+    encoded: Vec<u8>,
     summaries: PhantomData<V>,
 }
 
@@ -135,7 +135,8 @@ impl<V: Summary> Sorted<V> {
 
     fn take_summary(&mut self, index: usize) -> io::Result<V> {
         let run = &mut self.runs[index];
-        let summary = V::decode(read_field(run)?.as_slice()).map_err(io::Error::other)?;
+        read_field(run, &mut self.encoded)?;
+        let summary = V::decode(self.encoded.as_slice()).map_err(io::Error::other)?;
         self.heads.extend(read_key(run)?.map(|key| Reverse((key, index))));
         Ok(summary)
     }
@@ -149,17 +150,27 @@ impl<V: Summary> Iterator for Sorted<V> {
     }
 }
 
-fn read_key(run: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
-    let is_at_end = run.fill_buf()?.is_empty();
-    (!is_at_end).then(|| read_field(run)).transpose()
+fn write_field(run: &mut BufWriter<File>, field: &[u8]) -> io::Result<()> {
+    let len = u32::try_from(field.len()).map_err(io::Error::other)?;
+    run.write_all(&len.to_le_bytes())?;
+    run.write_all(field)
 }
 
-fn read_field(run: &mut BufReader<File>) -> io::Result<Vec<u8>> {
+fn read_key(run: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
+    if run.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut key = Vec::new();
+    read_field(run, &mut key)?;
+    Ok(Some(key))
+}
+
+/// Replaces the contents of `field`.
+fn read_field(run: &mut BufReader<File>, field: &mut Vec<u8>) -> io::Result<()> {
     let mut len = [0; 4];
     run.read_exact(&mut len)?;
-    let mut field = vec![0; u32::from_le_bytes(len) as usize];
-    run.read_exact(&mut field)?;
-    Ok(field)
+    field.resize(u32::from_le_bytes(len) as usize, 0);
+    run.read_exact(field)
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! `keys diff`: the keys that differ between two points.
 
 use etcd_storage::keys::{Difference, Differences};
-use indicatif::HumanBytes;
 use serde::Serialize;
 use time_flags::Point;
 
 use super::{
-    printer::{KeyView, Printer, VersionView, note, unreadable},
+    printer::{KeyView, Printer, VersionView, note, unreadable, value_size},
     source::{SnapshotFile, Source, SourceArgs, caveats},
 };
 use crate::{
@@ -85,7 +84,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 fn size(version: Option<&Version>) -> String {
     version.map_or_else(
         || "-".to_owned(),
-        |version| HumanBytes(version.value.len() as u64).to_string(),
+        |version| value_size(version.value.len() as u64),
     )
 }
 

@@ -1,14 +1,13 @@
 //! `keys log`: puts and deletions, newest first.
 
 use etcd_storage::{keys::log_of_full, object::RestoreTarget};
-use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
 use snapstore::SnapshotName;
 use time_flags::Point;
 
 use super::{
-    printer::{KeyView, Printer, lease_id, unreadable},
+    printer::{KeyView, Printer, lease_id, unreadable, value_size},
     source::{SnapshotFile, Source, SourceArgs},
 };
 use crate::{
@@ -213,7 +212,7 @@ impl Lines {
             Line::Change(entry) => (
                 Position::of(entry),
                 verb(entry),
-                HumanBytes(entry.size).to_string(),
+                value_size(entry.size),
                 &entry.key,
             ),
             Line::MassDeletion(burst) => (

@@ -7,6 +7,7 @@ use std::{
 };
 
 use base64_simd::STANDARD as BASE64;
+use indicatif::HumanBytes;
 use serde::Serialize;
 
 use crate::{
@@ -120,6 +121,16 @@ impl VersionView {
             lease: lease_id(version.lease),
             value_base64: BASE64.encode_to_string(&version.value),
         }
+    }
+}
+
+/// The size of a value, as tables have it. [`HumanBytes`] formats even whole bytes as a float, which costs more than the rest
+/// of a line.
+pub(super) fn value_size(bytes: u64) -> String {
+    if bytes < 1024 {
+        format!("{bytes} B")
+    } else {
+        HumanBytes(bytes).to_string()
     }
 }
 
