@@ -29,7 +29,8 @@ const QUOTA: u64 = 8 << 30;
 const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// `DRILL_KEYS` keys (2,000,000) in about `DRILL_MIB` mebibytes (7800), on `DRILL_MEMBERS` members (3). The disk needs room
-/// for the database of each, and one and a half more. All of Druid's timeouts are its defaults.
+/// for the database of each, and one and a half more. All of Druid's timeouts are its defaults. `DRILL_ONLY_REPAIRS=true` leaves
+/// out the planned work.
 #[tokio::test]
 #[ignore = "needs a quiet machine"]
 async fn every_step_copes_with_a_full_database() -> anyhow::Result<()> {
@@ -67,53 +68,68 @@ async fn every_step_copes_with_a_full_database() -> anyhow::Result<()> {
     )
     .await?;
 
+    if setting("DRILL_ONLY_REPAIRS", false)? {
+        rig.resize(size)?;
+    } else {
+        planned_work(&mut rig, peak, keys, size).await?;
+    }
+    repairs(&mut rig, peak, keys).await?;
+    ensure!(peak.get() < MAX_MEMORY >> 20, "a steward took {} MiB", peak.get());
+    Ok(())
+}
+
+/// A proof, a compaction, scaling out to `size` members, and a defragmentation.
+async fn planned_work(rig: &mut Rig, peak: &Cell<u64>, keys: i64, size: usize) -> anyhow::Result<()> {
     rig.wait_until_stored(rig.put("/later/", 100).await?).await?;
-    let hash = step(&rig, peak, "proof: the cluster's hash", hash_cluster(&rig)).await?;
+    let hash = step(rig, peak, "proof: the cluster's hash", hash_cluster(rig)).await?;
     let etcd = format!("--etcd={}", tool("etcd-3.6")?.join("etcd").display());
     let proof = job(
-        &rig,
+        rig,
         peak,
         &["prove", &etcd, &format!("--revision={}", hash.revision)],
     )
     .await?;
     ensure!(proof["sha256"] == hash.sha256, "{proof} instead of {hash:?}");
     let temp_dir = format!("--temp-dir={}", env::temp_dir().display());
-    let compacted = job(&rig, peak, &["compact", "--verify", &temp_dir]).await?;
+    let compacted = job(rig, peak, &["compact", "--verify", &temp_dir]).await?;
     ensure!(compacted["recordsKept"] == hash.keys, "{compacted}");
 
     rig.resize(size)?;
     rig.members[0].kill_steward();
     rig.start_all()?;
-    step(&rig, peak, "scaling out", until_all_have(&rig, keys)).await?;
-    if size > 2 {
-        let lost = (rig.leader().await? + 1) % size;
-        rig.members[lost].kill();
-        rig.members[lost].wipe_volume()?;
-        rig.start_all()?;
-        step(&rig, peak, "rejoin", until_all_have(&rig, keys)).await?;
-    }
-    let revision = step(&rig, peak, "defragmentation", defragment(&rig)).await?;
-    until(&rig, async || rig.wait_until_stored(revision).await).await?;
+    step(rig, peak, "scaling out", until_all_have(rig, keys)).await?;
+    let revision = step(rig, peak, "defragmentation", defragment(rig)).await?;
+    until(rig, async || rig.wait_until_stored(revision).await).await
+}
 
+/// All members lose their volumes, and then one of them does.
+async fn repairs(rig: &mut Rig, peak: &Cell<u64>, keys: i64) -> anyhow::Result<()> {
     rig.kill_all();
     rig.members.iter().try_for_each(Member::wipe_volume)?;
     rig.start_all()?;
     step(
-        &rig,
+        rig,
         peak,
         "restore",
-        until(&rig, async || serving(&rig, keys, 1).await),
+        until(rig, async || serving(rig, keys, 1).await),
     )
     .await?;
-    step(&rig, peak, "joins after it", until_all_have(&rig, keys)).await?;
+    step(rig, peak, "joins after it", until_all_have(rig, keys)).await?;
     step(
-        &rig,
+        rig,
         peak,
         "its first snapshot",
-        until(&rig, async || is_verified(&rig).await),
+        until(rig, async || is_verified(rig).await),
     )
     .await?;
-    ensure!(peak.get() < MAX_MEMORY >> 20, "a steward took {} MiB", peak.get());
+
+    if rig.members.len() > 2 {
+        let lost = (rig.leader().await? + 1) % rig.members.len();
+        rig.members[lost].kill();
+        rig.members[lost].wipe_volume()?;
+        rig.start_all()?;
+        step(rig, peak, "rejoin", until_all_have(rig, keys)).await?;
+    }
     Ok(())
 }
 
