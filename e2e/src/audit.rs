@@ -94,10 +94,18 @@ impl AuditLog {
 
     /// Waits until the controllers only renew their leases. Returns when they sent their last other request.
     pub async fn wait_until_quiet(&mut self) -> Result<Timestamp> {
+        self.wait_until_quiet_but_for(&[]).await
+    }
+
+    /// As [`Self::wait_until_quiet`], but these kinds of requests may go on.
+    pub async fn wait_until_quiet_but_for(&mut self, kinds: &[&str]) -> Result<Timestamp> {
         let begin = Timestamp::now();
         loop {
             self.read()?;
-            let work = self.requests.iter().filter(|request| !request.is_election);
+            let work = self
+                .requests
+                .iter()
+                .filter(|request| !request.is_election && !kinds.contains(&request.kind.as_str()));
             let last = work
                 .map(|request| request.at)
                 .max()

@@ -40,6 +40,8 @@ const HEARTBEATS: usize = 6;
 /// The controllers are at rest if they use less CPU time in [`REST_TIME`].
 const REST_CPU: Duration = Duration::from_millis(100);
 const REST_TIME: Duration = Duration::from_secs(2);
+/// Each Etcd's Secrets are read every few minutes, so in a large fleet these requests never pause.
+const POLL: &str = "get secrets";
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[tokio::main]
@@ -124,7 +126,7 @@ impl Bench {
     async fn settle(&mut self) -> Result<Timestamp> {
         let settled = timeout(SETTLE_TIMEOUT, async {
             loop {
-                let end = self.audit.wait_until_quiet().await?;
+                let end = self.audit.wait_until_quiet_but_for(&[POLL]).await?;
                 let cpu = self.controllers.cpu()?;
                 sleep(REST_TIME).await;
                 if self.controllers.cpu()?.saturating_sub(cpu) < REST_CPU {
