@@ -1,5 +1,7 @@
 //! Publishes Kubernetes Events. An Event that can't be written is only logged: it must not fail a reconcile.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Client, Resource,
@@ -9,14 +11,23 @@ use tracing::warn;
 
 /// The API server rejects longer notes.
 const MAX_NOTE_BYTES: usize = 1024;
+/// kube's `Recorder` keeps each Event for six minutes, to count its repetitions, and scans them all whenever it publishes one. In
+/// a large fleet that takes unbounded memory and quadratic time, so a recorder is replaced after so many Events. The next
+/// repetition of an earlier Event then becomes an Event of its own.
+const EVENTS_PER_RECORDER: usize = 2048;
 
 /// Publishes Events with one controller as their reporter.
 #[derive(Clone)]
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    recorder: Recorder,
+    current: Arc<Mutex<Option<CurrentRecorder>>>,
     related: Option<ObjectReference>,
+}
+
+struct CurrentRecorder {
+    recorder: Recorder,
+    published: usize,
 }
 
 impl std::fmt::Debug for Events {
@@ -33,7 +44,7 @@ impl Events {
             instance: Some(instance.to_owned()),
         };
         Self {
-            recorder: Recorder::new(client.clone(), reporter.clone()),
+            current: Arc::default(),
             client,
             reporter,
             related: None,
@@ -53,7 +64,7 @@ impl Events {
     /// only publish changes.
     pub fn apart(&self) -> Self {
         Self {
-            recorder: Recorder::new(self.client.clone(), self.reporter.clone()),
+            current: Arc::default(),
             ..self.clone()
         }
     }
@@ -88,8 +99,51 @@ impl Events {
             action: action.to_owned(),
             secondary: self.related.clone(),
         };
-        if let Err(error) = self.recorder.publish(&event, &object.object_ref(&())).await {
+        if let Err(error) = self.recorder().publish(&event, &object.object_ref(&())).await {
             warn!(reason, %error, "failed to publish an event");
         }
+    }
+
+    /// The recorder for the next Event.
+    fn recorder(&self) -> Recorder {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.take_if(|current| current.published == EVENTS_PER_RECORDER);
+        let current = current.get_or_insert_with(|| CurrentRecorder {
+            recorder: Recorder::new(self.client.clone(), self.reporter.clone()),
+            published: 0,
+        });
+        current.published += 1;
+        current.recorder.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{Method, Request, Response};
+    use k8s_openapi::api::core::v1::ConfigMap;
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn repetitions_are_counted_but_only_so_many_events_are_remembered() {
+        let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
+        let events = Events::new(Client::new(service, "default"), "test", "test");
+        let object = ConfigMap::default();
+        let mut created = Vec::new();
+        for number in 0..EVENTS_PER_RECORDER + 2 {
+            // The API server answers with the Event.
+            let answer = async {
+                let (request, send) = server.next_request().await.unwrap();
+                let method = request.method().clone();
+                send.send_response(Response::new(request.into_body()));
+                method
+            };
+            let ((), method) = tokio::join!(events.normal(&object, "Test", "Tested", "again"), answer);
+            if method == Method::POST {
+                created.push(number);
+            }
+        }
+        assert_eq!(created, [0, EVENTS_PER_RECORDER]);
     }
 }
