@@ -5,22 +5,21 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
-    v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask, EtcdOpsTaskStatus, EtcdStatus, TaskState},
+    v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask, EtcdOpsTaskStatus, TaskState},
 };
 use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{
-    Client, Resource as _, ResourceExt as _,
+    Client, Resource, ResourceExt as _,
     runtime::{
-        Controller,
         controller::Action,
         reflector::{ObjectRef, Store},
     },
 };
 use operator::{
     Context, RequestError,
-    apply::{Applier, Change},
+    apply::{Applier, Change, hash},
     cache::{everything, watch_news},
     reconcile::{self, Guarded, Reconciler},
 };
@@ -31,7 +30,12 @@ use crate::{
     children::mounts::refresh_mounts,
     config::Config,
     error::ReconcileError,
-    observe::backup_secrets::{missing_store_secrets, read_backup_secrets},
+    observe::{
+        backup_secrets::{missing_store_secrets, read_backup_secrets},
+        watches::backup_secrets_inputs,
+    },
+    per_etcd::PerEtcd,
+    side_controller::{self, Queue, Wakeups},
 };
 
 const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
@@ -42,17 +46,37 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever changes.
 const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
 
+/// Wakes this controller when an Etcd has changed in a way that concerns its Secrets.
+pub(crate) struct Trigger {
+    queue: Queue,
+    /// By the Etcd's UID, a hash of the inputs that last woke this controller.
+    seen: PerEtcd<String>,
+}
+
+impl Trigger {
+    pub(crate) fn new() -> (Self, Wakeups) {
+        let (queue, wakeups) = side_controller::queue();
+        let seen = PerEtcd::default();
+        (Self { queue, seen }, wakeups)
+    }
+
+    pub(crate) fn check(&self, etcd: &Etcd) {
+        let inputs = hash(&(etcd.metadata.generation, backup_secrets_inputs(etcd)));
+        let uid = etcd.uid().unwrap_or_default();
+        if self.seen.lock().insert(uid, inputs.clone()) != Some(inputs) {
+            self.queue.wake(side_controller::reference(etcd));
+        }
+    }
+
+    pub(crate) fn forget(&self, etcd: &impl Resource) {
+        self.seen.forget(&etcd.uid().unwrap_or_default());
+    }
+}
+
 /// Runs until the process shuts down.
-pub(crate) async fn run(context: &Context, config: Config) {
-    // The other controllers don't wait for these caches.
+pub(crate) async fn run(context: &Context, config: Config, etcds: Store<Guarded<Etcd>>, wakeups: Wakeups) {
+    // The other controllers don't wait for this cache.
     let readiness = Readiness::default();
-    let (etcds, etcd_changes) = watch_news::<Etcd, Store<_>, _>(
-        context.watched(),
-        everything(),
-        &readiness,
-        trim_etcd,
-        |old, new| old.is_none_or(|old| watched_part(old) != watched_part(new)),
-    );
     let (tasks, task_changes) = watch_news::<EtcdOpsTask, Store<_>, _>(
         context.watched(),
         everything(),
@@ -60,8 +84,10 @@ pub(crate) async fn run(context: &Context, config: Config) {
         trim_task,
         |old, new| old.and_then(relies_on) != relies_on(new),
     );
-    let controller =
-        Controller::for_stream(etcd_changes, etcds).watches_stream(task_changes, |task| relies_on(&task));
+    let Some(controller) = wakeups.into_controller(etcds, context).await else {
+        return;
+    };
+    let controller = controller.watches_stream(task_changes, |task| relies_on(&task));
     let reconciler = SecretsReader {
         client: context.client.clone(),
         config,
@@ -145,7 +171,7 @@ fn hibernates_with_store(etcd: &Etcd) -> bool {
 impl SecretsReader {
     /// The sorted UIDs of the tasks that rely on the Secrets of an Etcd.
     fn tasks_of(&self, etcd: &Etcd) -> Vec<String> {
-        let own = Some(ObjectRef::new(&etcd.name_any()).within(&etcd.namespace_any()));
+        let own = Some(side_controller::reference(etcd));
         let tasks = self.tasks.state_filter(|task| relies_on(task) == own);
         let mut uids: Vec<_> = tasks.iter().filter_map(|task| task.uid()).collect();
         uids.sort();
@@ -165,35 +191,38 @@ fn relies_on(task: &Guarded<EtcdOpsTask>) -> Option<ObjectRef<Guarded<Etcd>>> {
     (takes_snapshots && runs).then(|| ObjectRef::new(etcd).within(&task.namespace_any()))
 }
 
-/// The chain is among it because a steward may get a new key before the next poll finds it.
-fn watched_part(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
-    let status = etcd.0.as_ref().ok().map(|etcd| {
-        (
-            etcd.is_of_etcd_druid(),
-            etcd.newest_chain().cloned(),
-            etcd.backup_secrets().is_some(),
-        )
-    });
-    (etcd.uid(), etcd.meta().generation, status)
-}
-
-fn trim_etcd(etcd: &mut Etcd) {
-    etcd.metadata.annotations = None;
-    let spec = std::mem::take(&mut etcd.spec);
-    (etcd.spec.backup, etcd.spec.replicas) = (spec.backup, spec.replicas);
-    etcd.status = etcd.status.take().map(|status| EtcdStatus {
-        conditions: status.conditions,
-        selector: status.selector,
-        backup_secrets: status.backup_secrets,
-        newest_backups: status.newest_backups,
-        ..EtcdStatus::default()
-    });
-}
-
 fn trim_task(task: &mut EtcdOpsTask) {
     task.metadata.annotations = None;
     task.status = task.status.take().map(|status| EtcdOpsTaskStatus {
         state: status.state,
         ..EtcdOpsTaskStatus::default()
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn etcd(generation: i64, status: &serde_json::Value) -> Etcd {
+        let metadata = json!({"name": "main", "namespace": "ns", "uid": "1", "generation": generation});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"replicas": 1}, "status": status}))
+            .unwrap()
+    }
+
+    /// The driver calls `check` in each reconcile, and each wake-up costs a request for each Secret.
+    #[test]
+    fn only_a_change_of_the_inputs_wakes_the_controller() {
+        let (trigger, mut wakeups) = Trigger::new();
+        let mut wakes = |etcd: &Etcd| {
+            trigger.check(etcd);
+            wakeups.take_pending() == 1
+        };
+        assert!(wakes(&etcd(1, &json!({}))), "a new Etcd");
+        assert!(!wakes(&etcd(1, &json!({"readyReplicas": 1}))), "other status");
+        assert!(wakes(&etcd(2, &json!({}))), "an edit");
+        assert!(wakes(&etcd(2, &json!({"backupSecrets": {}}))), "the report");
+        assert!(wakes(&etcd(2, &json!({}))), "the report was removed");
+        trigger.forget(&etcd(2, &json!({})));
+        assert!(wakes(&etcd(2, &json!({}))), "back from another installation");
+    }
 }

@@ -10,10 +10,10 @@ use operator::{Context, reconcile::Reconciler};
 use steward_client::StewardCalls;
 
 use crate::{
-    certificates::certificates, config::Config, context::StepContext, deletion::finalize,
+    backup_secrets, certificates::certificates, config::Config, context::StepContext, deletion::finalize,
     error::ReconcileError, execute::Executor, observation::observe, observe::caches::Caches,
     operation::requested_operation, ownership::has_finalizer, plan::plan, report::report, retained::retain,
-    target::target, tls::metrics::CertificateMetrics, users::Trigger,
+    target::target, tls::metrics::CertificateMetrics, users,
 };
 
 /// The time after which the cache has an Etcd that was changed during a reconcile. Not each change wakes the controller.
@@ -28,7 +28,8 @@ pub(crate) struct EtcdController {
     pub(crate) metrics: CertificateMetrics,
     pub(crate) executor: Executor,
     /// Wakes the controller of EtcdUsers, which has no watches of its own for Etcds and members.
-    pub(crate) users: Trigger,
+    pub(crate) users: users::Trigger,
+    pub(crate) backup_secrets: backup_secrets::Trigger,
 }
 
 impl EtcdController {
@@ -67,6 +68,7 @@ impl Reconciler for EtcdController {
             self.forget(&*etcd);
             return finalize(ctx, &etcd).await;
         }
+        self.backup_secrets.check(&etcd);
         if self.lacks_own_write(&etcd) {
             return Ok(Action::requeue(CACHE_DELAY));
         }
@@ -92,6 +94,7 @@ impl Reconciler for EtcdController {
     fn forget(&self, etcd: &impl Resource) {
         self.caches.recent_secrets.forget(etcd);
         self.caches.secret_reports.forget(etcd);
+        self.backup_secrets.forget(etcd);
         self.metrics.forget(etcd);
         self.executor.forget(etcd);
     }

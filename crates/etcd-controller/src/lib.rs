@@ -42,6 +42,7 @@ mod requeue;
 mod retained;
 mod rollout;
 mod setup;
+mod side_controller;
 mod snapshot;
 mod snapshot_attempts;
 mod takeover;
@@ -104,7 +105,8 @@ pub async fn run_with(
     }
     let copy_grants = grants::copies::run(context.clone(), caches.clone());
     let (users, run_users) = users::start(context.clone(), &config, caches.clone(), Arc::clone(&stewards));
-    let read_backup_secrets = backup_secrets::run(&context, config.clone());
+    let (backup_secrets, wakeups) = backup_secrets::Trigger::new();
+    let read_backup_secrets = backup_secrets::run(&context, config.clone(), caches.etcds.clone(), wakeups);
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
         context: context.clone(),
@@ -113,6 +115,7 @@ pub async fn run_with(
         caches,
         stewards,
         users,
+        backup_secrets,
     };
     tokio::join!(
         reconcile::run("etcd", controller, reconciler, &context),

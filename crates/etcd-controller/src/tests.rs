@@ -140,6 +140,7 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         caches: caches::of(server),
         stewards,
         users: crate::users::Trigger::new().0,
+        backup_secrets: crate::backup_secrets::Trigger::new().0,
     }
 }
 

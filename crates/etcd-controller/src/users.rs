@@ -21,7 +21,7 @@ use api::{
     v1alpha1::{Etcd, EtcdMember, EtcdUser, KeyAccess},
 };
 use async_trait::async_trait;
-use futures::{StreamExt as _, TryStreamExt as _, channel::mpsc, stream};
+use futures::TryStreamExt as _;
 use kube::{
     Resource, ResourceExt as _,
     api::ListParams,
@@ -53,37 +53,37 @@ use crate::{
     per_etcd::PerEtcd,
     progress::{RESYNC_INTERVAL, RETRY_AFTER},
     requests::beside,
+    side_controller::{self, EtcdRef, Queue, Wakeups},
 };
-
-type EtcdRef = ObjectRef<Guarded<Etcd>>;
 
 /// Has the users of an Etcd reconciled.
 #[derive(Clone)]
 pub(crate) struct Trigger {
-    etcds: mpsc::UnboundedSender<EtcdRef>,
+    queue: Queue,
     /// For each Etcd, a hash of what its users were last reconciled with, and until when that holds.
     done: PerEtcd<(String, Instant)>,
 }
 
 impl Trigger {
-    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<EtcdRef>) {
-        let (etcds, triggered) = mpsc::unbounded();
+    pub(crate) fn new() -> (Self, Wakeups) {
+        let (queue, wakeups) = side_controller::queue();
         let done = PerEtcd::default();
-        (Self { etcds, done }, triggered)
+        (Self { queue, done }, wakeups)
     }
 
     /// The Etcd or its members may have changed. That costs no request unless it concerns the users.
     pub(crate) fn check(&self, etcd: &Etcd) {
-        let etcd_ref = ObjectRef::new(&etcd.name_any()).within(&etcd.namespace_any());
-        self.send(etcd_ref, requested_operation(etcd).is_some());
+        self.send(
+            side_controller::reference(etcd),
+            requested_operation(etcd).is_some(),
+        );
     }
 
     fn send(&self, etcd: EtcdRef, is_due: bool) {
         if is_due {
             self.done.forget(&key(etcd.namespace.as_deref(), &etcd.name));
         }
-        // Nobody listens while the process shuts down.
-        let _ = self.etcds.unbounded_send(etcd);
+        self.queue.wake(etcd);
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn start(
     caches: Caches,
     stewards: Arc<dyn StewardCalls>,
 ) -> (Trigger, impl Future<Output = ()> + use<>) {
-    let (trigger, mut triggered) = Trigger::new();
+    let (trigger, wakeups) = Trigger::new();
     // Etcds don't wait for this cache: its CRD may not be installed.
     let (users, changes) = watch_news::<EtcdUser, Store<_>, _>(
         context.watched(),
@@ -130,12 +130,9 @@ pub(crate) fn start(
     let run = async move {
         let etcds = caches.etcds.clone();
         let of_etcds = async {
-            // The first trigger shows that the store is filled. Of two controllers that wait for that, it wakes only one.
-            let first = context.shutdown.run_until_cancelled(triggered.next()).await;
-            let Some(first) = first.flatten() else { return };
-            let triggers = stream::iter([first]).chain(triggered);
-            let controller = Controller::for_stream(stream::pending(), etcds).reconcile_on(triggers);
-            reconcile::run("etcd-users", controller, reconciler, &context).await;
+            if let Some(controller) = wakeups.into_controller(etcds, &context).await {
+                reconcile::run("etcd-users", controller, reconciler, &context).await;
+            }
         };
         let orphans = Orphans {
             context: context.clone(),

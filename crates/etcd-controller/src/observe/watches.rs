@@ -14,6 +14,7 @@ use kube::{
     runtime::{Controller, reflector::ObjectRef},
 };
 use operator::{Context, cache, reconcile::Guarded};
+use serde::Serialize;
 use service::clock;
 
 use super::{
@@ -80,7 +81,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         .filter(|last| last.state == LastOperationState::Processing)
         .map(|last| last.description.clone());
     (
-        (etcd.0.is_ok(), meta.generation),
+        (meta.generation, etcd.0.as_ref().ok().map(backup_secrets_inputs)),
         meta.annotations.clone(),
         meta.labels.clone(),
         meta.deletion_timestamp.clone(),
@@ -112,6 +113,16 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
             .ok()
             .filter(|etcd| has_logins(etcd))
             .map(access_state),
+    )
+}
+
+/// What `status.backupSecrets` depends on, besides the spec and the Secrets. The chain is among it because a steward may get a new
+/// key before the next poll finds it.
+pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize + use<> {
+    (
+        etcd.is_of_etcd_druid(),
+        etcd.newest_chain().cloned(),
+        etcd.backup_secrets().is_some(),
     )
 }
 
