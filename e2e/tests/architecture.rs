@@ -1,4 +1,4 @@
-//! Compares docs/architecture.md with the code: the dependencies between crates, and the order of the
+//! Compares crates/README.md and docs/architecture.md with the code: the dependencies between crates, and the order of the
 //! modules of the steward and the etcd-controller. Also checks that no modules import each other in a circle,
 //! and that druidctl's catalog explains all reasons.
 
@@ -11,6 +11,7 @@ use std::{
 };
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const CRATES: &str = "crates/README.md";
 const CATALOG: &str = "crates/druidctl/src/reasons";
 
 /// A module's path within its crate; the root of the crate is empty.
@@ -18,7 +19,8 @@ type Module = Vec<String>;
 
 #[test]
 fn crates_use_each_other_as_documented() {
-    let documented = documented("crates");
+    let tables = ["programs", "libraries", "only for tests"].map(|table| documented(CRATES, table));
+    let documented: BTreeMap<_, _> = tables.into_iter().flatten().collect();
     let mut found = BTreeMap::new();
     for (name, folder) in crates() {
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
@@ -34,7 +36,19 @@ fn crates_use_each_other_as_documented() {
             .collect();
         found.insert(name, used);
     }
-    assert_eq!(found, documented, "left: Cargo.toml, right: docs/architecture.md");
+    assert_eq!(found, documented, "left: Cargo.toml, right: {CRATES}");
+}
+
+#[test]
+fn programs_are_listed_as_such() {
+    let with_main = crates()
+        .into_iter()
+        .filter(|(_, folder)| folder.join("src/main.rs").exists());
+    let with_main: Vec<_> = with_main.map(|(name, _)| name).collect();
+    assert_eq!(
+        with_main,
+        Vec::from_iter(documented(CRATES, "programs").into_keys())
+    );
 }
 
 #[test]
@@ -87,7 +101,7 @@ fn planning_has_no_client() {
 
 /// Each row of the table may use the modules of the rows above it, and no other one.
 fn assert_layers(table: &str, source: &str) {
-    let rows = documented(table);
+    let rows = documented("docs/architecture.md", table);
     let row_of = |module: &str| {
         let (layer, _) = rows.iter().find(|(_, row)| row.contains(module))?;
         Some(layer.parse::<u32>().unwrap())
@@ -208,8 +222,8 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 /// The table after the comment `<!-- NAME -->`: the names in backticks in its second column, by the first
 /// column.
-fn documented(name: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let page = fs::read_to_string(Path::new(ROOT).join("docs/architecture.md")).unwrap();
+fn documented(page: &str, name: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let page = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
     let (_, rest) = page
         .split_once(&format!("<!-- {name} -->\n"))
         .unwrap_or_else(|| panic!("no table of {name}"));
@@ -233,6 +247,7 @@ fn crates() -> BTreeMap<String, PathBuf> {
     let folders = fs::read_dir(Path::new(ROOT).join("crates")).unwrap();
     folders
         .map(|entry| entry.unwrap())
+        .filter(|entry| entry.path().is_dir())
         .map(|entry| (entry.file_name().into_string().unwrap(), entry.path()))
         .collect()
 }

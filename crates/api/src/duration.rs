@@ -2,9 +2,10 @@
 
 use std::{borrow::Cow, fmt, time::Duration};
 
-pub use go_duration::InvalidDuration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use user_input::go_duration;
+pub use user_input::go_duration::InvalidDuration;
 
 /// A duration as the user wrote it: one or more groups of a decimal number and a unit (`ns`, `us`, `µs`,
 /// `ms`, `s`, `m`, `h`), or a bare `0`. There is no unit for days.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
@@ -184,6 +185,7 @@ pub fn certificates_hash(files: impl IntoIterator<Item = impl AsRef<[u8]>>) -> S
 }
 
 /// The configuration of the stewards of one Etcd.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StewardConfig {
@@ -192,22 +194,16 @@ pub struct StewardConfig {
     #[serde(default)]
     pub backup: BackupSpec,
     /// `spec.etcd.defragmentationSchedule`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_schedule: Option<CronSchedule>,
     /// `spec.etcd.defragmentationRestart`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_restart: Option<bool>,
     /// `spec.etcd.etcdDefragTimeout`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_timeout: Option<GoDuration>,
     /// How often the leader's steward compares the members' data; 0 means never. Default: an hour.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison_period: Option<GoDuration>,
     /// `spec.etcd.heartbeatDuration`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<GoDuration>,
     /// How long a learner stays in the cluster that has never started and whose steward doesn't answer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub learner_timeout: Option<GoDuration>,
     /// Whether the members report in their Leases, and not in EtcdMembers: see [`crate::member_record`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -219,7 +215,6 @@ pub struct StewardConfig {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_snapshots: bool,
     /// `spec.etcd.authentication`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<bool>,
 }
 

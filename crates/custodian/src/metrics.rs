@@ -1,9 +1,6 @@
 //! Metrics of the Etcds' statuses. Each scrape reads them from the cache, so that a series exists exactly as
 //! long as its Etcd.
 
-mod conditions;
-mod members;
-
 use api::{
     Namespaced,
     conditions::ready,
@@ -95,8 +92,8 @@ impl Collector for StatusCollector {
             }
         }
         let decoded = etcds.iter().filter_map(|guard| guard.0.as_ref().ok());
-        conditions::encode(decoded.clone(), &mut encoder)?;
-        members::encode(decoded, &mut encoder)
+        encode_conditions(decoded.clone(), &mut encoder)?;
+        encode_members(decoded, &mut encoder)
     }
 }
 
@@ -122,6 +119,53 @@ fn quorate(status: &EtcdStatus) -> Option<i64> {
         ConditionStatus::False => Some(0),
         _ => None,
     }
+}
+
+/// The conditions of Etcds as a metric, so that alerts and the status never disagree.
+fn encode_conditions<'a>(
+    etcds: impl Iterator<Item = &'a Etcd>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> std::fmt::Result {
+    let help = "1 for each condition of an Etcd, with its current status and reason";
+    let mut gauge = encoder.encode_descriptor("etcddruid_etcd_condition", help, None, MetricType::Gauge)?;
+    for etcd in etcds {
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
+        for condition in etcd.status.iter().flat_map(|status| &status.conditions) {
+            let labels = [
+                ("namespace", namespace.as_str()),
+                ("etcd", name.as_str()),
+                ("type", condition.type_.as_str()),
+                ("status", condition.status.as_str()),
+                ("reason", condition.reason.as_str()),
+            ];
+            ConstGauge::new(1_i64).encode(gauge.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// `status.members` of Etcds as a metric. A member's reason tells why it doesn't start, which no condition of its Etcd does.
+fn encode_members<'a>(
+    etcds: impl Iterator<Item = &'a Etcd>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> std::fmt::Result {
+    let help = "1 for each member of an Etcd, with its current status and reason";
+    let mut gauge =
+        encoder.encode_descriptor("etcddruid_etcd_member_status", help, None, MetricType::Gauge)?;
+    for etcd in etcds {
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
+        for member in etcd.status.iter().flat_map(|status| &status.members) {
+            let labels = [
+                ("namespace", namespace.as_str()),
+                ("etcd", name.as_str()),
+                ("member", member.name.as_str()),
+                ("status", member.status.as_str()),
+                ("reason", member.reason.as_str()),
+            ];
+            ConstGauge::new(1_i64).encode(gauge.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ mod notices;
 mod observe;
 mod obstacles;
 mod policies;
-mod rights;
 mod settings;
 mod source;
 #[cfg(test)]
@@ -26,9 +25,11 @@ mod trial;
 
 use std::{path::PathBuf, time::Duration};
 
+use futures::future::try_join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use user_input::time_flags;
 
 use self::{
     decision::Next,
@@ -47,6 +48,7 @@ use crate::{
         prompt::Consent,
     },
     progress::Progress,
+    scope::Scope,
 };
 
 /// etcd has no watch for its members.
@@ -190,7 +192,7 @@ impl Args {
         let scope = &observer.scope;
         // A move without these rights has to fail before its first step, which the dry run sees to.
         if !self.moves
-            && let Some(lack) = rights::lack(scope, rights::TO_APPLY).await?
+            && let Some(lack) = lack(scope, TO_APPLY).await?
         {
             findings.not_tried("The Etcd", &lack);
             return Ok(());
@@ -205,7 +207,7 @@ impl Args {
         if self.skip_trial || !next.is_under_way() {
             return Ok(());
         }
-        if let Some(lack) = rights::lack(scope, rights::TO_TRY).await? {
+        if let Some(lack) = lack(scope, TO_TRY).await? {
             findings.not_tried("The Etcd", &lack);
             return Ok(());
         }
@@ -308,4 +310,52 @@ impl Args {
         page.note();
         Ok(())
     }
+}
+
+// FOLDED: The rights that a look needs beyond reading. They are asked for beforehand: a denial halfway would leave objects behind,
+// FOLDED: and has the same status code as the refusal of a quota or a policy.
+
+const DRUID: &str = "druid.gardener.cloud";
+const CORE: &str = "";
+
+struct Rule {
+    group: &'static str,
+    resource: &'static str,
+    verbs: &'static [&'static str],
+}
+
+/// For the dry run of the Etcd.
+const TO_APPLY: &[Rule] = &[Rule::new(DRUID, "etcds", &["create", "patch"])];
+/// For the trial, besides [`TO_APPLY`].
+const TO_TRY: &[Rule] = &[
+    Rule::new(DRUID, "etcds", &["list", "watch", "delete"]),
+    Rule::new("apps", "statefulsets", &["get"]),
+    Rule::new(CORE, "pods", &["get", "watch", "create", "delete"]),
+    Rule::new(CORE, "pods/exec", &["get", "create"]),
+    Rule::new(CORE, "events", &["list"]),
+    Rule::new(CORE, "secrets", &["get"]),
+    Rule::new(CORE, "serviceaccounts", &["get"]),
+];
+
+impl Rule {
+    const fn new(group: &'static str, resource: &'static str, verbs: &'static [&'static str]) -> Self {
+        Self {
+            group,
+            resource,
+            verbs,
+        }
+    }
+}
+
+/// Says which of the rights the user lacks, if any.
+async fn lack(scope: &Scope, rules: &[Rule]) -> Result<Option<String>> {
+    let rights = rules
+        .iter()
+        .flat_map(|rule| rule.verbs.iter().map(move |verb| (rule, verb)));
+    let reviews = rights.map(|(rule, verb)| async move {
+        let is_allowed = scope.may(verb, rule.group, rule.resource).await;
+        is_allowed.map(|is_allowed| (!is_allowed).then(|| format!("{verb} {}", rule.resource)))
+    });
+    let missing: Vec<_> = try_join_all(reviews).await?.into_iter().flatten().collect();
+    Ok((!missing.is_empty()).then(|| format!("you may not {}", missing.join(", "))))
 }

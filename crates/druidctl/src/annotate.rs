@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::labels::annotation;
 use serde_json::json;
+use user_input::time_flags;
 
 use crate::{
     change::{settle, within},

@@ -9,6 +9,7 @@ use api::{
 };
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
+use user_input::time_flags;
 
 use crate::{
     error::{Outcome, Result, refuse},

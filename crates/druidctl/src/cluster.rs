@@ -8,6 +8,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Client, Config, client::ClientBuilder};
 use kube_access::config::Overrides;
 use tower::{BoxError, util::MapFutureLayer};
+use user_input::time_flags;
 
 use crate::{
     error::{CtlError, Result, refuse},

@@ -4,7 +4,7 @@
 use api::{quantity, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use time_flags::Point;
+use user_input::time_flags::{self, Point};
 
 use crate::{
     backups,

@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{ResourceExt as _, api::LogParams};
 use serde_json::{Map, Value};
+use user_input::time_flags;
 
 use crate::{
     cluster::Connection,

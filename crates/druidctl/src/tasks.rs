@@ -19,6 +19,7 @@ use kube::{
     api::{ObjectMeta, PostParams},
 };
 use serde_json::{Value, json};
+use user_input::time_flags;
 
 use crate::{
     error::{Outcome, Result, io_error, refuse, request_error},

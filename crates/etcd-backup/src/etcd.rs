@@ -12,6 +12,7 @@ use std::{
 use etcd_client::{Channel, Client, ConnectOptions};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
+use user_input::saved_text;
 
 pub use self::{
     login::{Login, LoginFault},

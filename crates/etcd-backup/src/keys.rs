@@ -20,7 +20,7 @@ use etcd_storage::{
     keys::{self, Differences},
     object::{Chain, RestoreTarget},
 };
-use time_flags::Point;
+use user_input::time_flags::Point;
 
 pub use self::{
     log::{LogItem, Note, Span, log},

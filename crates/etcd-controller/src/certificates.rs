@@ -1,24 +1,39 @@
 //! The second step of a reconcile: has certificates issued or renewed, and reads the Secrets. Certificates expire whatever
 //! becomes of the spec, so this step doesn't depend on that.
+//!
+//! Certificates of etcd come from the user, from [`cert_manager`], or are [`managed`] by Druid. [`secrets`] builds what the pods
+//! mount. [`druid_ca`] signs the certificates with which controllers and users call the stewards.
+
+pub(crate) mod ca_request;
+pub(crate) mod cert_manager;
+pub(crate) mod druid_ca;
+pub(crate) mod managed;
+pub(crate) mod metrics;
+pub(crate) mod secrets;
 
 use api::v1alpha1::Etcd;
 use k8s_openapi::api::core::v1::Service;
 use service::error_chain;
 use tracing::warn;
 
+use self::{
+    cert_manager::{own_issued_secrets, request_certificates},
+    managed::renew_managed_tls,
+};
 use crate::{
-    cluster::Tls,
-    context::StepContext,
-    error::{CertificateError, ReconcileError},
-    observation::{Mandate, Observed},
-    observe::dereference::{Referenced, dereference},
-    operation::is_observed,
-    policy::allows_certificates,
-    tls::{
-        cert_manager::{own_issued_secrets, request_certificates},
-        managed::renew_managed_tls,
-        material::tls_material,
-        renewal,
+    model::{
+        cluster::Tls,
+        error::{CertificateError, ReconcileError},
+        operation::is_observed,
+    },
+    objects::{
+        context::StepContext,
+        read::dereference::{Referenced, dereference},
+    },
+    observe::{Mandate, Observed},
+    validate::{
+        policy::allows_certificates,
+        tls::{material::tls_material, renewal},
     },
 };
 

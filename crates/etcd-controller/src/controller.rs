@@ -10,10 +10,18 @@ use operator::{Context, reconcile::Reconciler};
 use steward_client::StewardCalls;
 
 use crate::{
-    backup_secrets, certificates::certificates, config::Config, context::StepContext, deletion::finalize,
-    error::ReconcileError, execute::Executor, observation::observe, observe::caches::Caches,
-    operation::requested_operation, ownership::has_finalizer, plan::plan, report::report, retained::retain,
-    target::target, tls::metrics::CertificateMetrics, users,
+    certificates::{certificates, metrics::CertificateMetrics},
+    config::Config,
+    deletion::finalize,
+    execute::Executor,
+    model::{error::ReconcileError, operation::requested_operation, ownership::has_finalizer},
+    objects::{context::StepContext, read::caches::Caches},
+    observe::observe,
+    plan::plan,
+    report::report,
+    retained::retain,
+    side_controllers::{backup_secrets, users},
+    target::target,
 };
 
 /// The time after which the cache has an Etcd that was changed during a reconcile. Not each change wakes the controller.

@@ -23,14 +23,15 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
-    actions::foreign_voters,
-    children::{claims::delete_all_claims, held_secrets::release_secrets},
-    context::StepContext,
-    diagnose::{Diagnosis, diagnose},
-    error::ReconcileError,
-    observe::{backup_secrets::read_backup_secrets, dereference::is_recorded, pods::list_pods},
+    execute::{actions::foreign_voters, snapshot::required_store},
+    model::error::ReconcileError,
+    objects::{
+        context::StepContext,
+        diagnose::{Diagnosis, diagnose},
+        read::{backup_secrets::read_backup_secrets, dereference::is_recorded, pods::list_pods},
+        write::{claims::delete_all_claims, held_secrets::release_secrets},
+    },
     report::{status::ReconcileOutcome, write_status},
-    snapshot::required_store,
 };
 
 /// How often a deletion is checked, in case a watch has missed that the children are gone.

@@ -1,5 +1,13 @@
 //! The fifth step of a reconcile: carries out the actions of the plan, writes the objects, and replaces the next pod.
 
+pub(crate) mod actions;
+pub(crate) mod apply;
+pub(crate) mod autoscaler;
+pub(crate) mod grants;
+pub(crate) mod rollout;
+pub(crate) mod snapshot;
+pub(crate) mod takeover;
+
 use std::time::Duration;
 
 use api::{
@@ -11,7 +19,7 @@ use operator::{finalizers, request_error};
 use service::error_chain;
 use tracing::warn;
 
-use crate::{
+use self::{
     actions::{
         hibernation::{PODS_TERMINATE, hibernate, resume},
         membership::{MembershipChecks, remove_last},
@@ -19,27 +27,29 @@ use crate::{
         resize::resize_volumes,
         version::change_version,
     },
-    apply::{self, Changes, addresses::pass_on_addresses, recovery::pass_on_recovery},
+    apply::{Changes, addresses::pass_on_addresses, recovery::pass_on_recovery},
     autoscaler::EvictionPermits,
-    build::{build, network_policy::network_policy},
-    certificates::Certificates,
-    children::{
-        claims::mark_claim,
-        held_secrets::{self, hold_secrets},
-    },
-    cluster::Tls,
-    config::Config,
-    context::StepContext,
-    error::ReconcileError,
     grants::grant_for_etcd,
-    observation::{Mandate, Observed},
-    plan::{Action, Plan, members},
-    progress::Progress,
-    raft_snapshots::RaftSnapshotProgress,
     rollout::{Rollout, Rollouts, limit::RolloutLimit},
-    snapshot_attempts::SnapshotAttempts,
+};
+use crate::{
+    certificates::{Certificates, druid_ca::DruidCa},
+    config::Config,
+    model::{
+        cluster::Tls, error::ReconcileError, progress::Progress, raft_snapshots::RaftSnapshotProgress,
+        snapshot_attempts::SnapshotAttempts,
+    },
+    objects::{
+        build::{build, network_policy::network_policy},
+        context::StepContext,
+        write::{
+            claims::mark_claim,
+            held_secrets::{self, hold_secrets},
+        },
+    },
+    observe::{Mandate, Observed},
+    plan::{Action, Plan, members},
     target::Target,
-    tls::druid_ca::DruidCa,
 };
 
 /// Executes plans, and has what their actions remember between reconciles.

@@ -1,54 +1,24 @@
 //! The etcd-controller creates the objects of each Etcd, and keeps them as its spec wants them.
 //!
-//! Start with `controller`, which calls the steps of a reconcile in their order: `observation`, `certificates`, `target`,
+//! Start with `controller`, which calls the steps of a reconcile in their order: `observe`, `certificates`, `target`,
 //! `plan`, `execute` and `report`. docs/architecture.md says which module may use which.
 
-pub mod build;
-pub mod cluster;
-pub mod error;
-pub mod etcd_version;
-pub mod extra_options;
 pub mod pki;
 pub mod validate;
 
-mod actions;
-mod apply;
-mod autoscaler;
-mod backup_secrets;
 mod certificates;
-mod children;
-mod compat;
 mod config;
-mod config_files;
-mod context;
 mod controller;
 mod deletion;
-mod diagnose;
 mod execute;
-mod grants;
-mod observation;
+mod model;
+mod objects;
 mod observe;
-mod operation;
-mod ownership;
-mod pending_update;
-mod per_etcd;
 mod plan;
-mod policy;
-mod progress;
-mod raft_snapshots;
 mod report;
-mod requests;
-mod requeue;
 mod retained;
-mod rollout;
-mod setup;
-mod side_controller;
-mod snapshot;
-mod snapshot_attempts;
-mod takeover;
+mod side_controllers;
 mod target;
-mod tls;
-mod users;
 
 use std::sync::Arc;
 
@@ -58,18 +28,20 @@ use steward_client::{StewardCalls, StewardClient};
 use tokio::task::JoinSet;
 
 use crate::{
-    controller::EtcdController,
-    execute::Executor,
-    observe::watches::watches,
-    tls::{
+    certificates::{
         druid_ca::{DruidCa, replacement::CaReplacement},
         metrics::CertificateMetrics,
     },
+    controller::EtcdController,
+    execute::Executor,
+    objects::read::watches::watches,
+    side_controllers::{backup_secrets, copy_grants, takeover_fleet, users},
 };
 
 pub use crate::{
     config::{Config, Images, NetworkPeers, Takeover},
-    observe::dereference,
+    model::{cluster, error, etcd_version, extra_options},
+    objects::{build, read::dereference},
 };
 
 /// Runs the controller until the process stops.
@@ -101,9 +73,14 @@ pub async fn run_with(
     background.spawn(rotation.run());
     if let Some(to) = config.takeover.move_all_to {
         let limit = config.max_concurrent_rollouts;
-        background.spawn(takeover::move_all(context.clone(), caches.clone(), to, limit));
+        background.spawn(takeover_fleet::move_all(
+            context.clone(),
+            caches.clone(),
+            to,
+            limit,
+        ));
     }
-    let copy_grants = grants::copies::run(context.clone(), caches.clone());
+    let copy_grants = copy_grants::run(context.clone(), caches.clone());
     let (users, run_users) = users::start(context.clone(), &config, caches.clone(), Arc::clone(&stewards));
     let (backup_secrets, wakeups) = backup_secrets::Trigger::new();
     let read_backup_secrets = backup_secrets::run(&context, config.clone(), caches.etcds.clone(), wakeups);

@@ -4,7 +4,7 @@
 //! when it has succeeded. So the layout is safe to apply wherever the actions end.
 //!
 //! The parts of one edit have one order, in which nothing is made only to be replaced: the claim template, the number of
-//! members, their pods together with their [settings](crate::setup), and their volumes.
+//! members, their pods together with their [settings](crate::objects::setup), and their volumes.
 
 mod authentication;
 pub(crate) mod capabilities;
@@ -24,22 +24,25 @@ use operator::apply::hash;
 
 use self::{replacement::Replacement, version::VersionChange};
 use crate::{
-    build::{config, stateful_set::stateful_set},
     certificates::Certificates,
-    cluster::{ClientEndpoints, Layout, Tls, ValidatedCluster},
-    error::{ReconcileError, ValidateError},
-    observation::Observed,
-    observe::{
-        claims::Mark,
-        pods::running_container,
-        stateful_set::{replicas, storage},
+    model::{
+        cluster::{ClientEndpoints, Layout, Tls, ValidatedCluster},
+        error::{ReconcileError, ValidateError},
+        operation::is_observed,
+        ownership::is_applied,
+        pending_update::RequestedUpdate,
+        progress::Progress,
     },
-    operation::is_observed,
-    ownership::is_applied,
-    pending_update::RequestedUpdate,
-    progress::Progress,
-    setup::{LastServed, Settings},
-    takeover::Move,
+    objects::{
+        build::{config, stateful_set::stateful_set},
+        read::{
+            claims::Mark,
+            pods::running_container,
+            stateful_set::{replicas, storage},
+        },
+        setup::{LastServed, Settings},
+    },
+    observe::{Observed, takeover::Move},
     target::Target,
 };
 

@@ -1,40 +1,53 @@
 //! The last step of a reconcile: reports its outcome in the status of the Etcd, and in Events.
 
-mod request;
+pub(crate) mod requeue;
 pub(crate) mod status;
 mod warnings;
 
+use std::{sync::Arc, time::Duration};
+
 use api::{
     capability::Capability,
+    conditions::all_members_updated,
     labels::annotation::OPERATION_RECONCILE,
-    v1alpha1::{Condition, Etcd, IntendedMember},
+    v1alpha1::{Condition, Etcd, EtcdMember, IntendedMember},
 };
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::{api::apps::v1::StatefulSet, apimachinery::pkg::apis::meta::v1::Time};
 use kube::{ResourceExt as _, runtime::controller::Action};
 use operator::{Context, cache::decoded};
 use serde_json::json;
 use service::{Reason as _, error_chain};
 use tracing::info;
 
-use self::status::ReconcileOutcome;
-use crate::{
-    apply::Changes,
-    certificates::Certificates,
-    context::StepContext,
-    diagnose::{Diagnosis, diagnose},
-    error::ReconcileError,
-    etcd_version::MemberVersions,
-    execute::Executed,
-    observation::{Mandate, Observed},
-    operation::{clear, is_observed, observed_generation, requested_operation},
-    policy,
-    progress::{Blockage, Progress},
+use self::{
     requeue::{no_later_than, requeue_after, secrets_due_after},
-    rollout::{may_roll_out, stage},
-    takeover::held_image,
-    tls::{condition, metrics::CertificateMetrics, renewal::reread_after},
-    validate::version::target,
+    status::ReconcileOutcome,
+};
+use crate::{
+    certificates::{Certificates, metrics::CertificateMetrics},
+    execute::{
+        Executed,
+        apply::Changes,
+        rollout::{may_roll_out, stage},
+    },
+    model::{
+        error::ReconcileError,
+        etcd_version::MemberVersions,
+        operation::{clear, is_observed, observed_generation, requested_operation},
+        progress::{Blockage, Progress, RETRY_AFTER},
+    },
+    objects::{
+        context::StepContext,
+        diagnose::{Diagnosis, diagnose},
+        setup::all_pods_have_template,
+    },
+    observe::{Mandate, Observed, takeover::held_image},
+    validate::{
+        policy,
+        tls::{condition, renewal::reread_after},
+        version::target,
+    },
 };
 
 /// Writes the status, publishes Events for what is new, and returns when to reconcile again.
@@ -88,12 +101,11 @@ pub(crate) async fn report(
         let mut recheck_request = None;
         if is_applied && requested_operation(etcd).is_some() {
             let set = ctx.caches.stateful_set(etcd);
-            let is_outdated =
-                request::is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members);
+            let is_outdated = is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members);
             if !done.has_joiners && !is_outdated {
                 clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
             }
-            recheck_request = Some(request::recheck_after(has_written));
+            recheck_request = Some(recheck_after(has_written));
         }
         let pauses = [done.rollout.next_step?, done.compare_after, recheck_request];
         let next_step = pauses.into_iter().flatten().min();
@@ -217,4 +229,47 @@ pub(crate) async fn write_status(
     let applier = &ctx.operator.applier;
     applier.apply_status(etcd, &status, status::STATUS_FIELDS).await?;
     Ok(())
+}
+
+// FOLDED: Decides when the annotation that has requested a reconcile is removed. Pure.
+// FOLDED:
+// FOLDED: Gardener goes on as soon as the annotation is gone and `AllMembersUpdated` is true. The custodian writes that condition, and
+// FOLDED: may not have seen the change yet. So the annotation stays while the condition is known to be out of date.
+
+/// When to look for the request again. Not each of this controller's own writes wakes it, and a watch that has listed again
+/// doesn't show that the annotation was removed and set once more.
+fn recheck_after(has_written: bool) -> Duration {
+    if has_written {
+        Duration::from_secs(1)
+    } else {
+        RETRY_AFTER
+    }
+}
+
+/// `has_written` says that this reconcile has changed objects, which the caches don't show yet.
+fn is_status_outdated(
+    etcd: &Etcd,
+    has_written: bool,
+    set: Option<&StatefulSet>,
+    members: &[Arc<EtcdMember>],
+) -> bool {
+    let Some(updated) = etcd.condition(all_members_updated::TYPE) else {
+        return false;
+    };
+    let intended = etcd.intended_members();
+    let has_old_options = |member: &Arc<EtcdMember>| {
+        let running = member
+            .status
+            .as_ref()
+            .and_then(|status| status.observed_config_hash.as_ref());
+        running.is_some_and(|hash| !member.wants_config(hash))
+            && intended.iter().any(|found| found.name == member.name_any())
+    };
+    let is_behind = has_written
+        || updated
+            .observed_generation
+            .is_some_and(|observed| Some(observed) < etcd.metadata.generation)
+        || set.is_some_and(|set| !all_pods_have_template(set))
+        || members.iter().any(has_old_options);
+    updated.is_true() && is_behind && etcd.spec.replicas > 0
 }

@@ -17,7 +17,10 @@ use kube::{
 use operator::{apply::Applier, request_error};
 use serde_json::json;
 
-use crate::{context::StepContext, error::ReconcileError, requests::beside};
+use crate::{
+    model::error::ReconcileError,
+    objects::{context::StepContext, requests::beside},
+};
 
 /// Owns `status.retained`, which is also written while the rest of the status is etcd-druid's.
 const FIELD_MANAGER: &str = "etcd-controller-retained";

@@ -1,17 +1,17 @@
 //! The third step of a reconcile: whether the objects are built from the spec, or stay as they are. Nothing is written.
 
+pub(crate) mod pod_defaults;
+
+use self::pod_defaults::pod_defaults;
 use crate::{
     certificates::{Certificates, Faults},
-    cluster::ValidatedCluster,
-    context::StepContext,
-    error::ReconcileError,
-    observation::{Mandate, Observed},
-    observe::pod_defaults::pod_defaults,
-    operation::is_observed,
-    policy,
-    progress::Progress,
-    takeover::{Move, held_image},
-    validate::validate,
+    model::{cluster::ValidatedCluster, error::ReconcileError, operation::is_observed, progress::Progress},
+    objects::context::StepContext,
+    observe::{
+        Mandate, Observed,
+        takeover::{Move, held_image},
+    },
+    validate::{policy, validate},
 };
 
 pub(crate) enum Target<'a> {

@@ -54,11 +54,11 @@ use testkit::{fake_api::Server, fake_stewards::FakeStewards};
 
 use crate::{
     Config,
+    certificates::{druid_ca::DruidCa, metrics::CertificateMetrics},
     controller::EtcdController,
-    error::ReconcileError,
     execute::Executor,
-    observe::dereference::dereference,
-    tls::{druid_ca::DruidCa, metrics::CertificateMetrics},
+    model::error::ReconcileError,
+    objects::read::dereference::dereference,
 };
 
 fn etcd(name: &str, replicas: u32) -> Value {
@@ -139,8 +139,8 @@ async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStew
         config,
         caches: caches::of(server),
         stewards,
-        users: crate::users::Trigger::new().0,
-        backup_secrets: crate::backup_secrets::Trigger::new().0,
+        users: crate::side_controllers::users::Trigger::new().0,
+        backup_secrets: crate::side_controllers::backup_secrets::Trigger::new().0,
     }
 }
 

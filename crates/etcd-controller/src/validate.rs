@@ -1,10 +1,12 @@
 //! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
 
 mod member_urls;
+pub(crate) mod policy;
 mod quota;
 mod restore_source;
 mod steward;
 mod store;
+pub(crate) mod tls;
 pub(crate) mod version;
 
 use api::{Namespaced, v1alpha1::Etcd};
@@ -12,17 +14,20 @@ use kube::{Resource as _, ResourceExt as _};
 use operator::{account::add_identity_labels, additions::Additions};
 use serde_json::{Map, Value};
 
+use self::tls::{material::tls_material, renewal};
 use crate::{
-    cluster::{
-        EtcdOptions, PodDefaults, PodOptions, Ports, StewardOptions, Storage, ValidatedCluster, VolumeOptions,
-    },
-    compat::{self, portable},
     config::Images,
-    error::ValidateError,
-    etcd_version::{EtcdVersion, MemberVersions},
-    extra_options,
-    observe::{dereference::Referenced, stateful_set::storage_before},
-    tls::{material::tls_material, renewal},
+    model::{
+        cluster::{
+            EtcdOptions, PodDefaults, PodOptions, Ports, StewardOptions, Storage, ValidatedCluster,
+            VolumeOptions,
+        },
+        compat::{self, portable},
+        error::ValidateError,
+        etcd_version::{EtcdVersion, MemberVersions},
+        extra_options,
+    },
+    objects::read::{dereference::Referenced, stateful_set::storage_before},
 };
 
 /// Checks an Etcd, what it refers to, and whether the running cluster can be changed like this. Fills in the defaults.

@@ -2,12 +2,9 @@
 //! here.
 
 pub mod backup_source;
-pub mod classify;
 mod crash_backoff;
-pub mod decision;
 mod decision_record;
 mod error;
-pub mod facts;
 mod join;
 pub mod launcher_service;
 mod observation;
@@ -25,6 +22,14 @@ use api::{
         transition_reason as reason,
     },
 };
+use bootstrap_decision::{
+    decision::{
+        Decision, WaitReason,
+        input::{ClusterFormation, DataState, Intent},
+        restores_source,
+    },
+    facts::VolumeContents,
+};
 use etcd_storage::validate::DataDir;
 use service::error_chain;
 use snapstore::lineage::Lineage;
@@ -33,11 +38,6 @@ use tracing::{info, warn};
 
 use self::{
     backup_source::BackupSource,
-    decision::{
-        Decision, WaitReason,
-        input::{ClusterFormation, DataState, Intent},
-        restores_source,
-    },
     decision_record::{record_decision, record_empty_start},
     error::{BootstrapError, MAX_PAUSE},
     observation::{
@@ -55,7 +55,7 @@ use crate::{
         scheme_of,
     },
     member::MemberContext,
-    volume::{self, contents::VolumeContents, recovery_mark},
+    volume::{self, recovery_mark},
 };
 
 /// Doubles with each attempt, up to a limit that depends on the reason.

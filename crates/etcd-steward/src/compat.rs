@@ -1,8 +1,8 @@
 //! Reads the pods, Leases, records and volumes that earlier releases have left.
 
-use std::{iter, path::Path};
+use std::path::Path;
 
-use api::{steward::path::CLIENT_TLS, v1alpha1::EtcdMemberStatus};
+use api::steward::path::CLIENT_TLS;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use snapstore::lineage::Lineage;
@@ -27,11 +27,4 @@ pub(crate) fn is_copied_lease(lease: &Lease) -> bool {
 /// On a volume, releases up to 0.2.0 recorded only the IDs of the cluster and of the previous one.
 pub(crate) fn lineage_of_volume(cluster: Option<&str>, previous: Option<&str>) -> Lineage {
     cluster.into_iter().chain(previous).collect()
-}
-
-/// In a member's status, releases up to 0.2.0 recorded only the clusters that its own restore had replaced.
-pub(crate) fn lineage_of_restoration(cluster: &str, status: &EtcdMemberStatus) -> Lineage {
-    let restoration = status.restoration_of_cluster().into_iter();
-    let replaced = restoration.flat_map(|made| &made.replaced_cluster_ids);
-    iter::once(cluster).chain(replaced.map(String::as_str)).collect()
 }

@@ -10,7 +10,6 @@ mod drain;
 mod error;
 mod full_databases;
 mod handover;
-mod keyspace;
 mod leadership;
 mod members;
 mod removal;
@@ -19,6 +18,8 @@ pub mod scheduler;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use etcd_backup::keyspace;
+use steward_proto::v1::HashKeyspaceResult;
 use tokio::sync::Mutex;
 
 use self::full_databases::Attempt;
@@ -28,7 +29,11 @@ pub use self::{
     full_databases::has_space,
     leadership::LeaderMove,
 };
-use crate::{etcd::Connector, etcd_config::running::RunningConfig, member::MemberContext};
+use crate::{
+    etcd::{self, Connector},
+    etcd_config::running::RunningConfig,
+    member::MemberContext,
+};
 
 /// Clones share a lock: the cluster's members are worked on by one task at a time.
 #[derive(Debug, Clone)]
@@ -62,5 +67,25 @@ impl Maintenance {
             lock: Arc::default(),
             attempts: Arc::default(),
         }
+    }
+}
+
+// FOLDED: The cluster's side of a proof of its backups.
+
+impl Maintenance {
+    /// Hashes the keys of this steward's member at `revision`; 0: at the current one.
+    pub async fn hash_keyspace(&self, revision: i64) -> Result<HashKeyspaceResult, MaintenanceError> {
+        let mut client = self.connector.local().await?;
+        // After this linearizable read, the member has applied all that the cluster has.
+        let current = etcd::revision(&mut client).await?;
+        if revision > current {
+            return Err(MaintenanceError::FutureRevision(revision));
+        }
+        let hash = keyspace::hash(&client, if revision == 0 { current } else { revision }).await?;
+        Ok(HashKeyspaceResult {
+            revision: hash.revision,
+            keys: hash.keys,
+            sha256: hash.sha256.to_string(),
+        })
     }
 }

@@ -1,6 +1,5 @@
 //! The command `serve`: starts all tasks of the steward, and runs until the steward has to stop.
 
-mod api;
 mod cluster;
 mod context;
 mod launcher;
@@ -8,14 +7,16 @@ mod member;
 mod stores;
 mod tasks;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ::api::steward::{ClusterMember, StewardConfig};
+use anyhow::Context as _;
 use service::{
     health::{self, Readiness, ServerConfig},
     metrics::Registry,
     signal, telemetry,
 };
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -25,8 +26,9 @@ use crate::{
     bootstrap::source_check::SourceChecks,
     config::{self, Args},
     etcd_config::running::RunningConfig,
+    member::Status,
     metrics::Metrics,
-    server::{AnonymousSnapshots, Api, Checks},
+    server::{self, AnonymousSnapshots, Api, Checks, Security, tls::Certificates},
     users::Users,
 };
 
@@ -116,7 +118,7 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         running_config: setup.running_config.clone(),
         registry,
     };
-    api::spawn(setup, api, tasks);
+    spawn(setup, api, tasks);
     Ok(offline_snapshots)
 }
 
@@ -131,4 +133,51 @@ fn stop_when_config_changes(args: &Args, text: String, shutdown: CancellationTok
         }
         Err(error) => warn!(%error, "the configuration can't be watched: changes need a restart"),
     });
+}
+
+// FOLDED: Serves the steward's API.
+
+/// Files are read this often instead of being watched: the stewards of a node share the inotify instances of their user, and
+/// each needs two already.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
+    let (args, cluster) = (&setup.args, &setup.config.cluster);
+    let port = u16::try_from(setup.config.backup.port()).unwrap_or_default();
+    let address = args.listen.unwrap_or_else(|| ([0, 0, 0, 0], port).into());
+    let security = if args.insecure_api {
+        Security::Loopback
+    } else {
+        let folder = args.steward_tls.clone();
+        let certificates = Arc::new(Certificates::new(folder, &cluster.namespace, &cluster.name));
+        let report = report_trusted_cas(Arc::clone(&certificates), api.context.status.clone());
+        let shutdown = tasks.shutdown.clone();
+        tasks.spawn("certificates", async move {
+            tokio::select! {
+                () = report => {}
+                () = shutdown.cancelled() => {}
+            }
+        });
+        Security::MutualTls(certificates)
+    };
+    let shutdown = tasks.shutdown.clone();
+    tasks.spawn_fallible("API", async move {
+        server::serve(address, api, security, shutdown)
+            .await
+            .with_context(|| format!("serve on {address}"))
+    });
+}
+
+/// Reports whom this steward trusts, so that the etcd-controller can replace the CA, and each change of its Secret, which
+/// only the kubelet watches.
+async fn report_trusted_cas(certificates: Arc<Certificates>, status: Status) {
+    loop {
+        if let Ok(loaded) = certificates.load() {
+            let hash = loaded.ca_hash.clone();
+            status.update(|status| status.observed_steward_tls_hash = Some(hash));
+        }
+        let hash = certificates.secret_hash();
+        status.update(|status| status.observed_secret_hash = hash);
+        sleep(RECHECK_INTERVAL).await;
+    }
 }

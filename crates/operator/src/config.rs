@@ -7,6 +7,7 @@ use kube::core::Duration;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use service::{health::ServerConfig, telemetry::TelemetryConfig};
+use user_input::saved_text;
 
 use crate::{feature_gates::FeatureGates, platform::Platform, policy::Policy, scope::ScopeConfig};
 

@@ -11,6 +11,7 @@ use std::{
 
 use serde_json::Value;
 use tracing::warn;
+use user_input::saved_text;
 
 pub(crate) use self::fields::CredentialFields;
 use crate::{

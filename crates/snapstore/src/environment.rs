@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
+use user_input::saved_text;
+
 use crate::error::{Result, invalid};
 
 /// Environment variables: those of the process, or others in tests.

@@ -4,7 +4,6 @@
 //! The format is DSSE (Dead Simple Signing Envelope, v1), <https://github.com/secure-systems-lab/dsse>, with
 //! an HMAC-SHA-256 as signature.
 
-mod attest;
 mod keys;
 #[cfg(test)]
 mod tests;
@@ -15,10 +14,8 @@ use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use self::{
-    attest::Attestation,
-    keys::{Keyring, SignaturePolicy, Signing},
-};
+use self::keys::Key;
+pub use self::keys::{Keyring, SignaturePolicy, Signing};
 use crate::{
     digest::Digest,
     error::{Error, ErrorKind, Result},
@@ -297,4 +294,40 @@ impl Envelope {
 fn pre_authentication(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     let head = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), payload.len());
     [head.as_bytes(), payload].concat()
+}
+
+// FOLDED: What a snapshot's manifest proves.
+
+/// The result of verifying a snapshot's manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Attestation {
+    /// The snapshot has no manifest.
+    Absent,
+    /// Not signed: anybody may have written it.
+    Unsigned(Manifest),
+    /// Signed with one of the keys.
+    Signed(Manifest),
+    /// Signed with a key that isn't in the keyring.
+    UnknownKey { manifest: Manifest, key: String },
+    /// Damaged or forged; has the reason.
+    Invalid(String),
+}
+
+impl Attestation {
+    pub(crate) fn of(envelope: Option<&[u8]>, snapshot: &SnapshotName, keys: &[Key]) -> Self {
+        match envelope {
+            None => Self::Absent,
+            Some(envelope) => Envelope::verify(envelope, snapshot, keys),
+        }
+    }
+
+    /// The manifest, whoever has signed it.
+    pub fn into_manifest(self) -> Option<Manifest> {
+        match self {
+            Self::Unsigned(manifest) | Self::Signed(manifest) | Self::UnknownKey { manifest, .. } => {
+                Some(manifest)
+            }
+            Self::Absent | Self::Invalid(_) => None,
+        }
+    }
 }

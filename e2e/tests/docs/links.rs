@@ -42,6 +42,7 @@ fn links_of_all_pages_resolve() -> Result<()> {
         "README.md",
         "CHANGELOG.md",
         "CONTRIBUTING.md",
+        "crates/README.md",
         "docs",
         "deploy",
         "e2e",

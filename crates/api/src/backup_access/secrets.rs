@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use saved_text::keys::{SigningKey, age_identities};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use user_input::saved_text::{
+    self,
+    keys::{SigningKey, age_identities},
+};
 
 use crate::v1alpha1::{BackupKey, BackupKeys, BackupSecrets, BackupSpec, StoreProvider, StoreSpec};
 

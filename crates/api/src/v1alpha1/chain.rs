@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::ConditionStatus;
 use crate::tolerant::{is_default, null_as_default};
@@ -51,6 +52,7 @@ pub struct BackupKey {
 }
 
 /// What the Secrets of `spec.backup` have, without their secret parts.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSecrets {
@@ -62,15 +64,12 @@ pub struct BackupSecrets {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub keys: BackupKeys,
     /// Fingerprint of the endpoint or account in the store's Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub address: Option<String>,
     /// Fingerprint of the endpoint or account in the second store's Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub secondary_address: Option<String>,
     /// When the etcd-controller first read these keys and addresses. Absent without keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<Time>,
     /// While the Etcd hibernates: names of the stores' Secrets that are missing or empty.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -83,20 +82,18 @@ pub struct BackupSecrets {
 }
 
 /// The newest chain of snapshots of an Etcd.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewestBackups {
     /// Where the chain is, and which keys it needs. For a steward that doesn't record that, it is taken from the spec.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<ChainIdentity>,
     /// Name of the chain's full snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub full_snapshot: Option<String>,
     /// Whether delta snapshots follow the full one.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub has_deltas: bool,
     /// While the Etcd hibernates: whether the chain was up to date when the members stopped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up_to_date: Option<ConditionStatus>,
 }

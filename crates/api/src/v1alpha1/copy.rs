@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements, Tol
 use kube::{CustomResource, KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{Condition, StoreSpec, TaskState, condition::conditions};
 use crate::{
@@ -70,6 +71,7 @@ pub struct EtcdCopyBackupsTaskSpec {
 }
 
 /// Copies backups from one store to another. Needs no Etcd.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -82,24 +84,20 @@ pub struct EtcdCopyBackupsConfig {
     /// Where backups are written.
     pub target_store: StoreSpec,
     /// Copies only backups that are at most this many days old. Unset copies all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = u32::MAX))]
     pub max_backup_age: Option<i64>,
     /// Copies at most this many backups, newest first. Unset copies all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = u32::MAX))]
     pub max_backups: Option<i64>,
     /// Waits for the final full snapshot of the source before copying.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_for_final_snapshot: Option<WaitForFinalSnapshotSpec>,
     /// Reads each uploaded object back from the target. The source's objects, and those that the target had before, are
     /// always verified. Default: true.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<bool>,
     /// The ServiceAccount of the Job's pod, for stores that grant access by workload identity. Default: one without any
     /// rights, which is created for the task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub service_account_name: Option<String>,
     /// Extra labels for the Job's pod, for example to pass network policies.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -118,8 +116,8 @@ pub struct EtcdCopyBackupsConfig {
     #[schemars(schema_with = "embedded::<Vec<Toleration>>", length(max = 64))]
     pub tolerations: Vec<Toleration>,
     /// Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
+    #[serde(default)]
     pub resources: Option<ResourceRequirements>,
     /// Secrets with which the image is pulled, besides those that Druid was installed with, and those of the task's Etcd.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -128,17 +126,16 @@ pub struct EtcdCopyBackupsConfig {
 }
 
 /// Whether and how long to wait for a final full snapshot.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WaitForFinalSnapshotSpec {
     /// Waits if true.
     pub enabled: bool,
     /// Longest wait. Unset or `0` waits as long as the task may run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,
     /// What happens after that time: `Fail` or `Copy`. Default: `Fail` in an EtcdOpsTask, `Copy` in an
     /// EtcdCopyBackupsTask.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_timeout: Option<OnFinalSnapshotTimeout>,
 }
 
@@ -153,6 +150,7 @@ open_enum! {
 }
 
 /// The state of the copy.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
@@ -161,17 +159,13 @@ pub struct EtcdCopyBackupsTaskStatus {
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,
     /// The generation that was last reconciled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The last error, and what to do about it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub last_error: Option<String>,
     /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
     /// Progress in a few words: `12 copied, 28 were there`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub progress: Option<String>,
 }

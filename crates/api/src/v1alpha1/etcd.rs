@@ -7,17 +7,14 @@ mod config;
 mod defaults;
 mod edits;
 mod intended_members;
-mod jobs;
 mod maintenance;
-mod pod_address;
 mod restore_from;
 mod rules;
 mod status;
 mod tasks;
 mod tls;
-mod volumes;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 pub use advertised_urls::{
     AdditionalAdvertisePeerUrls, AdditionalAdvertisedUrls, AdditionalUrls, MemberUrls,
@@ -33,17 +30,20 @@ pub use config::{
     TrafficDistribution,
 };
 pub use intended_members::{IntendedMember, IntendedRole, MembershipChange};
-pub use jobs::JobsSpec;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{
     api::core::v1::{Affinity, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume},
-    apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector},
+    apimachinery::pkg::{
+        api::resource::Quantity,
+        apis::meta::v1::{LabelSelector, Time},
+    },
 };
 use kube::{CustomResource, KubeSchema};
 pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
-pub use pod_address::PodAddress;
 pub use restore_from::RestoreFromSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 pub use status::{
     CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus, Retained,
 };
@@ -54,7 +54,6 @@ pub use tls::{
     IssuerReference, ManagedTls, PeerTlsConfig, SecretKeyReference, StewardTlsConfig, TlsConfig,
     UnusedSecretReference,
 };
-pub use volumes::{VolumeClaimRetention, VolumeClaimRetentionPolicy};
 
 use crate::{
     open_enum::open_enum,
@@ -63,6 +62,7 @@ use crate::{
 };
 
 /// The wanted state of an etcd cluster.
+#[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -189,13 +189,12 @@ use crate::{
 pub struct EtcdSpec {
     /// Prefix of the members' names in etcd and of the names of their EtcdMembers and Leases:
     /// `<prefix>-<pod>`. Can't be set, changed or removed later.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     #[x_kube(validation = rules::dns_label())]
     pub member_name_prefix: Option<String>,
     /// Deprecated and ignored: pods are selected by labels of Druid's own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "embedded::<LabelSelector>")]
+    #[serde(default)]
     pub selector: Option<LabelSelector>,
     /// Labels of the pods. Druid's own labels win over them.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -213,26 +212,21 @@ pub struct EtcdSpec {
     pub backup: BackupSpec,
     /// The backups that a new Etcd begins with. No member serves until they are restored. Not used if the Etcd has data
     /// or backups of its own. Can be corrected until the cluster has formed, and removed at any time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFromSpec>,
     /// The Jobs that compact and delete the backups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<JobsSpec>,
     /// Settings that etcd and its backup share.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_config: Option<SharedConfig>,
     /// Where pods may run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduling_constraints: Option<SchedulingConstraints>,
     /// Number of members: 0 to hibernate, else an odd number up to 9. Members are added and removed without an
     /// outage, the last one first.
     pub replicas: i32,
     /// Priority class of the pods. Default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub priority_class_name: Option<String>,
     /// The ServiceAccount of the members and of their Jobs. It has the name of the Etcd.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<ServiceAccountConfig>,
     /// Secrets with which the images of the members, their Jobs and druidctl's pods are pulled, besides those that Druid was
     /// installed with. A change replaces the pods.
@@ -241,28 +235,24 @@ pub struct EtcdSpec {
     pub image_pull_secrets: Vec<LocalObjectReference>,
     /// Storage class of the volumes. Default: the cluster's. With another class, the members get new volumes one after the
     /// other, and the old claims are deleted. Removing the field leaves the volumes as they are.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub storage_class: Option<String>,
     /// Size of each member's volume. Default: 16Gi. At least `etcd.quota`. Twice that plus 512Mi leaves room for etcd's
     /// write-ahead log, and for defragmentation and restore. Volumes grow in place if their class allows it. With a lower
     /// size, the members get new volumes one after the other, if the data fits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub storage_capacity: Option<Quantity>,
     /// Name of the volume claim template. Default: the Etcd's name. Can't be set, changed or removed later.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     #[x_kube(validation = rules::dns_label())]
     pub volume_claim_template: Option<String>,
     /// What becomes of the members' PersistentVolumeClaims when the Etcd is deleted or scaled in. Default: they stay.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim_retention_policy: Option<VolumeClaimRetentionPolicy>,
     /// When changes may be made that nobody has asked for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceSpec>,
     /// Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_as_root: Option<bool>,
     /// Further volumes of the pods, for `etcd.volumeMounts` and `backup.volumeMounts`. The installation's policy says which
     /// kinds are allowed.
@@ -277,16 +267,15 @@ pub struct EtcdSpec {
 }
 
 /// Settings that etcd and its backup share.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = rules::retention_of_revisions(), validation = rules::retention_of_time())]
 pub struct SharedConfig {
     /// What `autoCompactionRetention` counts: `periodic` (time) or `revision`. Default: `periodic`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction_mode: Option<CompactionMode>,
     /// How much history etcd keeps: a duration like `30m` or a number of revisions, by mode. Default: `30m`,
     /// which mode `revision` interprets as 1.8 × 10¹² revisions: etcd then doesn't compact by itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub auto_compaction_retention: Option<String>,
 }
@@ -327,4 +316,72 @@ pub struct ServiceAccountConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "annotations")]
     pub annotations: BTreeMap<String, String>,
+}
+
+// FOLDED: `spec.jobs`: the Jobs that work on the backups of an Etcd.
+
+/// The Jobs that compact and delete the backups.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobsSpec {
+    /// Labels of the Jobs and their pods. They win over `spec.labels`, and Druid's own win over them.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations of the Jobs and their pods. They win over `spec.annotations`.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "annotations")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+// FOLDED: The address of a member's pod, for the time in which DNS may not have it yet.
+
+/// `CoreDNS` keeps an answer for 30 seconds, and a cache on the node as long again.
+const DNS_LAG: SignedDuration = SignedDuration::from_secs(90);
+
+/// The IP address of a pod.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct PodAddress {
+    /// `status.podIP` of the pod.
+    #[schemars(length(max = 45))]
+    pub ip: String,
+    /// When it was first seen.
+    pub since: Time,
+}
+
+impl PodAddress {
+    /// Until when it is used in place of the pod's name. Afterwards DNS counts again: nobody may have been there to report
+    /// a later address.
+    pub fn expiry(&self) -> Timestamp {
+        self.since.0.checked_add(DNS_LAG).unwrap_or(Timestamp::MIN)
+    }
+
+    /// The address, if it is to be used at this time.
+    pub fn ip_at(&self, now: Timestamp) -> Option<IpAddr> {
+        self.ip.parse().ok().filter(|_| now < self.expiry())
+    }
+}
+
+// FOLDED: `spec.persistentVolumeClaimRetentionPolicy`: what becomes of volumes that no member uses any more.
+
+/// What becomes of the members' PersistentVolumeClaims, in the words of a StatefulSet.
+#[skip_serializing_none]
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeClaimRetentionPolicy {
+    /// When the Etcd is deleted. An Etcd with a store keeps its claims unless `BackupReady` is True. Default: `Retain`.
+    pub when_deleted: Option<VolumeClaimRetention>,
+    /// When a member has left the cluster because `replicas` was decreased. An Etcd that hibernates keeps its claims in
+    /// any case. Default: `Retain`.
+    pub when_scaled: Option<VolumeClaimRetention>,
+}
+
+open_enum! {
+    /// What becomes of a PersistentVolumeClaim.
+    pub enum VolumeClaimRetention {
+        /// The claim stays, with its volume.
+        Retain,
+        /// It is deleted. Its volume too, unless the volume has the reclaim policy `Retain`.
+        Delete,
+    }
 }

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Ti
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 pub use state::*;
 
 use super::{ChainIdentity, Condition, SnapshotInfo, SnapshotType, condition::conditions};
@@ -70,15 +71,15 @@ use crate::tolerant::{is_default, null_as_default};
 pub struct EtcdMemberSpec {}
 
 /// The state of a member.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMemberStatus {
     /// ID of the member in etcd, in hexadecimal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub id: Option<String>,
     /// ID of the etcd cluster that the member belongs to, in hexadecimal.
-    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
     /// `clusterID`, followed by the IDs of the clusters that restores, rewinds and recoveries have replaced by it.
@@ -86,14 +87,12 @@ pub struct EtcdMemberStatus {
     #[schemars(length(max = 32), inner(length(max = 16)))]
     pub lineage: Vec<String>,
     /// What the last rewind or recovery by this member has given up. It counts only while the member is in that cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned_revisions: Option<AbandonedRevisions>,
     /// The voters of that cluster that are no members of this Etcd, as etcd has listed them last.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = ForeignVoter::MAX_RECORDED))]
     pub foreign_voters: Vec<ForeignVoter>,
     /// Name of the member in etcd.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub member_name: Option<String>,
     /// What the member's steward can do that those of earlier releases can't. Controllers check it before they begin a change.
@@ -101,62 +100,47 @@ pub struct EtcdMemberStatus {
     #[schemars(length(max = 64), inner(length(max = 64)))]
     pub capabilities: Vec<String>,
     /// `Leader`, `Follower` or `Learner`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<MemberRole>,
     /// The lifecycle state of the member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<MemberState>,
     /// The step within `state`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sub_state: Option<MemberSubState>,
     /// Version of etcd that runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub etcd_version: Option<String>,
     /// Version of etcd that the data is for, as etcd reports it from 3.6 on. It follows when all members have been
     /// updated, or when a downgrade is enabled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub storage_version: Option<String>,
     /// Version of etcd that the cluster goes back to, while etcd's downgrade is enabled. Reported from 3.6 on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub downgrade_target: Option<String>,
     /// Raft term that the member is in.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_term: Option<i64>,
     /// Index of the newest Raft entry that is known to be committed. Absent while etcd waits to be started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_index: Option<i64>,
     /// Index of the newest Raft entry that the member has applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_applied_index: Option<i64>,
     /// Raft entries that the newest entry of all members that answer is ahead of what this member has
     /// applied, rounded down, below 1000 to 0; how far a learner still has to go.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<i64>,
     /// Whether the member's etcd serves its peers with TLS, or did when it ran last.
-    #[serde(rename = "peerTLSEnabled", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "peerTLSEnabled")]
     pub peer_tls_enabled: Option<bool>,
     /// Whether the member's etcd serves clients with TLS, or did when it ran last.
-    #[serde(rename = "clientTLSEnabled", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientTLSEnabled")]
     pub client_tls_enabled: Option<bool>,
     /// How far the member has followed `spec.etcd.authentication`. Absent unless Druid keeps authentication on, or is to
     /// switch it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<MemberAuthentication>,
     /// Hash of what the member's database has for EtcdUsers. Absent if that is nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_users_hash: Option<String>,
     /// Size of the database on disk, rounded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_size: Option<Quantity>,
     /// Part of the database that holds data, rounded. Defragmentation would reclaim the rest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_size_in_use: Option<Quantity>,
     /// About when the database reaches its quota if it keeps growing as it does. Unset if that isn't within a week.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_expected_at: Option<Time>,
     /// Alarms that etcd has raised for this member.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -167,45 +151,36 @@ pub struct EtcdMemberStatus {
     #[schemars(length(max = 8))]
     pub other_alarms: Vec<Alarm>,
     /// Hash of the configuration that etcd runs with.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_config_hash: Option<String>,
     /// Set while etcd keeps ending soon after its start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_loop: Option<CrashLoop>,
     /// Hash of the certificate authorities that etcd has loaded.
-    #[serde(rename = "observedTLSHash", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "observedTLSHash")]
     #[schemars(length(max = 128))]
     pub observed_tls_hash: Option<String>,
     /// Hash of the certificates that etcd and the steward use for new connections.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_certificates_hash: Option<String>,
     /// Hash of the certificate authorities that the steward trusts. Its own certificate comes from the same Secret.
-    #[serde(rename = "observedStewardTLSHash", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "observedStewardTLSHash")]
     #[schemars(length(max = 128))]
     pub observed_steward_tls_hash: Option<String>,
     /// Hash of the stewards' Secret, as the pod has it. When it changes, the etcd-controller checks that Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub observed_secret_hash: Option<String>,
     /// Whether this member's steward takes the cluster's backups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_owner: Option<bool>,
     /// What the member decided when it was started for the first time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<MemberBootstrap>,
     /// Progress of the initialization of the data directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialization: Option<Initialization>,
     /// The newest snapshots in the store. Only on the backup owner.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub snapshots: MemberSnapshots,
     /// The last time that the data directory was filled from a snapshot or from the leader.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_restoration: Option<Restoration>,
     /// The last defragmentation of this member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_defragmentation: Option<Defragmentation>,
     /// Volumes of other members that were mounted here by mistake.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -352,35 +327,27 @@ impl EtcdMemberStatus {
 }
 
 /// The newest snapshots in the store.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberSnapshots {
     /// Where these snapshots are, and which keys they need.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<ChainIdentity>,
     /// The chain that was last copied to the second store, as it is there.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secondary_chain: Option<ChainIdentity>,
     /// Set while only snapshots of this type can't be stored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_type: Option<SnapshotType>,
     /// The newest full snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_full: Option<SnapshotInfo>,
     /// The newest delta snapshot since then.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_delta: Option<SnapshotInfo>,
     /// Size of all delta snapshots since the newest full one, before compression.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accumulated_delta_size: Option<Quantity>,
     /// Revisions that are in no snapshot yet; 0 when backups are current.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncovered_revisions: Option<i64>,
     /// Everything written up to then is in a backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covered_until: Option<Time>,
     /// When the oldest full snapshot was taken that the last garbage collection has kept.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_full_time: Option<Time>,
 }
 

@@ -3,6 +3,7 @@
 use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::ChainIdentity;
 use crate::{
@@ -12,15 +13,15 @@ use crate::{
 };
 
 /// When backups are proven, and with which resources.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProofSpec {
     /// When a task `verifyBackups` is created. Each Etcd has a fixed delay of up to an hour. Default: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<CronSchedule>,
     /// Resources of the Job, which runs an etcd. Default: requests of 100m CPU and 192Mi memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
+    #[serde(default)]
     pub resources: Option<ResourceRequirements>,
 }
 
@@ -61,31 +62,25 @@ impl ProofVerdict {
 }
 
 /// What a task `verifyBackups` has found so far.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifyBackupsResult {
     /// `Proven`, `NotCompared`, `Damaged`, `Mismatch` or `Refused`. Unset if the task couldn't tell.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<ProofVerdict>,
     /// The store whose backups are restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub store: Option<String>,
     /// What the cluster has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<KeyspaceHash>,
     /// What etcd serves from the restored data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<KeyspaceHash>,
     /// Why there is no hash of the cluster to compare.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub not_compared: Option<String>,
     /// True if there was no cluster to compare with, because the Etcd hibernated.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernated: Option<bool>,
     /// Seconds from the first request to the store until etcd served.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_seconds: Option<i64>,
 }
 
@@ -102,6 +97,7 @@ pub struct KeyspaceHash {
 }
 
 /// What the tasks `verifyBackups` of an Etcd have found.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupProof {
@@ -111,18 +107,14 @@ pub struct BackupProof {
     #[schemars(length(max = 4096))]
     pub message: String,
     /// The store that this is about. The record is removed when the Etcd gets another one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub store: Option<String>,
     /// The chain that was restored. The record is removed when the Etcd's keys no longer open it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<ChainIdentity>,
     /// When the last proof ended.
     pub last_attempt_time: Time,
     /// When the backups were last `Proven`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_proven_time: Option<Time>,
     /// Seconds that the last successful restore took, until etcd served.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_seconds: Option<i64>,
 }

@@ -3,22 +3,22 @@
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::tolerant::null_as_default;
 
 /// A snapshot in the object store.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotInfo {
     /// When it was taken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<Time>,
     /// The object's name, relative to the store's prefix.
     #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 1024))]
     pub name: String,
     /// Size before compression.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Quantity>,
     /// First revision in it; 0 for a full snapshot.
     #[serde(default, deserialize_with = "null_as_default")]

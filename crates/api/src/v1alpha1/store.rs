@@ -5,20 +5,21 @@ use std::str::FromStr;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{open_enum::open_enum, schema::object_name, tolerant::null_as_default};
 
 /// A Secret, by name.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.name) && self.name != ''").message("set the name of the Secret"))]
 pub struct SecretReference {
     /// Name of the Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub name: Option<String>,
     /// Ignored: the Secret is looked up in the namespace of the object that refers to it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub namespace: Option<String>,
 }

@@ -13,6 +13,7 @@ pub use result::*;
 pub use rewind::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{Condition, LastError, LastOperation, condition::conditions};
 use crate::{
@@ -21,6 +22,7 @@ use crate::{
 };
 
 /// The operation, and on what.
+#[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -76,12 +78,10 @@ pub struct EtcdOpsTaskSpec {
     #[schemars(range(min = 1))]
     pub ttl_seconds_after_finished: i32,
     /// Name of the Etcd, in the same namespace. Only `etcdCopyBackups` does without.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub etcd_name: Option<String>,
     /// Longest time from the start of the task to its end, in seconds. Default: three hours, and a day for a copy. Snapshots
     /// have their defaults in their own fields.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub timeout_seconds: Option<i32>,
     /// Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is
@@ -89,7 +89,6 @@ pub struct EtcdOpsTaskSpec {
     /// it to run the task once more. Failed and rejected tasks count too. The ConfigMap `druid-task-intents`
     /// remembers the last 1,500 such tasks of a namespace, and each Etcd its last 100. A task that both have
     /// forgotten runs again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub intent_generation: Option<i64>,
 }
@@ -122,49 +121,43 @@ impl TaskState {
 }
 
 /// The state of a task, and its result.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdOpsTaskStatus {
     /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
     /// The operation of `spec.config`.
-    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "type")]
     pub type_: Option<TaskType>,
     /// When `state` last changed; the time to live counts from the change to its last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// UID of the Etcd that the task belongs to. It never works on another one of the same name.
-    #[serde(rename = "etcdUID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "etcdUID")]
     #[schemars(length(max = 64))]
     pub etcd_uid: Option<String>,
     /// The resource version with which the task was first seen. It orders tasks that were created in the same second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub initial_resource_version: Option<String>,
     /// When the work began, or the task was rejected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// The last errors, oldest first.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_LAST_ERRORS))]
     pub last_errors: Vec<LastError>,
     /// What was last done for the task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<LastOperation>,
     /// `Admitted`, `Progressing` and `Succeeded`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,
     /// Progress in a few words: `2/3 members`, `40%`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub progress: Option<String>,
     /// How much of the current step is done, from 0 to 100, if that is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<i64>,
     /// The steward's operation that does the work. It continues when the controller restarts.
-    #[serde(rename = "operationID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "operationID")]
     #[schemars(length(max = 128))]
     pub operation_id: Option<String>,
     /// Steps that were started, in order. A completed step isn't repeated.
@@ -183,6 +176,7 @@ pub struct EtcdOpsTaskStatus {
 const MAX_LAST_ERRORS: usize = 10;
 
 /// A step of a task.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskStep {
@@ -190,16 +184,12 @@ pub struct TaskStep {
     #[schemars(length(min = 1, max = 128))]
     pub name: String,
     /// When it began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// When it was done.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
     /// How often it has failed midway, if that is limited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<i32>,
     /// What the step did or waits for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
 }

@@ -3,6 +3,7 @@
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{Condition, condition::conditions};
 use crate::{open_enum::open_enum, tolerant::null_as_default};
@@ -87,6 +88,7 @@ open_enum! {
 }
 
 /// Whether the Secret works.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdUserStatus {
@@ -95,14 +97,11 @@ pub struct EtcdUserStatus {
     #[schemars(schema_with = "conditions::<16>")]
     pub conditions: Vec<Condition>,
     /// The generation that was last reconciled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Name of the Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub secret_name: Option<String>,
     /// Name of the user and of its role in etcd.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub username: Option<String>,
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use api::{labels::annotation, v1alpha1::Etcd};
 use kube::Resource as _;
 use serde_json::{Value, json};
+use user_input::saved_text;
 
 use super::{
     facts::Facts,

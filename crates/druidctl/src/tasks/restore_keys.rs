@@ -3,7 +3,7 @@
 use api::v1alpha1::{KeyGroup, RestoreKeysConfig, RestoreKeysResult, RestorePoint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
-use time_flags::Point;
+use user_input::time_flags::{self, Point};
 
 use super::TaskArgs;
 use crate::{

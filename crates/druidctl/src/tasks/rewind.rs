@@ -4,6 +4,7 @@ use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
+use user_input::time_flags;
 
 use super::TaskArgs;
 use crate::{

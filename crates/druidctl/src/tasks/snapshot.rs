@@ -7,6 +7,7 @@ use std::{
 
 use api::v1alpha1::{EtcdOpsTask, SnapshotType};
 use kube::{ResourceExt as _, api::DeleteParams};
+use user_input::time_flags;
 
 use super::{create, manifest, outcome, status_line, submit};
 use crate::{

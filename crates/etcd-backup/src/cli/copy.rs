@@ -14,6 +14,7 @@ use snapstore::{
     ErrorKind, SnapshotStore,
     copy::{self, Comparison, CopyEvent, CopyOptions, CopySummary, OnTimeout, WaitForFinal},
 };
+use user_input::time_flags;
 
 use super::{
     error::CliError,

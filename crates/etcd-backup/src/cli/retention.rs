@@ -7,6 +7,7 @@ use snapstore::{
     Listing, SnapshotStore, StoredSnapshot,
     retention::{self, Decision, KeepFulls, Manifests, Policy, Rules},
 };
+use user_input::time_flags;
 
 use crate::key_counts::{KeyCountReader, KeyCountVerdict};
 

@@ -14,7 +14,7 @@ use api::{
 use kube::ResourceExt as _;
 
 use super::capabilities;
-use crate::progress::Progress;
+use crate::model::progress::Progress;
 
 /// `None` if authentication is as the spec wants it, and the stewards get in with the login that it gives.
 pub(super) fn progress(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progress> {

@@ -8,7 +8,7 @@ use api::{
 };
 use kube::ResourceExt as _;
 
-use crate::progress::Progress;
+use crate::model::progress::Progress;
 
 /// The progress of a `change` that has to wait for newer stewards. Pods are replaced meanwhile, which ends the wait unless
 /// the image is pinned.

@@ -6,7 +6,7 @@ use api::{
 };
 use kube::ResourceExt as _;
 
-use crate::{cluster::Layout, observation::Observed, observe::stateful_set::replicas};
+use crate::{model::cluster::Layout, objects::read::stateful_set::replicas, observe::Observed};
 
 /// The members of a layout that was applied.
 pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {

@@ -10,15 +10,17 @@ use kube::ResourceExt as _;
 
 use super::{Action, capabilities, version, volumes::ComparedClaim};
 use crate::{
-    cluster::{Layout, ValidatedCluster},
-    error::ValidateError,
-    observation::Observed,
-    observe::{
+    model::{
+        cluster::{Layout, ValidatedCluster},
+        error::ValidateError,
+        progress::Progress,
+    },
+    objects::read::{
         claims::Mark,
         pods::{is_ready, is_settled, pod_of},
         stateful_set::{replicas, storage},
     },
-    progress::Progress,
+    observe::Observed,
 };
 
 /// The ordinal of the member that has the data while an only member gets its new volume.

@@ -24,12 +24,14 @@ use self::{
 };
 use super::{Action, capabilities, version};
 use crate::{
-    cluster::{Layout, ValidatedCluster},
-    error::ValidateError,
-    observation::Observed,
-    observe::{claims::Mark, stateful_set::replicas},
-    operation::is_observed,
-    progress::Progress,
+    model::{
+        cluster::{Layout, ValidatedCluster},
+        error::ValidateError,
+        operation::is_observed,
+        progress::Progress,
+    },
+    objects::read::{claims::Mark, stateful_set::replicas},
+    observe::Observed,
 };
 
 /// Plans the next step towards the `wanted` size, and sets how many members `layout` runs until then.

@@ -10,14 +10,18 @@ pub(crate) use self::decision::VersionStep;
 use self::decision::{Situation, next_step};
 use super::Action;
 use crate::{
-    cluster::Layout,
-    diagnose::pod::has_failed_to_pull,
-    etcd_version::{EtcdVersion, MemberVersions, repository_and_tag},
-    extra_options::convert,
-    observation::Observed,
-    observe::{pods::container, stateful_set::replicas},
-    pending_update::{Due, next_window},
-    setup::{LastServed, is_template_unused},
+    model::{
+        cluster::Layout,
+        etcd_version::{EtcdVersion, MemberVersions, repository_and_tag},
+        extra_options::convert,
+        pending_update::{Due, next_window},
+    },
+    objects::{
+        diagnose::pod::has_failed_to_pull,
+        read::{pods::container, stateful_set::replicas},
+        setup::{LastServed, is_template_unused},
+    },
+    observe::Observed,
     validate::version::check_change,
 };
 

@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
 use crate::{
-    cluster::{Storage, VolumeOptions},
-    observe::{
+    model::cluster::{Storage, VolumeOptions},
+    objects::read::{
         claims::Mark,
         stateful_set::{STORAGE, requested_storage},
     },

@@ -19,13 +19,14 @@ use service::{Reason as _, clock, error_chain};
 use steward_client::StewardError;
 
 use crate::{
-    diagnose::Diagnosis,
-    error::ReconcileError,
-    etcd_version::EtcdVersion,
-    observe::member_objects::configuration_refusal,
-    operation::is_observed,
-    progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
-    rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
+    execute::rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
+    model::{
+        error::ReconcileError,
+        etcd_version::EtcdVersion,
+        operation::is_observed,
+        progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
+    },
+    objects::{diagnose::Diagnosis, read::member_objects::configuration_refusal},
 };
 
 /// Fields of the status that this controller owns.

@@ -4,7 +4,7 @@ use api::labels;
 use operator::cache::{Cache, Cacheable};
 use testkit::fake_api::Server;
 
-use crate::observe::{caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports};
+use crate::objects::read::{caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports};
 
 pub(super) fn of(server: &Server) -> Caches {
     Caches {

@@ -11,7 +11,7 @@ use super::{
     scaling::{last_operation, replicas, report_members, step, want},
     *,
 };
-use crate::backup_secrets::read_status;
+use crate::side_controllers::backup_secrets::read_status;
 
 /// Three members with pods of this revision, which are to hibernate.
 async fn hibernating(revision: &str) -> Arc<Server> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 
 use super::*;
-use crate::{NetworkPeers, tls::druid_ca::replacement::CaReplacement};
+use crate::{NetworkPeers, certificates::druid_ca::replacement::CaReplacement};
 
 #[tokio::test]
 async fn the_network_policy_follows_the_configuration() {

@@ -302,7 +302,7 @@ async fn an_option_that_etcd_ignores_is_reported() {
         let tls = json!({"managed": {}, "skipClientSANVerification": true});
         let server = with_spec(&json!({"etcd": {"image": image, "peerUrlTls": tls}}));
         reconciled_pod(&server).await;
-        let condition = crate::tls::condition::reported(&server.get("main").unwrap());
+        let condition = crate::validate::tls::condition::reported(&server.get("main").unwrap());
         assert_eq!(condition.unwrap().reason, reason);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{Images, etcd_version::EtcdVersion};
+use crate::{Images, model::etcd_version::EtcdVersion};
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 
 use super::{rollouts::container, *};
-use crate::setup::{LastServed, options_hash, template_id};
+use crate::objects::setup::{LastServed, options_hash, template_id};
 
 const OPTIONS: &str = "etcd-main-0.yaml";
 

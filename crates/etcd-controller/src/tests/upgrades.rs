@@ -49,7 +49,7 @@ fn file(server: &Server, name: &str) -> String {
 }
 
 fn is_pending(server: &Server) -> bool {
-    crate::pending_update::is_marked(&server.get("main").unwrap())
+    crate::model::pending_update::is_marked(&server.get("main").unwrap())
 }
 
 /// Stewards start again when their file changes, and restart etcd when its options do.

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use super::*;
-use crate::{Images, children::claims::delete_claim};
+use crate::{Images, objects::write::claims::delete_claim};
 
 fn storage(claim: &PersistentVolumeClaim) -> String {
     let resources = claim.spec.as_ref().unwrap().resources.as_ref().unwrap();

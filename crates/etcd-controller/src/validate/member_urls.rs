@@ -2,7 +2,7 @@
 
 use api::v1alpha1::{EtcdConfig, HttpUrl};
 
-use crate::error::ValidateError;
+use crate::model::error::ValidateError;
 
 pub(super) fn check(config: &EtcdConfig) -> Result<(), ValidateError> {
     check_urls(

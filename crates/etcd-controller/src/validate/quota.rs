@@ -4,7 +4,10 @@ use api::{quantity, v1alpha1::EtcdMember};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
 
-use crate::{config_files::etcd_options, error::ValidateError, observe::dereference::Referenced};
+use crate::{
+    model::{config_files::etcd_options, error::ValidateError},
+    objects::read::dereference::Referenced,
+};
 
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the
 /// applied quota must not prevent other changes.

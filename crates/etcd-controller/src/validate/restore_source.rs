@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Volume;
 use operator::store::{LOCAL_SOURCE, StoreMounts, StoreRole};
 
 use super::store::text;
-use crate::{error::ValidateError, observe::dereference::Referenced};
+use crate::{model::error::ValidateError, objects::read::dereference::Referenced};
 
 pub(super) fn config(spec: &EtcdSpec) -> Option<RestoreSourceConfig> {
     let source = spec.restore_from.as_ref()?;

@@ -9,7 +9,7 @@ use api::{
     v1alpha1::{Etcd, ProofSpec},
 };
 
-use crate::error::ValidateError;
+use crate::model::error::ValidateError;
 
 pub(super) fn check_settings(etcd: &Etcd) -> Result<(), ValidateError> {
     let (config, backup) = (&etcd.spec.etcd, &etcd.spec.backup);

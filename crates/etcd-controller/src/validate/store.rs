@@ -6,10 +6,11 @@ use api::{
 };
 use k8s_openapi::api::core::v1::Secret;
 use operator::store::{StoreMounts, StoreRole};
+use user_input::saved_text;
 
 use crate::{
-    error::ValidateError,
-    observe::{dereference::Referenced, stateful_set::replicas},
+    model::error::ValidateError,
+    objects::read::{dereference::Referenced, stateful_set::replicas},
 };
 
 /// What the members' pods need to use the stores of the backups.

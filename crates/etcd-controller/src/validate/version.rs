@@ -1,7 +1,7 @@
 //! Whether the members can change to another version of etcd. They do so one after the other, so two versions have to
 //! work together, and etcd only supports that for neighboring minor versions.
 
-use crate::{
+use crate::model::{
     error::ValidateError,
     etcd_version::{EtcdVersion, MemberVersions},
 };

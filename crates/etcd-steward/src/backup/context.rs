@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::v1alpha1::ChainIdentity;
+use bootstrap_decision::facts::recorded_lineage;
 use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
 use snapstore::{
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     backup_handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},
     etcd::Connector,
-    member::{Status, cluster_record::recorded_lineage, kubernetes::Kubernetes},
+    member::{Status, kubernetes::Kubernetes},
     metrics::Metrics,
 };
 

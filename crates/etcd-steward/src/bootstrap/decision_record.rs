@@ -4,13 +4,10 @@
 use api::v1alpha1::{
     BootstrapDecision, MemberBootstrap, MemberState, MemberSubState, transition_reason as reason,
 };
+use bootstrap_decision::decision::input::{DataState, DecisionInput, MemberPosition};
 use tracing::warn;
 
-use super::{
-    decision::input::{DataState, DecisionInput, MemberPosition},
-    error::BootstrapError,
-    observation::wanted_cluster,
-};
+use super::{error::BootstrapError, observation::wanted_cluster};
 use crate::{
     etcd::hex_id,
     member::{

@@ -3,15 +3,13 @@
 
 use std::time::Instant;
 
+use bootstrap_decision::decision::Decision;
 use etcd_client::{Member, MemberAddOptions};
 use service::error_chain;
 use snapstore::lineage::Lineage;
 use tracing::{info, warn};
 
-use super::{
-    decision::Decision,
-    observation::{lineages_of_peers, running_cluster::RunningCluster, wanted_cluster},
-};
+use super::observation::{lineages_of_peers, running_cluster::RunningCluster, wanted_cluster};
 use crate::{
     etcd::{
         CALL_TIMEOUT, Consistency, EtcdError, call, downgrade::cancel_downgrade, hex_id,

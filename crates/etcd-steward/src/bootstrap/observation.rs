@@ -11,6 +11,14 @@ pub(super) mod validation_cache;
 use std::time::Duration;
 
 use api::v1alpha1::{EtcdMemberStatus, Recovery};
+use bootstrap_decision::{
+    classify::{Step, next_step, own_contents},
+    decision::{
+        Decision,
+        input::{DecisionInput, Intent},
+    },
+    facts::{Data, Facts, Members, OtherVoters, OwnMember, Question, VolumeContents},
+};
 use etcd_storage::{
     cluster::{Id, NewCluster},
     validate::DataDir,
@@ -25,20 +33,8 @@ use self::{
     running_cluster::{RunningCluster, query_foreign, query_peers},
     validation_cache::ValidationCache,
 };
-use super::{
-    backup_source::BackupSource,
-    classify::{Step, next_step, own_contents},
-    decision::{
-        Decision,
-        input::{DecisionInput, Intent},
-    },
-    facts::{Data, Facts, Members, OtherVoters, OwnMember, Question},
-};
-use crate::{
-    etcd::CALL_TIMEOUT,
-    member::MemberContext,
-    volume::contents::{DataPosition, VolumeContents},
-};
+use super::backup_source::BackupSource;
+use crate::{etcd::CALL_TIMEOUT, member::MemberContext, volume::contents::DataPosition};
 
 /// Limits the wait for another member where this one can start without its answer. A member that waits for this
 /// one, to have a quorum, accepts connections and doesn't answer. Never for an answer that is needed: a busy etcd takes

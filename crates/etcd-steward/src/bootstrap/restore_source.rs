@@ -4,12 +4,12 @@ use api::{
     conditions::member as condition,
     v1alpha1::{EtcdMemberStatus, RestorationStatus},
 };
+use bootstrap_decision::decision::input::SourceState;
 use etcd_backup::restore::{Backups, PassedOver, Refusal, RestorePoint};
 use snapstore::lineage::Lineage;
 
 use super::{
     backup_source::BackupSource,
-    decision::input::SourceState,
     restore::{self, Occasion, RestoreError, rules},
 };
 use crate::member::MemberContext;

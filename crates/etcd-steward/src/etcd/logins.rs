@@ -4,6 +4,7 @@ use std::path::Path;
 
 use api::steward::{auth, tls};
 pub use etcd_backup::etcd::Login;
+use user_input::saved_text;
 use x509_parser::pem::Pem;
 
 use super::{Connector, EtcdError};

@@ -1,17 +1,14 @@
 //! Records which cluster the member is in, whenever etcd begins to answer: on the volume, and for the other
 //! members' stewards.
 
-use api::v1alpha1::EtcdMemberStatus;
+use bootstrap_decision::facts::{VolumeContents, recorded_lineage};
 use snapstore::lineage::Lineage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::context::MemberContext;
-use crate::{
-    compat,
-    volume::{VolumeError, contents::VolumeContents},
-};
+use crate::volume::VolumeError;
 
 /// Runs until `shutdown`. `alive` tells whether etcd answers.
 pub async fn keep_cluster_recorded(
@@ -54,13 +51,4 @@ pub fn record_cluster(context: &MemberContext, cluster: &str, known: &[Lineage])
         .status
         .update(|status| status.lineage = lineage.clone().into());
     identity.record_cluster(&context.volume, &lineage)
-}
-
-/// The lineage of the cluster in a member's status.
-pub fn recorded_lineage(status: &EtcdMemberStatus) -> Lineage {
-    let Some(cluster) = status.cluster_id.as_deref() else {
-        return Lineage::default();
-    };
-    let made = compat::lineage_of_restoration(cluster, status);
-    Lineage::of(cluster, [&Lineage::from(status.lineage.clone()), &made])
 }

@@ -1,21 +1,25 @@
 //! The API in gRPC.
 
 mod services;
-mod users;
 
 use std::{collections::HashMap, time::Duration};
 
+use api::v1alpha1::USER_SUFFIX;
+use service::{Reason as _, error_chain};
 use steward_proto::{
     FILE_DESCRIPTOR_SET, error_info,
     v1::{
-        Operation, OperationState, keys_service_server::KeysServiceServer,
-        maintenance_service_server::MaintenanceServiceServer, members_service_server::MembersServiceServer,
-        operations_service_server::OperationsServiceServer, snapshots_service_server::SnapshotsServiceServer,
-        users_service_server::UsersServiceServer,
+        Access, ApplyUsersRequest, ApplyUsersResponse, Operation, OperationState, User,
+        keys_service_server::KeysServiceServer,
+        maintenance_service_server::MaintenanceServiceServer,
+        members_service_server::MembersServiceServer,
+        operations_service_server::OperationsServiceServer,
+        snapshots_service_server::SnapshotsServiceServer,
+        users_service_server::{UsersService, UsersServiceServer},
     },
 };
 use tokio::{sync::watch, time::Instant};
-use tonic::{Code, Request, Status, service::Routes};
+use tonic::{Code, Request, Response, Status, service::Routes};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::{Api, error::ApiError};
@@ -157,6 +161,40 @@ impl From<ApiError> for Status {
         details.set_error_info(error.reason(), ERROR_DOMAIN, metadata);
         Self::with_error_details(code, message, details)
     }
+}
+
+// FOLDED: The service for the users of EtcdUsers.
+
+#[tonic::async_trait]
+impl UsersService for Api {
+    async fn apply_users(
+        &self,
+        request: Request<ApplyUsersRequest>,
+    ) -> Result<Response<ApplyUsersResponse>, Status> {
+        let users = request.into_inner().users;
+        users.iter().try_for_each(check)?;
+        let applied = self.users.apply(&users).await.map_err(|error| ApiError::Failed {
+            reason: error.reason().to_owned(),
+            message: error_chain(&error),
+            retryable: true,
+        })?;
+        Ok(Response::new(applied))
+    }
+}
+
+fn check(user: &User) -> Result<(), ApiError> {
+    let mut permissions = user.permissions.iter();
+    let fault = if !user.name.ends_with(USER_SUFFIX) {
+        format!("its name must end in {USER_SUFFIX}")
+    } else if permissions.any(|one| one.prefix.is_empty() || one.access() == Access::Unspecified) {
+        "each permission needs a prefix and an access".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::InvalidArgument {
+        parameter: "users",
+        message: format!("{}: {fault}", user.name),
+    })
 }
 
 #[cfg(test)]

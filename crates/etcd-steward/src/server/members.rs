@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use api::v1alpha1::{self, EtcdMemberStatus, MemberState};
+use bootstrap_decision::facts::{VolumeContents, recorded_lineage};
 use etcd_client::{MemberListResponse, StatusResponse};
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -12,11 +13,7 @@ use steward_proto::v1::{Condition, Member, MemberRole, Progress, Volume, VolumeD
 use tokio::time::timeout;
 
 use super::{Api, error::ApiError};
-use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members},
-    member::cluster_record::recorded_lineage,
-    volume::contents::VolumeContents,
-};
+use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members};
 
 /// A learner accepts calls, but answers only when it has caught up.
 const LEARNER_TIMEOUT: Duration = Duration::from_millis(300);

@@ -6,6 +6,7 @@ use api::{
     conditions::member as condition,
     v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
+use bootstrap_decision::facts::VolumeContents;
 use etcd_backup::restore::{PinnedPlan, RestorePoint};
 use etcd_storage::{auth::AuthState, validate::DatabaseSummary};
 use jiff::Timestamp;
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use super::{Api, members};
 use crate::{
     etcd::{self, hex_id},
-    volume::{contents::VolumeContents, recovery_mark},
+    volume::recovery_mark,
 };
 
 /// Without a quorum, a linearizable read only ends by a time limit. This one is longer than an election.

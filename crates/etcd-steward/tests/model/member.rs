@@ -3,11 +3,8 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use api::v1alpha1::{EtcdMemberStatus, ForeignVoter};
-use etcd_steward::{
-    bootstrap::facts::{Data, OwnVolume},
-    etcd::hex_id,
-    volume::contents::VolumeContents,
-};
+use bootstrap_decision::facts::{Data, OwnVolume, VolumeContents};
+use etcd_steward::etcd::hex_id;
 use etcd_storage::{auth::AuthState, cluster::Id, schema::StoredMember, validate::DataDir};
 use snapstore::lineage::Lineage;
 

@@ -3,20 +3,18 @@
 use std::rc::Rc;
 
 use anyhow::Result;
-use etcd_backup::restore::{MIN_REVISION_BUMP, Purpose, Replaces, Rules};
-use etcd_steward::{
-    bootstrap::{
-        classify::{Step, next_step, own_contents},
-        decision::{
-            Decision,
-            input::{ConfiguredMembers, ListedAs, RecoveryRole},
-        },
-        facts::{
-            ClusterView, Facts, Members, OtherVoters, OwnMember, PeerVolume, Question, Records, StoredHistory,
-        },
+use bootstrap_decision::{
+    classify::{Step, next_step, own_contents},
+    decision::{
+        Decision,
+        input::{ConfiguredMembers, ListedAs, RecoveryRole},
     },
-    etcd::hex_id,
+    facts::{
+        ClusterView, Facts, Members, OtherVoters, OwnMember, PeerVolume, Question, Records, StoredHistory,
+    },
 };
+use etcd_backup::restore::{MIN_REVISION_BUMP, Purpose, Replaces, Rules};
+use etcd_steward::etcd::hex_id;
 use etcd_storage::auth::AuthState;
 use serde_json::json;
 use snapstore::lineage::Lineage;

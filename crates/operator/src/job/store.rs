@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
+use user_input::saved_text;
 
 use super::StewardJob;
 use crate::{

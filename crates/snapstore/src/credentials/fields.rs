@@ -7,8 +7,8 @@ use std::{
 };
 
 use go_net::tls::Certificates;
-use saved_text::unquote;
 use tracing::warn;
+use user_input::saved_text::{self, unquote};
 
 use crate::{
     environment::parse_bool,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use age::{Encryptor, Identity, Recipient, pq, stream::StreamWriter, x25519};
-use saved_text::keys::age_identities;
+use user_input::saved_text::{self, keys::age_identities};
 
 use crate::error::{Error, ErrorKind, Result};
 

@@ -14,6 +14,7 @@ use object_store::{
     gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder},
 };
 use serde::Deserialize;
+use user_input::saved_text;
 
 use super::identity::{ExternalAccount, bearer};
 use crate::{

@@ -15,6 +15,7 @@ use object_store::{CredentialProvider, client::HttpClient, gcp::GcpCredential};
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio::{sync::Mutex, time::Instant};
+use user_input::saved_text;
 
 use crate::{
     error::{Error, ErrorKind, Result},

@@ -7,8 +7,8 @@ use std::{
 };
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use saved_text::keys::{SigningKey, verbatim};
 use sha2::Sha256;
+use user_input::saved_text::keys::{SigningKey, verbatim};
 
 use super::{Attestation, Manifest};
 use crate::{

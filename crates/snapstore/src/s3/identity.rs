@@ -13,6 +13,7 @@ use object_store::{
 };
 use serde::Deserialize;
 use tokio::sync::Mutex;
+use user_input::saved_text;
 
 use super::{partition, settings::Keys};
 use crate::{

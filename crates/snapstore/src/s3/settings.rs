@@ -5,6 +5,7 @@ use std::{fmt, path::PathBuf};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use go_net::tls::Certificates;
 use tracing::warn;
+use user_input::saved_text;
 
 use super::partition;
 use crate::{

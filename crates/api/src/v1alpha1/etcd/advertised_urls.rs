@@ -2,18 +2,20 @@
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{EtcdConfig, rules};
 use crate::{tolerant::null_as_default, v1alpha1::HttpUrl};
 
 /// Further URLs under which members are reached, for example through a load balancer.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 pub struct AdditionalAdvertisedUrls {
     /// For clients that ask etcd for its members.
-    #[serde(rename = "clientURLs", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientURLs")]
     pub client_urls: Option<AdditionalUrls>,
     /// For peers.
-    #[serde(rename = "peerURLs", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "peerURLs")]
     pub peer_urls: Option<AdditionalUrls>,
 }
 

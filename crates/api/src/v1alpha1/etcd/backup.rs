@@ -7,6 +7,7 @@ use k8s_openapi::{
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{StewardTlsConfig, rules};
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
 };
 
 /// How the cluster is backed up, and how the steward that does it runs.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -31,98 +33,77 @@ use crate::{
 )]
 pub struct BackupSpec {
     /// Port of the steward's HTTP API. Default: 8080.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<i32>,
     /// Certificates of the steward's ports. Unset lets Druid make them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<StewardTlsConfig>,
     /// Image of the steward, also in Jobs. It may be of an earlier release. The launcher always comes from the default
     /// image. Default: the operator's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "image")]
+    #[serde(default)]
     pub image: Option<String>,
     /// Where backups are kept. Unset turns backups off.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreSpec>,
     /// A second place, into which the backups are copied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secondary: Option<SecondarySpec>,
     /// Signs snapshots, and refuses those without a valid signature. Unset: snapshots aren't signed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing: Option<SigningSpec>,
     /// Encrypts snapshots with age before they leave the pod. Unset: they aren't encrypted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSpec>,
     /// Resources of the steward's container. Default: requests of 50m CPU and 128Mi memory, no limits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
+    #[serde(default)]
     pub resources: Option<ResourceRequirements>,
     /// A volume for the temporary files of each member and each compaction Job. Default: an `emptyDir`, which counts
     /// as the pod's ephemeral storage. Set it if the kubelet measures that by project quotas: waiting delta snapshots
     /// count towards the limit then.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_volume: Option<ScratchVolumeSpec>,
     /// When stored snapshots are compacted by a Job, and with which resources.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_compaction: Option<SnapshotCompactionSpec>,
     /// When a Job proves that the backups restore, and with which resources.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<ProofSpec>,
     /// When full snapshots are taken. Default: `0 */1 * * *`, every hour. Ranges may wrap, like `22-4`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_snapshot_schedule: Option<CronSchedule>,
     /// Which old backups are deleted. `LimitBased`, the default, keeps the newest ones. `Exponential` keeps all full
     /// snapshots of the current hour, and the last one of each hour of today, of the 7 days before, and of the 4
     /// weeks before those, in UTC.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub garbage_collection_policy: Option<GarbageCollectionPolicy>,
     /// How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never
     /// replace these. Default: 7.
-    #[serde(rename = "maxBackupsLimitBasedGC", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "maxBackupsLimitBasedGC")]
     #[schemars(range(min = 0))]
     pub max_backups_limit_based_gc: Option<i32>,
     /// How often old backups are deleted. Default: 1m. With less than 1s, they are never deleted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub garbage_collection_period: Option<GoDuration>,
     /// How often changes are saved as a delta snapshot. Less than 1s turns periodic deltas off. Default: 20s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta_snapshot_period: Option<GoDuration>,
     /// Size of the changes in memory at which a delta snapshot is taken before the period has passed. Default: 100Mi,
     /// also with 0. The size is that before compression.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub delta_snapshot_memory_limit: Option<Quantity>,
     /// How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they
     /// need. Default: 24h, but no further than `maxBackupsLimitBasedGC` reaches, if that is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta_snapshot_retention_period: Option<GoDuration>,
     /// How snapshots are compressed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression: Option<CompressionSpec>,
     /// The revision after a restore by Druid itself. `Raise`: the cluster continues beyond any revision that
     /// a client can have seen, and all revisions before are compacted, so that watches and caches notice the
     /// restore. `Keep`: it continues at the revision of the backup, and watches that are ahead of it miss
     /// events. Default: `Raise`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_after_restore: Option<RevisionAfterRestore>,
     /// Restores the backups also if etcd's authentication may have been enabled only after their full snapshot.
     /// Anybody can read the data then, until you enable it again. Default: false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_without_authentication: Option<bool>,
     /// Lets an only member start as an empty cluster if its data is gone and there is no backup. Default: false, it
     /// waits for a person. It also waits if its data is damaged, or if the store can't be read or lacks backups that
     /// it had.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_empty_if_data_lost: Option<bool>,
     /// Has etcd serve profiling data under `/debug/pprof/` at its client port. Default: false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enable_profiling: Option<bool>,
     /// Longest time that a snapshot may take. Default: 15m.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_snapshot_timeout: Option<GoDuration>,
     /// Ignored: the steward beside etcd's leader takes the backups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_election: Option<LeaderElectionSpec>,
     /// Further environment variables of the steward, and of the Jobs that work on the backups.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -135,18 +116,19 @@ pub struct BackupSpec {
 }
 
 /// A generic ephemeral volume: its claim is created and deleted with the pod.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ScratchVolumeSpec {
     /// Size of the volume. A member needs room for a compressed full snapshot and 512Mi, a compaction for the
     /// uncompressed database with its deltas. Default: 16Gi.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
     #[x_kube(validation = rules::at_least("16Mi", "a full snapshot has to fit"))]
+    #[serde(default)]
     pub storage_capacity: Option<Quantity>,
     /// Storage class of the volume. Default: the cluster's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub storage_class: Option<String>,
 }
 
@@ -171,17 +153,16 @@ pub struct SecondarySpec {
 
 /// How snapshots are signed: each one gets a manifest with its size, its hash and what a restore needs, and
 /// an HMAC-SHA-256 of the manifest.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SigningSpec {
     /// Secret with the keys, each of at least 32 bytes. An entry's name is the key's ID. The last one by name
     /// signs, all of them are accepted: to change the key, add an entry whose name sorts after the others.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
     /// Which signatures are required before a snapshot is restored, compacted or copied. `Required`: every
     /// snapshot must be signed with one of the keys. `IfPresent`: unsigned snapshots are used too. `Ignore`:
     /// signatures aren't checked. Default: `Required`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<SignaturePolicy>,
 }
 
@@ -230,50 +211,47 @@ open_enum! {
 }
 
 /// When stored snapshots are compacted by a Job, and with which resources.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompactionSpec {
     /// Resources of the Job's container. Default: requests of 100m CPU and 192Mi memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
+    #[serde(default)]
     pub resources: Option<ResourceRequirements>,
     /// Compacts when this many revisions are in delta snapshots. Default: the operator's, 1000000.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub events_threshold: Option<i64>,
     /// Takes a full snapshot, instead of compacting, when this many revisions are in delta snapshots.
     /// Default: the operator's, 3000000.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub trigger_full_snapshot_threshold: Option<i64>,
     /// Compacts when the delta snapshots since the last full one have this size. Default: the operator's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub delta_size_threshold: Option<Quantity>,
 }
 
 /// How snapshots are compressed.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CompressionSpec {
     /// Compresses if true. Default: true.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// `gzip`, `zlib`, `lzw` or `zstd`. Default: `gzip`. `zstd` is faster and smaller, but
     /// etcd-backup-restore can't read it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<CompressionPolicy>,
 }
 
 /// How the steward determines the member that takes the backups.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderElectionSpec {
     /// How often the steward checks which member leads. Default: 5s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reelection_period: Option<GoDuration>,
     /// Longest time that this check may take. Default: 5s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_connection_timeout: Option<GoDuration>,
 }
 

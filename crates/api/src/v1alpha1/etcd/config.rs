@@ -9,6 +9,7 @@ use k8s_openapi::{
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{
     AdditionalAdvertisePeerUrls, AdditionalAdvertisedUrls, BootstrapWithExistingClusterSpec, PeerTlsConfig,
@@ -24,6 +25,7 @@ use crate::{
 };
 
 /// How etcd runs.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -38,77 +40,65 @@ use crate::{
 pub struct EtcdConfig {
     /// Size of the database at which etcd stops taking writes. Default: 8Gi. A value below the size of the database
     /// isn't applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub quota: Option<Quantity>,
     /// Raft entries that etcd keeps in memory before it writes a Raft snapshot; 0 means etcd's own default.
     /// Default: 10000.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub snapshot_count: Option<i64>,
     /// Serves etcd's JSON gateway. Default: false.
-    #[serde(rename = "enableGRPCGateway", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "enableGRPCGateway")]
     pub enable_grpc_gateway: Option<bool>,
     /// When members are defragmented, one after the other, the leader last, if that reclaims space. Default:
     /// `0 0 */3 * *`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_schedule: Option<CronSchedule>,
     /// Members are also defragmented between the scheduled times, at most once an hour, when one of them would
     /// reclaim this much. 0 is never. Default: a quarter of `quota`; never for a single member, whose clients would
     /// have to wait. Needs the feature gate `EtcdMember`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub defragmentation_threshold: Option<Quantity>,
     /// Whether a member with a large database restarts its etcd before it is defragmented, so that its clients move to
     /// the others instead of waiting. Default: true, but false with `clientUrlTls` and without `enableGRPCGateway`, where
     /// a restart fails the requests that are under way.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation_restart: Option<bool>,
     /// How long the defragmentation of one member may take before it is reported as slow. It isn't
     /// interrupted. Default: 1m, and 1s for each 8Mi of its database.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_defrag_timeout: Option<GoDuration>,
     /// Port for peers. Default: 2380.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub server_port: Option<i32>,
     /// Port for clients. Default: 2379.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub client_port: Option<i32>,
     /// Port of the launcher, for probes. Default: 9095.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub wrapper_port: Option<i32>,
     /// Image with an `etcd` binary. Default: the operator's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "image")]
+    #[serde(default)]
     pub image: Option<String>,
     /// Switches etcd's authentication on or off. While it is on, each client needs a user, such as an EtcdUser, and Druid
     /// logs in as a user of its own. `true` also ends a lock-out. Default: Druid leaves authentication as it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<bool>,
     /// Secret with the name and the password of a user with the role `root` (keys `username`, `password`), needed by Druid
     /// if somebody else has switched authentication on. The stewards keep the login that has worked until etcd accepts
     /// the new one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<SecretReference>,
     /// Which metrics etcd exposes: `basic` or `extensive` (adds histograms per RPC). Default: `basic`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<MetricsLevel>,
     /// Resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, and only the limits that a
     /// ResourceQuota requires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "resources")]
+    #[serde(default)]
     pub resources: Option<ResourceRequirements>,
     /// Certificates of the client port. Unset serves plain HTTP.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_url_tls: Option<TlsConfig>,
     /// Certificates of the peer port. Unset serves plain HTTP.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_url_tls: Option<PeerTlsConfig>,
     /// Further URLs under which clients and peers reach a member, for example through a load balancer.
-    #[serde(rename = "additionalAdvertisedURLs", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "additionalAdvertisedURLs")]
     pub additional_advertised_urls: Option<AdditionalAdvertisedUrls>,
     /// The earlier form of `additionalAdvertisedURLs.peerURLs.members`.
     #[serde(
@@ -125,15 +115,12 @@ pub struct EtcdConfig {
     /// How often a member renews its Lease, which says for how long each heartbeat holds: four times as long,
     /// from 15m on an hour, and never less than a quarter longer than until the next one. A member that dies
     /// is known to be dead only then. Default: 10s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::at_least_a_second("each heartbeat is a write to the API server"))]
     pub heartbeat_duration: Option<GoDuration>,
     /// Type, labels, annotations and routing of the client Service.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_service: Option<ClientServiceConfig>,
     /// How etcd's database keeps its list of free pages: `array` or `map`. Default: `array`, since `map`
     /// makes databases larger.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backend_bbolt_freelist_type: Option<FreelistType>,
     /// Further options of etcd, by their names in its configuration file, like `max-txn-ops: "512"`. Durations are
     /// written like `5m`, lists with commas. Options that the image's version of etcd doesn't know are refused, and
@@ -145,7 +132,6 @@ pub struct EtcdConfig {
     pub extra_options: BTreeMap<String, String>,
     /// Joins a running cluster instead of forming a new one. Only when the Etcd is created; may be removed
     /// later.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<BootstrapWithExistingClusterSpec>,
     /// Further environment variables of etcd, like `GOMEMLIMIT`. Options of etcd belong in `extraOptions`: it ignores
     /// `ETCD_*` variables beside its configuration file.
@@ -159,12 +145,13 @@ pub struct EtcdConfig {
 }
 
 /// The client Service.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientServiceConfig {
     /// `ClusterIP`, or for clients outside of Kubernetes `NodePort` or `LoadBalancer`. With these two, the Service has only
     /// etcd's port for clients. Default: `ClusterIP`.
-    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "type")]
     pub type_: Option<ServiceType>,
     /// Annotations of the Service.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -175,11 +162,9 @@ pub struct ClientServiceConfig {
     #[schemars(schema_with = "labels")]
     pub labels: BTreeMap<String, String>,
     /// Which endpoints are preferred: `PreferSameZone`, `PreferSameNode` or `PreferClose`. Default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic_distribution: Option<TrafficDistribution>,
     /// Whether the Service has addresses of IPv4 and IPv6: `SingleStack`, `PreferDualStack` or `RequireDualStack`.
     /// Default: a new Service has one address, and an existing one keeps what it has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
 }
 

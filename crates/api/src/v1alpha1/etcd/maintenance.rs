@@ -3,22 +3,22 @@
 use jiff::{Timestamp, civil::Time, tz::TimeZone};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::rules;
 use crate::duration::GoDuration;
 
 /// When changes may be made that nobody has asked for.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceSpec {
     /// Each day, pods may be replaced in this time because Druid itself was updated. Without it, they are replaced
     /// with the next change of the spec, or on request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_window: Option<TimeWindow>,
     /// If the volume of a member is lost for so long, its PersistentVolumeClaim is deleted, and the member gets a new
     /// volume, while the other members have a quorum. A volume counts as lost if it doesn't exist any more, or if no node
     /// exists that can mount it. Default: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::at_least_a_second("remove the field if lost volumes must stay"))]
     pub replace_lost_volumes_after: Option<GoDuration>,
 }

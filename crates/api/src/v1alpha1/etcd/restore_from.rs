@@ -2,11 +2,13 @@
 
 use kube::{KubeSchema, core::Rule};
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{EncryptionSpec, SigningSpec};
 use crate::v1alpha1::{RestorePoint, StoreSpec};
 
 /// The backups that a new Etcd begins with.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[x_kube(validation = has_provider(), validation = file_has_one_state())]
 pub struct RestoreFromSpec {
@@ -14,18 +16,14 @@ pub struct RestoreFromSpec {
     pub store: StoreSpec,
     /// A file of `etcdctl snapshot save` to restore in place of backups, by its path below the store's prefix. It may be
     /// compressed, if its name ends in `.gz` or `.zst`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     #[x_kube(validation = is_below_prefix())]
     pub file: Option<String>,
     /// The state to restore. Default: the newest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<RestorePoint>,
     /// The keys that these backups are signed with. Default: `spec.backup.signing`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing: Option<SigningSpec>,
     /// The keys that decrypt these backups. Default: `spec.backup.encryption`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSpec>,
 }
 

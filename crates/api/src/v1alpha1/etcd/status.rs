@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
 use kube::Resource as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{
     AutomaticDefragmentation, BootstrapWithExistingClusterStatus, IntendedMember, KnownRevision,
@@ -26,14 +27,13 @@ use crate::{
 /// `takeoverAwaitsUpgradeConsent`, `retained`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
     /// The generation of the spec that was last carried out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The StatefulSet that runs the members.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<CrossVersionObjectReference>,
     /// The current conditions, one for each type.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -44,23 +44,18 @@ pub struct EtcdStatus {
     #[schemars(length(max = 10))]
     pub last_errors: Vec<LastError>,
     /// What was last done to the Etcd.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<LastOperation>,
     /// Pods of the current revision.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_replicas: Option<i32>,
     /// Pods that exist.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<i32>,
     /// Pods that are ready.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<i32>,
     /// Whether all wanted pods are ready and up to date.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
     /// Deprecated and not written: see `selector`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "embedded::<LabelSelector>")]
+    #[serde(default)]
     pub label_selector: Option<LabelSelector>,
     /// The members, by name.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -78,59 +73,45 @@ pub struct EtcdStatus {
     )]
     pub member_refs: Vec<EtcdMemberRef>,
     /// Whether all members serve their peers with TLS.
-    #[serde(rename = "peerUrlTLSEnabled", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "peerUrlTLSEnabled")]
     pub peer_url_tls_enabled: Option<bool>,
     /// Selects the pods of the members, for the scale subresource.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub selector: Option<String>,
     /// The result of joining an existing cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<BootstrapWithExistingClusterStatus>,
     /// Members that serve, of those wanted: `2/3`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub members_ready: Option<String>,
     /// ID of the etcd cluster, in hexadecimal. Once set it is never removed, so that a cluster isn't
     /// bootstrapped twice.
-    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
     /// Lowest version of etcd that a member runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub version: Option<String>,
     /// Version of etcd that the members change to, until all of them run it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub target_version: Option<String>,
     /// Everything written up to then is in a backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup_time: Option<Time>,
     /// The newest chain of snapshots.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_backups: Option<NewestBackups>,
     /// What the Secrets of `spec.backup` have now. The conditions on backups compare the newest chain with it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_secrets: Option<BackupSecrets>,
     /// Whether a majority has served since the cluster was created or woke up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub had_quorum: Option<bool>,
     /// When the first of the certificates that `TLSReady` is about expires, or has expired.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificates_expire_at: Option<Time>,
     /// True while a takeover from etcd-druid needs the annotation `druid.gardener.cloud/allow-etcd-upgrade`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover_awaits_upgrade_consent: Option<bool>,
     /// Druid's labels and annotations of this Etcd, which are put back if Gardener replaces them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained: Option<Retained>,
     /// The reason of the condition that needs attention most; that of `Ready` if none does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub reason: Option<String>,
     /// Set while a task recovers the cluster from the loss of its quorum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
     /// What the last `quorumLossRecovery` without a source has found. The next recovery gives up no later revisions.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -141,17 +122,14 @@ pub struct EtcdStatus {
     #[schemars(length(max = MAX_TASK_INTENTS))]
     pub task_intents: Vec<TaskIntent>,
     /// The last defragmentation by schedule or by size.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmentation: Option<AutomaticDefragmentation>,
     /// Whether the backups are proven to restore.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_proof: Option<BackupProof>,
     /// The Secrets that have Druid's finalizer because this Etcd names them.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub protected_secrets: Vec<String>,
     /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub local_store_node: Option<String>,
 }
@@ -168,24 +146,23 @@ pub struct Retained {
 }
 
 /// An object, without its namespace.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CrossVersionObjectReference {
     /// Kind of the object.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub kind: Option<String>,
     /// Name of the object.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub name: Option<String>,
     /// Group and version of the object.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub api_version: Option<String>,
 }
 
 /// An EtcdMember of this Etcd, with the fields of a `CrossVersionObjectReference`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMemberRef {
@@ -193,11 +170,9 @@ pub struct EtcdMemberRef {
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
     /// `EtcdMember`. Releases up to 0.3.0 leave it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub kind: Option<String>,
     /// Group and version of the EtcdMember. Releases up to 0.3.0 leave it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub api_version: Option<String>,
 }
@@ -213,6 +188,7 @@ impl EtcdMemberRef {
 }
 
 /// A member, in short.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMemberSummary {
@@ -221,11 +197,9 @@ pub struct EtcdMemberSummary {
     #[schemars(length(max = 253))]
     pub name: String,
     /// ID of the member in etcd, in hexadecimal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub id: Option<String>,
     /// `Leader`, `Follower` or `Learner`; older objects have `Member` for both of the latter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<MemberRole>,
     /// `Ready`, `NotReady` or `Unknown`.
     pub status: MemberStatus,
@@ -234,10 +208,8 @@ pub struct EtcdMemberSummary {
     #[schemars(length(max = 1024))]
     pub reason: String,
     /// When `status` last changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// The address of the member's pod. While it is new, Druid uses it in place of what DNS says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<PodAddress>,
 }
 

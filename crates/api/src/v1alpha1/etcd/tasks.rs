@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{
     open_enum::open_enum,
@@ -11,6 +12,7 @@ use crate::{
 
 /// A recovery from the loss of the quorum, or a rewind. It locks the Etcd: meanwhile no change of the spec is carried out, no pod is
 /// replaced, no snapshots are compacted, and no other task runs.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
@@ -39,17 +41,14 @@ pub struct Recovery {
     /// The highest revision that any member or the store has. The new cluster begins far above it.
     pub highest_revision: i64,
     /// UID of the Etcd. The members of another Etcd of this name make no new cluster.
-    #[serde(rename = "etcdUID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "etcdUID")]
     #[schemars(length(max = 64))]
     pub etcd_uid: Option<String>,
     /// When the task times out. No new cluster is made after that, even if no controller runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
     /// For a rewind: the state to restore, which is at `minRevision`. The members stop even if they serve.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewind_to: Option<RestorePoint>,
     /// With `Backup`: the snapshots that were checked. Unset if the steward is of a release that names none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<RestorePlan>,
 }
 
@@ -109,31 +108,25 @@ pub struct TaskIntent {
 pub const MAX_TASK_INTENTS: usize = 100;
 
 /// The last task that Druid has created to defragment the members. Their EtcdMembers have the details.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AutomaticDefragmentation {
     /// The last scheduled time that was dealt with, also if no member had enough to reclaim.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_schedule_time: Option<Time>,
     /// Why the task was created: `Scheduled` or `ThresholdReached`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub reason: Option<String>,
     /// `InProgress`, or how the task has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
     /// When `state` last changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// The result or the error of the task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
     /// Tasks that have failed in a row since the last scheduled time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<i32>,
     /// Which scheduled time after `lastScheduleTime` has got no task, and why.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub missed: Option<String>,
 }

@@ -3,6 +3,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::rules;
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
 };
 
 /// Certificates of the client port: those in the named Secrets, `managed` ones, or those of an issuer.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -22,14 +24,12 @@ use crate::{
 )]
 pub struct TlsConfig {
     /// Druid makes the certificates, and renews them. Clients find theirs in the Secret `<etcd>-client-tls`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managed: Option<ManagedTls>,
     /// The issuer of cert-manager that signs the certificates. It needs a CA, and clients find their certificate in
     /// the same Secret. The CA should be valid for at least 90 days. Keys are ECDSA, so a role of Vault needs
     /// `key_type` `ec` or `any`. The common names are `<etcd>-server` and `<etcd>-client`; a Certificate from before
     /// 0.2.0 keeps its own until the issuer changes. With authentication on, etcd takes a client's common name as its
     /// user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerReference>,
     /// Further DNS names and IP addresses in the server's certificate, such as those of nodes. Needs `managed` or
     /// `issuerRef`. A name that you remove stays in a managed certificate until that is renewed. The addresses of the
@@ -38,13 +38,13 @@ pub struct TlsConfig {
     #[schemars(schema_with = "hosts")]
     pub additional_names: Vec<String>,
     /// Secret with the bundle of CA certificates that both sides are checked against.
-    #[serde(rename = "tlsCASecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "tlsCASecretRef")]
     pub tls_ca_secret_ref: Option<SecretKeyReference>,
     /// Secret with the server's certificate (keys `tls.crt` and `tls.key`).
-    #[serde(rename = "serverTLSSecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "serverTLSSecretRef")]
     pub server_tls_secret_ref: Option<SecretReference>,
     /// Secret with the certificate that Druid presents as a client (keys `tls.crt` and `tls.key`).
-    #[serde(rename = "clientTLSSecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientTLSSecretRef")]
     pub client_tls_secret_ref: Option<SecretReference>,
 }
 
@@ -53,6 +53,7 @@ pub struct TlsConfig {
 pub struct ManagedTls {}
 
 /// An issuer of cert-manager.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IssuerReference {
@@ -60,11 +61,9 @@ pub struct IssuerReference {
     #[schemars(schema_with = "object_name")]
     pub name: String,
     /// `Issuer`, in the namespace of the Etcd, or `ClusterIssuer`. Default: `Issuer`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub kind: Option<String>,
     /// API group of an external issuer. Default: `cert-manager.io`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub group: Option<String>,
 }
@@ -90,6 +89,7 @@ pub struct StewardTlsConfig {
 }
 
 /// Certificates of the peer port: those in the named Secrets, `managed` ones, or those of an issuer.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -98,55 +98,51 @@ pub struct StewardTlsConfig {
 )]
 pub struct PeerTlsConfig {
     /// Druid makes the certificates, and renews them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managed: Option<ManagedTls>,
     /// The issuer of cert-manager that signs the certificates. It needs a CA.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerReference>,
     /// Secret with the bundle of CA certificates that both sides are checked against.
-    #[serde(rename = "tlsCASecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "tlsCASecretRef")]
     pub tls_ca_secret_ref: Option<SecretKeyReference>,
     /// Secret with the member's certificate (keys `tls.crt` and `tls.key`), used as server and as client.
-    #[serde(rename = "serverTLSSecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "serverTLSSecretRef")]
     pub server_tls_secret_ref: Option<SecretReference>,
     /// Ignored: peers present their server certificate.
-    #[serde(rename = "clientTLSSecretRef", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clientTLSSecretRef")]
     pub client_tls_secret_ref: Option<UnusedSecretReference>,
     /// Doesn't check that a peer's certificate names the address that it dials from. etcd 3.5 ignores it. Default: false.
-    #[serde(rename = "skipClientSANVerification", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "skipClientSANVerification")]
     pub skip_client_san_verification: Option<bool>,
 }
 
 /// A reference to a Secret that nothing reads. Clients generated from etcd-druid's types send it without a
 /// name.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UnusedSecretReference {
     /// Ignored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub name: Option<String>,
     /// Ignored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub namespace: Option<String>,
 }
 
 /// A key in a Secret.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.name) && self.name != ''").message("set the name of the Secret"))]
 pub struct SecretKeyReference {
     /// Name of the Secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "object_name")]
+    #[serde(default)]
     pub name: Option<String>,
     /// Ignored: the Secret is looked up in the namespace of the object that refers to it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub namespace: Option<String>,
     /// The key. Default: `ca.crt`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub data_key: Option<String>,
 }

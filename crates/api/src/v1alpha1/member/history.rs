@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{open_enum::open_enum, tolerant::null_as_default};
 
@@ -63,6 +64,7 @@ pub struct AbandonedRevisions {
 }
 
 /// How the data directory was filled.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Restoration {
@@ -72,22 +74,18 @@ pub struct Restoration {
     /// `InProgress`, `Success` or `Failed`.
     pub status: RestorationStatus,
     /// The reason, as one word.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub reason: Option<String>,
     /// Why, in a sentence; on success, from what.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
     /// When it began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Time>,
     /// When it ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Time>,
     /// ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it.
     /// With `FromLeader`, it is only set if this member had made the cluster that it rejoins.
-    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
     /// IDs of the clusters that members had recorded when that cluster was made. It takes precedence over them.
@@ -100,32 +98,26 @@ pub struct Restoration {
     #[schemars(length(max = 32), inner(length(max = 16)))]
     pub replaced_cluster_ids: Vec<String>,
     /// UID of the task that has had it made to recover from the loss of the quorum.
-    #[serde(rename = "recoveryUID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "recoveryUID")]
     #[schemars(length(max = 64))]
     pub recovery_uid: Option<String>,
     /// The full snapshot that it began with.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub snapshot: Option<String>,
     /// SHA-256 of that snapshot's object: both that in its manifest and that of the bytes that were read.
-    #[serde(rename = "snapshotSHA256", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "snapshotSHA256")]
     #[schemars(length(max = 64))]
     pub snapshot_sha256: Option<String>,
     /// How many delta snapshots followed it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deltas: Option<i32>,
     /// When the last of them was taken. What was written later is lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covered_until: Option<Time>,
     /// The revision of the state that was restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// The revision that the restored etcd began with, if it was raised: all before it is compacted, so that
     /// clients notice. Until this restore succeeds, and with `FromLeader`, it is that of the restore before.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised_to: Option<i64>,
     /// Keys at that revision, as the restored etcd counts them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
 }
 
@@ -176,30 +168,27 @@ open_enum! {
 }
 
 /// A defragmentation of one member.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Defragmentation {
     /// `Succeeded` or `Failed`.
     pub status: DefragmentationStatus,
     /// Why it was done: `Requested`, `Scheduled`, `ThresholdReached`, `NearQuota`, `NoSpace` or `External`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub reason: Option<String>,
     /// What was reclaimed, or why it failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
     /// When it began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Time>,
     /// When it ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Time>,
     /// Size of the database before.
-    #[serde(rename = "initialDBSize", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "initialDBSize")]
     pub initial_db_size: Option<Quantity>,
     /// Size of the database after.
-    #[serde(rename = "finalDBSize", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "finalDBSize")]
     pub final_db_size: Option<Quantity>,
 }
 
@@ -217,6 +206,7 @@ open_enum! {
 pub(super) const MAX_VOLUME_ID: usize = 253;
 
 /// A volume of another member that was mounted here by mistake.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeMismatch {
@@ -225,10 +215,8 @@ pub struct VolumeMismatch {
     #[schemars(length(min = 1, max = MAX_VOLUME_ID))]
     pub volume_id: String,
     /// When it was first seen.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identified_at: Option<Time>,
     /// When the right volume was back.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fixed_at: Option<Time>,
     /// How often the member was started again until the right volume was back.
     #[serde(default, deserialize_with = "null_as_default")]

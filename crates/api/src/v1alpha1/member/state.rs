@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{open_enum::open_enum, tolerant::null_as_default};
 
@@ -96,20 +97,19 @@ open_enum! {
 }
 
 /// A change of a member's state.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberTransition {
     /// The new state.
     pub state: MemberState,
     /// The step within that state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sub_state: Option<MemberSubState>,
     /// The reason, as one word.
     #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 1024))]
     pub reason: String,
     /// When the state changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transition_time: Option<Time>,
     /// The reason in a sentence.
     #[serde(default, deserialize_with = "null_as_default")]

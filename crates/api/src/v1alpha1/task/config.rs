@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{RestoreKeysConfig, RestorePlan, RewindConfig};
 use crate::{
@@ -13,6 +14,7 @@ use crate::{
 };
 
 /// What to do: exactly one field is set.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
@@ -25,28 +27,20 @@ use crate::{
 ))]
 pub struct EtcdOpsTaskConfig {
     /// Takes a snapshot now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot: Option<OnDemandSnapshotConfig>,
     /// Compacts etcd's history or defragments its members now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_maintenance: Option<OnDemandMaintenanceConfig>,
     /// Recovers a cluster that has permanently lost the majority of its members.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_loss_recovery: Option<QuorumLossRecoveryConfig>,
     /// Copies backups from one store to another.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_copy_backups: Option<EtcdCopyBackupsConfig>,
     /// Compacts the stored snapshots into one full snapshot now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<OnDemandSnapshotCompactionConfig>,
     /// Takes a running cluster back to a state in its backups.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewind: Option<RewindConfig>,
     /// Restores the newest backups in a Job, starts etcd on them, and compares its hash with the cluster's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_backups: Option<VerifyBackupsConfig>,
     /// Writes keys from the backups into the running cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_keys: Option<RestoreKeysConfig>,
 }
 
@@ -136,6 +130,7 @@ open_enum! {
 }
 
 /// Takes a snapshot now. Needs a store and a quorum.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.type != 'delta' || !has(self.isFinal) || !self.isFinal")
@@ -151,12 +146,10 @@ pub struct OnDemandSnapshotConfig {
     /// Marks a full snapshot as the last one before the cluster moves or goes away. Not for `delta`. It doesn't stop
     /// the cluster, and fails if anything is written meanwhile. Any later write or full snapshot voids it, also the
     /// one after a restart or an election. Hibernation has none of these limits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_final: Option<bool>,
     /// Lets a full snapshot take the place of the backups before it, however few keys it has: the answer to
     /// the condition `BackupPlausible` with reason `KeysCollapsed` when the keys were meant to go. Not for
     /// `delta`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accept_fewer_keys: Option<bool>,
     /// Longest time that a delta snapshot may take, in seconds.
     #[serde(default = "default_delta_timeout")]
@@ -187,6 +180,7 @@ open_enum! {
 }
 
 /// Compacts etcd's history, defragments its members, or both in this order. Needs all members.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -200,25 +194,20 @@ open_enum! {
 )]
 pub struct OnDemandMaintenanceConfig {
     /// Compacts the history up to the revision before the current one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_compaction: Option<bool>,
     /// Defragments members one by one, the leader last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_defragmentation: Option<bool>,
     /// Another place for `etcdCompaction` and `etcdDefragmentation`, as in etcd-druid's proposal of this task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_type: Option<MaintenanceType>,
     /// Skips members that would reclaim less than this. Default: every member is defragmented.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "quantity")]
+    #[serde(default)]
     pub min_reclaimable: Option<Quantity>,
     /// Skips members whose database is below this share of the quota, in percent. Default: 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub min_quota_percent: Option<i32>,
     /// Defragments even if clients have to wait: the only member, or one that a full snapshot is being read from.
     /// Default: false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
 }
 
@@ -245,19 +234,19 @@ impl OnDemandMaintenanceConfig {
 }
 
 /// The operations of maintenance.
+#[skip_serializing_none]
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceType {
     /// Compacts the history up to the revision before the current one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_compaction: Option<bool>,
     /// Defragments members one by one, the leader last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_defragmentation: Option<bool>,
 }
 
 /// Recovers a cluster that has permanently lost the majority of its members. Without `source` nothing is
 /// changed: the task only finds out what there is to choose from, and ends.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -270,19 +259,15 @@ pub struct MaintenanceType {
 )]
 pub struct QuorumLossRecoveryConfig {
     /// Where the data comes from: `Backup` or `Survivor`. Choosing one is the consent to lose what it lacks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<RecoverySource>,
     /// The member whose data is taken with `Survivor`. Default: the one with the highest revision.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub survivor: Option<String>,
     /// Ends without a change if the source doesn't reach this revision. Backups with a gap are only used if
     /// this is the last revision before the gap.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub min_revision: Option<i64>,
     /// With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups give another.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<RestorePlan>,
 }
 

@@ -3,6 +3,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{
     tolerant::{is_default, null_as_default},
@@ -11,6 +12,7 @@ use crate::{
 
 /// Writes the keys that a prefix had at a point in the backups into the running cluster, in many transactions. It deletes no
 /// key. Without `consent` the cluster isn't changed: the task only says what it would write.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.at.snapshot) || has(self.at.revision) || has(self.at.time)")
@@ -23,11 +25,9 @@ pub struct RestoreKeysConfig {
     /// The state to take the keys from.
     pub at: RestorePoint,
     /// Also writes keys that exist with another value. Default: false, only missing keys are written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<bool>,
     /// A copy of `status.result.restoreKeys.preview` of an earlier task with the same settings. Keys that have changed since
     /// are left alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<KeysPreview>,
 }
 
@@ -51,11 +51,11 @@ pub struct KeysPreview {
 }
 
 /// What becomes of the keys that the prefix had at the point. Each of them is in one group.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreKeysResult {
     /// What was compared. Copy it into `consent` to have the keys written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<KeysPreview>,
     /// Keys that were missing, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
@@ -80,11 +80,9 @@ pub struct RestoreKeysResult {
     #[schemars(length(max = RestoreKeysResult::MAX_WARNINGS), inner(length(max = RestoreKeysResult::MAX_WARNING_LENGTH)))]
     pub warnings: Vec<String>,
     /// The snapshot that ends with the state before the first key was written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub undo_snapshot: Option<String>,
     /// The revision of that snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo_revision: Option<i64>,
 }
 

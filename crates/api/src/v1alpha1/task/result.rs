@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::{RecoverySource, RestoreKeysResult, RestorePlan, RewindResult};
 use crate::{
@@ -11,32 +12,25 @@ use crate::{
 };
 
 /// The result of a task: at most one field is set, that of the task's type.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskResult {
     /// The snapshot that was taken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot: Option<SnapshotResult>,
     /// The space that maintenance reclaimed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_maintenance: Option<MaintenanceResult>,
     /// The sources to recover from, and what was recovered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_loss_recovery: Option<QuorumLossRecoveryResult>,
     /// What was copied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_copy_backups: Option<CopyBackupsResult>,
     /// The full snapshot that replaces the compacted ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<SnapshotCompactionResult>,
     /// What going back loses, and how to undo it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewind: Option<RewindResult>,
     /// Whether the backups restore.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_backups: Option<VerifyBackupsResult>,
     /// The keys that would be written, or were, and those that are left alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_keys: Option<RestoreKeysResult>,
 }
 
@@ -54,11 +48,11 @@ pub struct SnapshotResult {
 }
 
 /// The result of maintenance.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceResult {
     /// The revision that history was compacted up to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compacted_revision: Option<i64>,
     /// Each member, in the order of defragmentation.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -68,11 +62,11 @@ pub struct MaintenanceResult {
     )]
     pub members: Vec<MemberMaintenanceResult>,
     /// Bytes reclaimed on all members together.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reclaimed: Option<Quantity>,
 }
 
 /// The result of maintenance on one member.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberMaintenanceResult {
@@ -80,18 +74,18 @@ pub struct MemberMaintenanceResult {
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
     /// Size of the database before.
-    #[serde(rename = "initialDBSize", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "initialDBSize")]
     pub initial_db_size: Option<Quantity>,
     /// Size of the database after.
-    #[serde(rename = "finalDBSize", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "finalDBSize")]
     pub final_db_size: Option<Quantity>,
     /// Why the member was skipped, or what failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
 }
 
 /// The sources to recover from, and what was recovered.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorumLossRecoveryResult {
@@ -104,43 +98,38 @@ pub struct QuorumLossRecoveryResult {
     #[schemars(length(max = 32))]
     pub known_revisions: Vec<KnownRevision>,
     /// The last revision of the data that was recovered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// The number of keys that were read from the recovered cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
     /// ID of the recovered cluster, in hexadecimal.
-    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
 }
 
 /// A source of data that a cluster could be recovered from.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoveryOption {
     /// `Backup` or `Survivor`.
     pub source: RecoverySource,
     /// The member that survived.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub member: Option<String>,
     /// The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
     /// When that revision was saved, or when the survivor's database was last written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<Time>,
     /// For the backups: the snapshots that would be restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<RestorePlan>,
     /// Advantages and disadvantages of this source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub message: Option<String>,
 }
 
 /// What was copied.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CopyBackupsResult {
@@ -154,27 +143,23 @@ pub struct CopyBackupsResult {
     #[serde(default, deserialize_with = "null_as_default")]
     pub replaced: i64,
     /// Bytes that were copied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Quantity>,
     /// The last revision that the target holds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_revision: Option<i64>,
     /// Whether the final snapshot of the source is among them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub final_snapshot: Option<bool>,
 }
 
 /// The full snapshot that replaces the compacted ones.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompactionResult {
     /// The new full snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotInfo>,
     /// Snapshots that a restore no longer has to read.
     #[serde(default, deserialize_with = "null_as_default")]
     pub replaced: i64,
     /// Bytes that a restore no longer has to read.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<Quantity>,
 }

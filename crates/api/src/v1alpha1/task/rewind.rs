@@ -4,11 +4,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::{tolerant::null_as_default, v1alpha1::RestorePoint};
 
 /// Takes a running cluster back to a state in its backups. Without `consent` the cluster isn't changed: the task only
 /// checks that the state can be restored, and says what would be lost.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.to.snapshot) || has(self.to.revision) || has(self.to.time)")
@@ -18,10 +20,8 @@ pub struct RewindConfig {
     /// The state to go back to. A time counts in whole seconds.
     pub to: RestorePoint,
     /// A copy of `status.result.rewind.loss` of an earlier task. This task fails rather than give up anything else.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<RewindLoss>,
     /// Extends the consent to what clients write after its `lastRevision`, until the members stop. Default: false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discard_later_writes: Option<bool>,
 }
 
@@ -49,6 +49,7 @@ pub struct RewindLoss {
 }
 
 /// The snapshots that a restore reads, and what they have to give. Other snapshots or another result are refused.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestorePlan {
@@ -59,37 +60,32 @@ pub struct RestorePlan {
     #[schemars(length(max = 64))]
     pub sha256: String,
     /// The number of keys, if the plan was rehearsed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
     /// Bytes of the database in the rehearsal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_size: Option<i64>,
 }
 
 /// What a rewind gives up, and what it has made.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RewindResult {
     /// What would be given up, or was.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<RewindLoss>,
     /// The number of keys in the earlier state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
     /// What else changes besides the keys, such as users or leases.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 1024)))]
     pub warnings: Vec<String>,
     /// The full snapshot with every write that the cluster had acknowledged. A rewind to it undoes this one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub undo_snapshot: Option<String>,
     /// ID of the new cluster, in hexadecimal.
-    #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
     /// The member that restores the state, on trial and then for good.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub restoring_member: Option<String>,
     /// The members that have shown that they can write to the store. One of them stores `undoSnapshot`.
@@ -97,9 +93,7 @@ pub struct RewindResult {
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub saving_members: Vec<String>,
     /// The longest time for which the members are stopped. After it, they start on what they had.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_outage_seconds: Option<i64>,
     /// When the current step failed for the first time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Time>,
 }

@@ -2,7 +2,7 @@
 
 use etcd_storage::keys::{Difference, Differences};
 use serde::Serialize;
-use time_flags::Point;
+use user_input::time_flags::{self, Point};
 
 use super::{
     printer::{KeyView, Printer, VersionView, note, unreadable, value_size},

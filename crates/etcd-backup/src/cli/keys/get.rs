@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
-use time_flags::Point;
+use user_input::time_flags::{self, Point};
 
 use super::{
     printer::{KeyView, Printer, VersionView, note, unreadable},

@@ -4,7 +4,7 @@ use etcd_storage::{keys::log_of_full, object::RestoreTarget};
 use jiff::Timestamp;
 use serde::Serialize;
 use snapstore::SnapshotName;
-use time_flags::Point;
+use user_input::time_flags::{self, Point};
 
 use super::{
     printer::{KeyView, Printer, lease_id, unreadable, value_size},

@@ -15,7 +15,7 @@ use etcd_storage::{
 };
 use indicatif::HumanBytes;
 use snapstore::SnapshotStore;
-use time_flags::Point;
+use user_input::time_flags::Point;
 
 use super::printer::note;
 use crate::{

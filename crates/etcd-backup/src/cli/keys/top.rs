@@ -15,9 +15,9 @@ use etcd_storage::{
     keys::{Usages, usage},
     object::{Chain, Object, RestoreTarget},
 };
-use time_flags::Point;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::SyncIoBridge;
+use user_input::time_flags::{self, Point};
 
 use self::report::TopReport;
 use super::{

@@ -6,6 +6,7 @@ use etcd_storage::{
     cluster::NewCluster, full::IntegrityOverrides, mvcc::MAX_START_REVISION, schema::MinorVersion,
 };
 use jiff::Timestamp;
+use user_input::time_flags;
 
 use crate::{
     cli::{error::CliError, output::Output, store::StoreArgs},

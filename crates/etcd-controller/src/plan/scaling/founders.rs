@@ -7,10 +7,12 @@
 use api::AppliedState;
 
 use crate::{
-    build::config::{initial_cluster, initial_cluster_of},
-    cluster::ValidatedCluster,
-    observation::Observed,
-    observe::{dereference::cluster_of, stateful_set::replicas},
+    model::cluster::ValidatedCluster,
+    objects::{
+        build::config::{initial_cluster, initial_cluster_of},
+        read::{dereference::cluster_of, stateful_set::replicas},
+    },
+    observe::Observed,
 };
 
 /// Whether no member may run, because pods are left that have started with another list, or may have.

@@ -1,6 +1,6 @@
 //! Decides how the members change to another minor version of etcd. Pure.
 
-use crate::{
+use crate::model::{
     etcd_version::{EtcdVersion, MemberVersions},
     raft_snapshots::RaftSnapshots,
 };

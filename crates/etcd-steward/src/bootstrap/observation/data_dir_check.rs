@@ -9,6 +9,7 @@ use api::{
     conditions::member as condition,
     v1alpha1::{ConditionStatus, MemberState, MemberSubState, transition_reason as reason},
 };
+use bootstrap_decision::facts::{Data, OwnVolume, VolumeContents};
 use etcd_storage::{
     safe_path::SafePath,
     validate::{self, DatabaseSummary, ValidationProgress, Verdict},
@@ -18,12 +19,9 @@ use tracing::info;
 
 use super::validation_cache::{DataDirState, ValidationCache};
 use crate::{
-    bootstrap::facts::{Data, OwnVolume},
     member::{MemberContext, status::now},
     volume::{
-        VolumeError,
-        contents::VolumeContents,
-        exit_record,
+        VolumeError, exit_record,
         identity::{ClaimedBy, Identity},
     },
 };

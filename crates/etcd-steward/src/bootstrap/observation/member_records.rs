@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use api::{MemberOrders, RecoveryOrder, v1alpha1::EtcdMemberStatus};
+use bootstrap_decision::{
+    decision::input::ConfiguredMembers,
+    facts::{OwnVolume, Records, StoredIndex},
+};
 use futures::future::join_all;
 use service::error_chain;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::RECORDS_TIMEOUT;
-use crate::{
-    bootstrap::{
-        decision::input::ConfiguredMembers,
-        facts::{OwnVolume, Records},
-    },
-    member::{MemberContext, stored_index::StoredIndex},
-};
+use crate::member::MemberContext;
 
 /// Reads this member's orders, and after them the records of all members.
 pub(super) async fn read(context: &MemberContext, volume: &OwnVolume) -> (Records, RecoveryOrder) {

@@ -4,16 +4,13 @@
 use std::time::Duration;
 
 use api::steward::ClusterMember;
+use bootstrap_decision::facts::{PeerVolume, VolumeContents};
 use futures::future::{join_all, select_all};
 use steward_proto::v1::{GetVolumeRequest, Volume, VolumeData, members_service_client::MembersServiceClient};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use crate::{
-    bootstrap::facts::PeerVolume,
-    member::{MemberContext, peer_stewards::connect},
-    volume::contents::VolumeContents,
-};
+use crate::member::{MemberContext, peer_stewards::connect};
 
 const HEDGED_REQUESTS: u32 = 4;
 const HEDGE_DELAY: Duration = Duration::from_millis(700);
@@ -90,7 +87,7 @@ fn contents_of(volume: &Volume) -> VolumeContents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume::contents::VolumeContents::{Empty, Intact, Unknown};
+    use bootstrap_decision::facts::VolumeContents::{Empty, Intact, Unknown};
 
     #[test]
     fn ignores_answers_of_other_members() {

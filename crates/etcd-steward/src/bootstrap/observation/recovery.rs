@@ -7,6 +7,11 @@ use api::{
     RecoveryOrder,
     v1alpha1::{Recovery, RecoveryPhase},
 };
+use bootstrap_decision::{
+    classify::select_cluster,
+    decision::input::RecoveryRole,
+    facts::{Records, VolumeContents},
+};
 use etcd_storage::validate::DatabaseSummary;
 use jiff::Timestamp;
 use service::{Backoff, error_chain};
@@ -15,10 +20,9 @@ use tracing::warn;
 
 use super::{VOLUMES_TIMEOUT, peer_volumes::query_volumes, running_cluster::query_peers};
 use crate::{
-    bootstrap::{classify::select_cluster, decision::input::RecoveryRole, facts::Records},
     etcd::{CALL_TIMEOUT, hex_id},
     member::{MemberContext, is_ready, kubernetes::Kubernetes},
-    volume::{contents::VolumeContents, recovery_mark},
+    volume::recovery_mark,
 };
 
 /// The first delay between checks whether an etcd that runs without serving is still wanted.

@@ -3,6 +3,10 @@
 use std::{fmt, time::Duration};
 
 use api::v1alpha1::EtcdSpec;
+use bootstrap_decision::{
+    decision::input::ListedAs,
+    facts::{ClusterView, OtherVoters},
+};
 use etcd_client::{Client, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
@@ -11,10 +15,6 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::{
-    bootstrap::{
-        decision::input::ListedAs,
-        facts::{ClusterView, OtherVoters},
-    },
     etcd::{Connector, Consistency, EtcdError, hex_id, host_port, is_unstarted_learner, list_members},
     member::{MemberContext, view::MemberView},
 };

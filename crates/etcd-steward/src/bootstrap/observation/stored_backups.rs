@@ -2,15 +2,13 @@
 
 use std::{error::Error, time::Duration};
 
+use bootstrap_decision::facts::StoredHistory;
 use etcd_backup::restore::{Backups, Refusal};
 use service::error_chain;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::{
-    bootstrap::{backup_source::BackupSource, facts::StoredHistory},
-    member::MemberContext,
-};
+use crate::{bootstrap::backup_source::BackupSource, member::MemberContext};
 
 /// Objects that this version doesn't know may be backups of a newer one, and a manifest is left of a backup that was there.
 /// Both count, because the cluster must not start empty.

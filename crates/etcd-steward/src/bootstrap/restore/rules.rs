@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use api::{conditions::policy_met, v1alpha1::EtcdMemberStatus};
+use bootstrap_decision::facts::recorded_lineage;
 use etcd_backup::restore::{
     Destination, LastStored, Mismatch, OnDamage, Owner, PinnedPlan, Purpose, Recorded, Replaces,
     RestorePoint, Rules,
@@ -12,11 +13,7 @@ use etcd_storage::auth::AuthState;
 use tracing::warn;
 
 use super::RestoreError;
-use crate::{
-    bootstrap::backup_source::BackupSource,
-    etcd_config,
-    member::{MemberContext, cluster_record::recorded_lineage},
-};
+use crate::{bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext};
 
 /// No member has usable data, and nobody has chosen these backups.
 pub(super) async fn automatic(context: &MemberContext, source: &BackupSource) -> Result<Rules, RestoreError> {

@@ -7,6 +7,7 @@ use api::{
     labels,
     v1alpha1::{EtcdMemberStatus, MemberRole},
 };
+use bootstrap_decision::facts::StoredIndex;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -20,10 +21,7 @@ use tracing::warn;
 use super::Kubernetes;
 use crate::{
     compat,
-    member::{
-        status::Status,
-        stored_index::{StoredIndex, StoredIndexTracker},
-    },
+    member::{status::Status, stored_index::StoredIndexTracker},
 };
 
 /// Limits how long the start of a member waits for its Lease.

@@ -9,6 +9,7 @@ use api::{
     member_record,
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, MemberState, find_condition},
 };
+use bootstrap_decision::facts::VolumeContents;
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{Kubernetes, MANAGER, ReportState, record};
-use crate::{member::status::Status, volume::contents::VolumeContents};
+use crate::member::status::Status;
 
 /// Changes within this time are written together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(150);

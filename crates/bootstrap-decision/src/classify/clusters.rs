@@ -1,0 +1,104 @@
+//! Finds this Etcd's cluster among those that answer. An address may lead to any etcd, so a cluster is accepted only if this
+//! Etcd has recorded it, if the member that answers is one of this Etcd's, or if the spec names it.
+
+use std::collections::BTreeSet;
+
+use crate::facts::ClusterView;
+
+/// Selects the recorded cluster or, if that doesn't answer, the only one that members of this Etcd are in. `None` if nobody
+/// has answered. The error describes other clusters, or several of which a person has to choose one.
+pub fn select_cluster<'a>(
+    answers: &[&'a ClusterView],
+    recorded: &BTreeSet<String>,
+) -> Result<Option<&'a ClusterView>, String> {
+    let is_recorded = |view: &ClusterView| recorded.contains(&view.id);
+    let has_recorded = answers.iter().any(|view| is_recorded(view));
+    let mut own = answers.to_vec();
+    own.retain(|view| is_recorded(view) || (!has_recorded && view.is_from_wanted_member));
+    match own.as_slice() {
+        [] if answers.is_empty() => return Ok(None),
+        [first, rest @ ..] if rest.iter().all(|view| view.id == first.id) => return Ok(Some(*first)),
+        _ => {}
+    }
+    let mut parts: Vec<_> = answers
+        .iter()
+        .map(|view| format!("{} is in cluster {}", view.url, view.id))
+        .collect();
+    parts.push(if recorded.is_empty() {
+        "no cluster of this Etcd is recorded".to_owned()
+    } else {
+        let recorded: Vec<_> = recorded.iter().map(String::as_str).collect();
+        format!("this Etcd's cluster is {}", recorded.join(" or "))
+    });
+    if !own.is_empty() {
+        parts.push("its members are in more than one cluster, and a person has to choose one".to_owned());
+    }
+    Err(parts.join(", "))
+}
+
+/// The answers of foreign members that are in the right cluster. Once members of this Etcd are in a `known` cluster, no other
+/// is right: after a recovery, the one that they had joined may still run.
+pub(super) fn accept_foreign<'a>(
+    answers: &'a [Result<ClusterView, String>],
+    known: &BTreeSet<String>,
+    notes: &mut Vec<String>,
+) -> Vec<&'a ClusterView> {
+    let mut accepted = Vec::new();
+    for answer in answers {
+        match answer {
+            Ok(view) if known.contains(&view.id) || (known.is_empty() && view.is_named_in_spec) => {
+                accepted.push(view);
+            }
+            Ok(view) => {
+                let members: Vec<_> = view.members.values().map(String::as_str).collect();
+                notes.push(format!(
+                    "{} leads to another cluster, with {}",
+                    view.url,
+                    members.join(", ")
+                ));
+            }
+            Err(error) => notes.push(error.clone()),
+        }
+    }
+    accepted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of this Etcd answer for the clusters `a` and `c`, and a stranger for `b`.
+    #[test]
+    fn selects_only_this_etcds_cluster() {
+        for (answers, recorded, expected) in [
+            ("a", "", Ok("a")),
+            ("b", "", Err("no cluster of this Etcd is recorded")),
+            ("b a", "", Ok("a")),
+            ("a c", "", Err("has to choose one")),
+            ("a c", "c", Ok("c")),
+            ("a c", "a c", Err("has to choose one")),
+            ("a a", "a c", Ok("a")),
+            ("b c", "a c", Ok("c")),
+            // A restore has made a new cluster.
+            ("a", "d", Ok("a")),
+            ("b", "d", Err("is in cluster b, this Etcd's cluster is d")),
+            ("b", "b", Ok("b")),
+        ] {
+            let view = |id: &str| ClusterView {
+                id: id.to_owned(),
+                is_from_wanted_member: id != "b",
+                ..ClusterView::default()
+            };
+            let views: Vec<_> = answers.split(' ').map(view).collect();
+            let recorded = recorded.split_whitespace().map(str::to_owned).collect();
+            match (
+                select_cluster(&views.iter().collect::<Vec<_>>(), &recorded),
+                expected,
+            ) {
+                (Ok(Some(found)), Ok(id)) => assert_eq!(found.id, id),
+                (Err(text), Err(end)) => assert!(text.ends_with(end), "{text}"),
+                (found, _) => panic!("{answers} {recorded:?}: {found:?}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! Ends a join, on either side of it: removes the members that were joined, and keeps an Etcd that stops its members from
+//! taking the quorum of voters that aren't its own.
+
+use std::sync::Arc;
+
+use api::{
+    OrderChange,
+    labels::annotation::REMOVE_OLD_MEMBERS,
+    names,
+    quorum::majority,
+    v1alpha1::{BootstrapMember, Etcd, EtcdMember, LastOperationType},
+    voters,
+};
+use jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
+use operator::RequestError;
+use service::{Reason as _, clock, error_chain};
+use steward_client::{
+    locator,
+    members::{list_members, remove_member},
+};
+use steward_proto::v1::{Member, MemberRole};
+
+use crate::{
+    model::{compat, progress::Progress},
+    objects::{context::StepContext, write::members::annotate_member},
+};
+
+pub(super) const UNKNOWN_VOTER: &str = "UnknownVoter";
+const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
+/// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
+const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
+const SILENT: &str =
+    "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute";
+
+/// Whether a member that etcd lists votes, and isn't one of this Etcd's.
+pub(super) fn is_foreign_voter(etcd: &Etcd, member: &Member) -> bool {
+    member.role() != MemberRole::Learner && !is_own(etcd, member)
+}
+
+fn is_own(etcd: &Etcd, member: &Member) -> bool {
+    let first = names::member(&etcd.name_any(), etcd.spec.member_name_prefix.as_deref(), 0);
+    !voters::is_foreign(&first, &member.name)
+}
+
+/// Whether there may be foreign voters to heed.
+fn may_have_any(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
+    let statuses = members.iter().filter_map(|member| member.status.as_ref());
+    !voters::are_ignored(etcd)
+        && (etcd.spec.etcd.bootstrap_with_existing_cluster.is_some()
+            || !voters::recorded(statuses).is_empty()
+            || compat::has_met_foreign_voters(etcd, [UNKNOWN_VOTER, IN_EXISTING_CLUSTER]))
+}
+
+fn blocked(etcd: &Etcd, cause: &str) -> Progress {
+    Progress::Blocked {
+        code: IN_EXISTING_CLUSTER,
+        description: with_advice(etcd, cause),
+    }
+}
+
+fn with_advice(etcd: &Etcd, cause: &str) -> String {
+    let command = voters::command_to_ignore(etcd);
+    format!("{cause}. To stop the members all the same, run {command}")
+}
+
+/// Whether a deletion that gets no answer goes on waiting. Each silence counts from its report in the status, so a voter may
+/// restart late in a long deletion. If the status can't be written, it counts from the deletion. No other error of a deletion has
+/// this code.
+fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
+    let of_deletion = etcd.status.as_ref().filter(|status| {
+        let operation = status.last_operation.as_ref();
+        operation.is_some_and(|operation| operation.type_ == LastOperationType::Delete)
+    });
+    let since = of_deletion.map_or(etcd.metadata.deletion_timestamp.as_ref(), |status| {
+        let error = status
+            .last_errors
+            .iter()
+            .find(|error| error.code == IN_EXISTING_CLUSTER)?;
+        error.observed_at.as_ref()
+    });
+    since.is_none_or(|since| now.duration_since(since.0).abs() < PATIENCE)
+}
+
+/// A broken Etcd, whose stewards can't list the voters, may hibernate.
+pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Progress> {
+    let members = Some(ctx.caches.formed_members(etcd)).filter(|members| may_have_any(etcd, members))?;
+    let listed = list_members(ctx.stewards, &locator::by_rank(etcd, &members))
+        .await
+        .ok()?;
+    let Member { name, id, .. } = listed.iter().find(|member| is_foreign_voter(etcd, member))?;
+    Some(blocked(
+        etcd,
+        &format!(
+            "{name} may need this Etcd for its quorum: remove it before the hibernation, with `etcdctl member remove {id}`"
+        ),
+    ))
+}
+
+/// The members that the Etcd has joined, and that Druid is to remove. Taking them out of the spec isn't enough by default:
+/// that is also a step of the way back to them.
+pub(super) fn dismissed(etcd: &Etcd, removes_by_default: bool) -> Vec<&BootstrapMember> {
+    let asked = etcd.annotations().get(REMOVE_OLD_MEMBERS);
+    let removes = asked.map_or(removes_by_default, |value| value == "true");
+    let joined = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.bootstrap_with_existing_cluster.as_ref());
+    let members = joined
+        .filter(|_| removes)
+        .into_iter()
+        .flat_map(|joined| &joined.members);
+    members.filter(|old| voters::is_dismissed(etcd, old)).collect()
+}
+
+/// What to do about the dismissed members that etcd still lists.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Dismissal<'a> {
+    Remove(&'a str),
+    /// The cluster may need their copies of the data.
+    AwaitOwnMembers,
+}
+
+/// Silent members go first, since they only make the quorum larger, and the leader last.
+pub(super) fn next_dismissal<'a>(
+    etcd: &Etcd,
+    dismissed: &[&BootstrapMember],
+    listed: &'a [Member],
+) -> Option<Dismissal<'a>> {
+    let (own, foreign): (Vec<_>, Vec<_>) = listed.iter().partition(|member| is_own(etcd, member));
+    let next = foreign
+        .into_iter()
+        .filter(|member| {
+            dismissed
+                .iter()
+                .any(|old| old.is(&member.name, &member.peer_urls))
+        })
+        .min_by_key(|member| leaving_order(member))?;
+    let serving = own
+        .iter()
+        .filter(|member| member.error.is_empty() && member.role() != MemberRole::Learner);
+    let all_serve = i32::try_from(serving.count()).is_ok_and(|serving| serving >= etcd.spec.replicas);
+    Some(if all_serve || !next.error.is_empty() {
+        Dismissal::Remove(&next.name)
+    } else {
+        Dismissal::AwaitOwnMembers
+    })
+}
+
+fn leaving_order(member: &Member) -> (bool, bool) {
+    (member.error.is_empty(), member.role() == MemberRole::Leader)
+}
+
+/// Removes the next member of a deleted Etcd from its cluster.
+pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
+    let members = ctx.caches.formed_members(etcd);
+    // Only this function orders all members to leave.
+    let is_leaving = !voters::are_ignored(etcd) && members.iter().all(|member| member.orders().leaves);
+    if members.is_empty() || !(is_leaving || may_have_any(etcd, &members)) {
+        return Ok(Progress::Done);
+    }
+    let stewards = locator::by_rank(etcd, &members);
+    let listed = list_members(ctx.stewards, &stewards).await.ok();
+    let has_begun = members.iter().any(|member| member.orders().leaves);
+    let (name, is_last) = match listed
+        .and_then(|listed| leavers(etcd, listed, has_begun))
+        .as_deref()
+    {
+        None if awaits_answer(etcd, clock::now()) => return Ok(blocked(etcd, SILENT)),
+        None | Some([]) => return Ok(Progress::Done),
+        Some([next, rest @ ..]) => (next.name.clone(), rest.is_empty()),
+    };
+    for member in members.iter().filter(|member| !member.orders().leaves) {
+        annotate_member(
+            ctx,
+            etcd,
+            &member.name_any(),
+            &OrderChange::Leaves,
+            "tell a member to leave",
+        )
+        .await?;
+    }
+    if let Err(error) = remove_member(ctx.stewards, &stewards, &name).await {
+        let cause = format!(
+            "the cluster goes on with other voters, and {name} can't leave it: {}",
+            error_chain(&error)
+        );
+        return Ok(Progress::Blocked {
+            code: error.reason(),
+            description: with_advice(etcd, &cause),
+        });
+    }
+    let note = format!("member {name} has left the cluster, which goes on with other voters");
+    let events = &ctx.operator.events;
+    events.normal(etcd, "Delete", "MemberRemoved", note.clone()).await;
+    Ok(if is_last {
+        Progress::Done
+    } else {
+        Progress::UnderWay(note)
+    })
+}
+
+/// The members that have to leave, silent ones first. There are none if the foreign voters have a quorum by themselves: the
+/// volumes then stay usable for an Etcd that is created again. `None` if no foreign voter answers.
+fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<Member>> {
+    let voters = listed
+        .iter()
+        .filter(|member| member.role() != MemberRole::Learner)
+        .count();
+    let foreign = listed.iter().filter(|member| is_foreign_voter(etcd, member));
+    let answering = foreign.clone().filter(|voter| voter.error.is_empty()).count();
+    if foreign.count() == 0 || (answering >= majority(voters) && !has_begun) {
+        return Some(Vec::new());
+    }
+    listed.retain(|member| is_own(etcd, member));
+    listed.sort_by_key(leaving_order);
+    (answering > 0).then_some(listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::EtcdSpec;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_silence_during_a_deletion_is_awaited_for_a_minute() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut etcd = Etcd::new("a", EtcdSpec::default());
+        etcd.metadata.deletion_timestamp = from_value(json!(at(0))).unwrap();
+        for (operation, code, reported, now, expected) in [
+            ("Reconcile", IN_EXISTING_CLUSTER, 0, 59, true),
+            ("Reconcile", IN_EXISTING_CLUSTER, 0, 60, false),
+            ("Delete", "StewardFailed", 0, 600, true),
+            ("Delete", IN_EXISTING_CLUSTER, 600, 659, true),
+            ("Delete", IN_EXISTING_CLUSTER, 600, 660, false),
+        ] {
+            let status = json!({
+                "lastOperation": {"type": operation, "state": "Error"},
+                "lastErrors": [{"code": code, "observedAt": at(reported)}],
+            });
+            etcd.status = from_value(status).unwrap();
+            assert_eq!(awaits_answer(&etcd, at(now)), expected, "{code} at {now}");
+        }
+    }
+
+    /// A member with a `?` doesn't answer, one with a `!` leads, and one with a `+` is a learner.
+    fn member(word: &str) -> Member {
+        let (name, mark) = word.split_at(3);
+        let role = match mark {
+            "!" => MemberRole::Leader,
+            "+" => MemberRole::Learner,
+            _ => MemberRole::Follower,
+        };
+        Member {
+            name: name.to_owned(),
+            peer_urls: vec![format!("http://{name}:2380")],
+            role: role.into(),
+            error: mark.matches('?').collect(),
+            ..Member::default()
+        }
+    }
+
+    /// An Etcd of one member that has joined `b-0` to `b-2`, and `c-0` at another address. Its spec only names `b-2` now.
+    fn joined() -> Etcd {
+        let old = |name: &str| json!({"name": name, "peerUrls": [format!("http://b{}:2380", &name[1..])]});
+        let existing = json!({"members": [old("b-2")], "clientEndpoints": []});
+        let members = ["b-0", "b-1", "b-2", "c-0"].map(old);
+        from_value(json!({
+            "metadata": {"name": "a"},
+            "spec": {"replicas": 1, "etcd": {"bootstrapWithExistingCluster": existing}},
+            "status": {"bootstrapWithExistingCluster": {"members": members}},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn the_annotation_wins_over_the_installation() {
+        for (asked, by_default, expected) in [
+            (None, false, 0),
+            (None, true, 3),
+            (Some("true"), false, 3),
+            (Some("false"), true, 0),
+        ] {
+            let mut etcd = joined();
+            etcd.annotations_mut()
+                .extend(asked.map(|value| (REMOVE_OLD_MEMBERS.to_owned(), value.to_owned())));
+            assert_eq!(dismissed(&etcd, by_default).len(), expected, "{asked:?}");
+        }
+    }
+
+    #[test]
+    fn only_dismissed_members_are_removed_and_the_leader_last() {
+        let etcd = joined();
+        for (listed, expected) in [
+            ("a-0 b-0! b-1 b-2", Some(Dismissal::Remove("b-1"))),
+            ("a-0 b-0! b-2", Some(Dismissal::Remove("b-0"))),
+            ("a-0? b-0 b-1? b-2!", Some(Dismissal::Remove("b-1"))),
+            ("a-0? b-0 b-2!", Some(Dismissal::AwaitOwnMembers)),
+            ("a-0+ b-0!", Some(Dismissal::AwaitOwnMembers)),
+            ("a-0 b-2! c-0 d-0", None),
+        ] {
+            let members: Vec<_> = listed.split(' ').map(member).collect();
+            assert_eq!(
+                next_dismissal(&etcd, &dismissed(&etcd, true), &members),
+                expected,
+                "{listed}"
+            );
+        }
+    }
+
+    #[test]
+    fn members_leave_if_foreign_voters_need_them() {
+        for (listed, has_begun, expected) in [
+            ("a-0 a-1", true, Some("")),
+            ("a-0 b-0", false, Some("a-0")),
+            ("a-0 a-1? b-0", false, Some("a-1 a-0")),
+            ("a-0 b-0 b-1", false, Some("")),
+            ("a-0 b-0 b-1", true, Some("a-0")),
+            ("a-0 b-0 b-1 b-2?", false, Some("a-0")),
+            ("a-0 a-1 b-0?", false, None),
+        ] {
+            let found = leavers(
+                &Etcd::new("a", EtcdSpec::default()),
+                listed.split(' ').map(member).collect(),
+                has_begun,
+            );
+            let names = found.map(|found| {
+                found
+                    .into_iter()
+                    .map(|member| member.name)
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            });
+            assert_eq!(names.as_deref(), expected, "{listed}");
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Hibernates an Etcd so that its final snapshot has every acknowledged write.
+//!
+//! 1. A snapshot shows that the backups work, and each steward whether it can write to the store. Clients are served until then.
+//! 2. The client Service leads to no pod any more. Its selector records that this step is reached.
+//! 3. All stewards stop their etcd: nothing else ends open connections, and the expiry of leases. Those that can't write
+//!    to the store go first, so that none of them ends with the newest database.
+//! 4. The member with the newest database stores it as the final snapshot, and the pods are deleted.
+//!
+//! After a failure, or when the stop has lasted too long, the members serve again.
+//! [`failed_stop`](crate::model::snapshot_attempts::failed_stop) decides when it begins anew.
+
+mod hold;
+
+use std::time::Duration;
+
+use api::{capability::Capability, v1alpha1::Etcd};
+use futures::future::join_all;
+use kube::ResourceExt as _;
+use operator::{RequestError, cache::decoded};
+use service::error_chain;
+use steward_client::{
+    backup_owner::SnapshotProgress,
+    locator,
+    store_check::{StoreCheck, check_store},
+};
+use steward_proto::v1::{CreateSnapshotRequest, HoldAction};
+use tokio::time::Instant;
+
+use self::hold::{Hold, change_hold, stop_members};
+use crate::{
+    execute::{
+        actions::foreign_voters::blocks_hibernation,
+        snapshot::{
+            Purpose, require_snapshot, required_secondary_store, required_store, while_snapshot_runs,
+        },
+    },
+    model::{
+        cluster::{ClientEndpoints, Layout},
+        pending_update::has_outdated_pods,
+        progress::Progress,
+        snapshot_attempts::failed_stop::{StopFailure, StopInputs},
+    },
+    objects::{context::StepContext, read::backup_secrets::read_backup_secrets},
+};
+
+/// The description of the last step.
+pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
+/// The beginning of messages about a final snapshot that failed.
+const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
+                              one, set the annotation druid.gardener.cloud/skip-snapshot";
+const RESUMED_FOR_STORE: &str = "the members serve again, until new pods have the store that the spec names";
+/// The code of a hibernation that isn't tried again by itself.
+const TIMED_OUT: &str = "FinalSnapshotTimedOut";
+/// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
+const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
+
+/// Takes the next step, and takes the clients and then the pods out of `layout`. Until then, clients get `serving`.
+pub(crate) async fn hibernate(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    serving: ClientEndpoints,
+    layout: &mut Layout,
+) -> Result<Progress, RequestError> {
+    let has_clients = layout.client_endpoints != ClientEndpoints::None;
+    let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+    let progress = if let Some(blocked) = blocks_hibernation(ctx, etcd).await {
+        blocked
+    } else if required_store(etcd).is_none() {
+        Progress::Done
+    } else if let Some(failure) = obstacle_to_stop(ctx, etcd).await? {
+        if !has_clients {
+            // The reconcile that found the failure may have ended early.
+            resume(ctx, etcd).await?;
+        }
+        blocked_by(failure)
+    } else if let Some(cause) = ctx.attempts.recent_failure(&uid) {
+        failed(&cause)
+    } else if has_clients && awaits_new_pods(ctx, etcd) {
+        Progress::UnderWay(
+            "the stewards are too old for a final snapshot, so the pods are replaced first. To hibernate without one, \
+             set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
+        )
+    } else if has_clients && ctx.attempts.has_resumed_for_store(&uid, generation) && is_outdated(ctx, etcd) {
+        // Another stop would end like the last one, and would come before the rollout has its turn.
+        Progress::UnderWay(RESUMED_FOR_STORE.to_owned())
+    } else if has_clients {
+        check_backups(ctx, etcd).await?
+    } else {
+        match take_final_snapshot(ctx, etcd).await? {
+            Ok(progress) if progress != Progress::Done && needs_new_pods_for_store(ctx, etcd) => {
+                resume(ctx, etcd).await?;
+                ctx.attempts.resume_for_store(&uid, generation);
+                layout.client_endpoints = serving;
+                Progress::UnderWay(RESUMED_FOR_STORE.to_owned())
+            }
+            Ok(progress) => progress,
+            Err(failure) => {
+                let (StopFailure::Failed(cause) | StopFailure::TimedOut(cause)) = &failure;
+                ctx.attempts.fail(&uid, cause);
+                ctx.attempts
+                    .fail_stop(&uid, stop_inputs(ctx, etcd).await?, failure.clone());
+                resume(ctx, etcd).await?;
+                blocked_by(failure)
+            }
+        }
+    };
+    if progress != Progress::Done {
+        if has_clients || matches!(progress, Progress::Blocked { .. }) {
+            layout.client_endpoints = serving;
+        }
+        Ok(progress)
+    } else if has_clients {
+        ctx.attempts.begin_stop(&uid);
+        layout.client_endpoints = ClientEndpoints::None;
+        Ok(Progress::Preparing("clients are disconnected".to_owned()))
+    } else {
+        (layout.replicas, layout.voters) = (0, 0);
+        Ok(Progress::UnderWay(PODS_TERMINATE.to_owned()))
+    }
+}
+
+/// The failure of an earlier stop, if it forbids another one now.
+async fn obstacle_to_stop(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<StopFailure>, RequestError> {
+    let uid = etcd.uid().unwrap_or_default();
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    if ctx.attempts.failed_stop(&uid).is_none()
+        && let Some(reported) = errors.find(|error| error.code == TIMED_OUT)
+    {
+        // This controller has restarted. The status doesn't say for which inputs the stop failed, so only later changes count.
+        let failure = StopFailure::TimedOut(reported.description.clone());
+        ctx.attempts
+            .fail_stop(&uid, stop_inputs(ctx, etcd).await?, failure);
+    }
+    let Some(stop) = ctx.attempts.failed_stop(&uid) else {
+        return Ok(None);
+    };
+    let inputs = stop_inputs(ctx, etcd).await?;
+    Ok(stop.obstacle(&inputs, Instant::now()).cloned())
+}
+
+async fn stop_inputs(ctx: StepContext<'_>, etcd: &Etcd) -> Result<StopInputs, RequestError> {
+    Ok(StopInputs {
+        generation: etcd.metadata.generation,
+        secrets: read_backup_secrets(ctx.client(), etcd).await?.fingerprint(),
+    })
+}
+
+/// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to change that.
+fn awaits_new_pods(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let members = ctx.caches.formed_members(etcd);
+    let lacks = |capability: Capability| capability.lacked_by(&members).is_some();
+    // A pinned steward stays what it is, but only its next pod mounts another Secret.
+    let needs_new_pod = (etcd.spec.backup.has_keys() && lacks(Capability::CompareSecrets))
+        || (etcd.spec.steward_image().is_none() && lacks(Capability::HoldEtcd));
+    needs_new_pod && is_outdated(ctx, etcd)
+}
+
+/// An edit during the stop may name another store. Pods are only replaced while their members serve.
+fn needs_new_pods_for_store(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default()) && is_outdated(ctx, etcd)
+}
+
+fn is_outdated(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let set = ctx.caches.stateful_set(etcd);
+    set.is_some_and(|set| has_outdated_pods(&set))
+}
+
+/// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this
+/// call expires.
+pub(crate) async fn resume(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    change_hold(ctx, etcd, HoldAction::Release).await.map(drop)
+}
+
+/// Done if nothing is known that would keep the final snapshot from being stored.
+async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
+    let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
+    if hold == Hold::Starting {
+        return Ok(Progress::Preparing(
+            "a new pod starts, before the members stop".to_owned(),
+        ));
+    }
+    let snapshot = require_snapshot(ctx, etcd, Purpose::BeforeHibernation).await;
+    Ok(match (snapshot, hold) {
+        (Ok(Some(SnapshotProgress::Running)), _) => {
+            while_snapshot_runs(ctx, etcd, "the backups are brought up to date".to_owned())
+        }
+        (Err(error), _) if !error.is_unsupported() => Progress::blocked_by(NOT_HIBERNATED, &error),
+        (Ok(Some(SnapshotProgress::Failed(cause))), _) | (_, Hold::Failed(cause)) => failed(&cause),
+        _ => check_stores(ctx, etcd).await,
+    })
+}
+
+/// Done unless no member can write to the store: the snapshot before was skipped if nothing had changed. Each steward
+/// remembers its result, for [`stop_members`].
+async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let snapshot = match read_backup_secrets(ctx.client(), etcd).await {
+        Ok(secrets) => CreateSnapshotRequest {
+            store: required_store(etcd).unwrap_or_default(),
+            secondary_store: required_secondary_store(etcd),
+            secrets: secrets.fingerprint(),
+            ..CreateSnapshotRequest::default()
+        },
+        Err(error) => return failed(&error_chain(&error)),
+    };
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    let checks = stewards
+        .iter()
+        .map(|steward| check_store(ctx.stewards, &steward.target, &snapshot));
+    let causes = stewards
+        .iter()
+        .zip(join_all(checks).await)
+        .map(|(steward, check)| match check {
+            StoreCheck::Failed(cause) => Some(format!("{}: {cause}", steward.pod)),
+            StoreCheck::Passed { .. } | StoreCheck::Unsupported => None,
+        });
+    match causes.collect::<Option<Vec<_>>>().as_deref() {
+        Some([first, ..]) => failed(&format!("no member can write to the store. {first}")),
+        _ => Progress::Done,
+    }
+}
+
+/// Stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
+async fn take_final_snapshot(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+) -> Result<Result<Progress, StopFailure>, RequestError> {
+    let purpose = match stop_members(ctx, etcd).await? {
+        Hold::Failed(cause) => return Ok(Err(StopFailure::Failed(cause))),
+        Hold::TimedOut(limit) => return Ok(Err(timed_out(limit))),
+        Hold::Running | Hold::Starting => {
+            return Ok(Ok(Progress::Preparing(
+                "etcd stops for the final snapshot".to_owned(),
+            )));
+        }
+        Hold::Stopped {
+            ordinal,
+            applied_index,
+        } => Purpose::Hibernation {
+            ordinal,
+            applied_index,
+        },
+        Hold::Unsupported => Purpose::HibernationWhileServing,
+    };
+    Ok(match require_snapshot(ctx, etcd, purpose).await {
+        Ok(None) => Ok(Progress::Done),
+        Ok(Some(SnapshotProgress::Running)) => {
+            Ok(Progress::Preparing("the final snapshot is taken".to_owned()))
+        }
+        Ok(Some(SnapshotProgress::Stored(name))) => {
+            if purpose == Purpose::HibernationWhileServing {
+                warn_of_old_stewards(ctx, etcd, "stop etcd before the final snapshot").await;
+            }
+            let note = format!("the final snapshot {name} is stored, and the pods are deleted");
+            let events = &ctx.operator.events;
+            events.normal(etcd, "Scale", "Hibernating", note).await;
+            Ok(Progress::Done)
+        }
+        Ok(Some(SnapshotProgress::Failed(cause))) => Err(StopFailure::Failed(cause)),
+        Err(error) if error.is_unsupported() => Ok(await_periodic_delta(ctx, etcd).await),
+        Err(error) => Err(StopFailure::Failed(error_chain(&error))),
+    })
+}
+
+/// Gives stewards that take no snapshot for this controller the time to store the last writes by themselves.
+async fn await_periodic_delta(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let period = etcd
+        .spec
+        .backup
+        .delta_snapshot_period()
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let waited = ctx
+        .attempts
+        .await_delta(&etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+    if waited < period.saturating_add(period.min(MAX_DELTA_WAIT)) {
+        return Progress::Preparing("the members store their last delta snapshot".to_owned());
+    }
+    warn_of_old_stewards(ctx, etcd, "take a final snapshot").await;
+    Progress::Done
+}
+
+async fn warn_of_old_stewards(ctx: StepContext<'_>, etcd: &Etcd, ability: &str) {
+    let note = format!(
+        "the stewards are too old to {ability}, so the last writes may be only on the volumes. Before you delete \
+         those, wake the Etcd up with the current steward image, and hibernate it again"
+    );
+    let events = &ctx.operator.events;
+    events.warning(etcd, "Scale", "FinalSnapshotUnproven", note).await;
+}
+
+fn timed_out(limit: Duration) -> StopFailure {
+    StopFailure::TimedOut(format!(
+        "the members serve again, because the final snapshot wasn't stored within {} seconds after etcd was stopped. Druid \
+         doesn't stop them again by itself. To try again, change the spec: for example, set spec.replicas back, and then to 0. \
+         To hibernate without a final snapshot, set the annotation druid.gardener.cloud/skip-snapshot",
+        limit.as_secs()
+    ))
+}
+
+fn blocked_by(failure: StopFailure) -> Progress {
+    match failure {
+        StopFailure::Failed(cause) => failed(&cause),
+        StopFailure::TimedOut(description) => Progress::Blocked {
+            code: TIMED_OUT,
+            description,
+        },
+    }
+}
+
+fn failed(cause: &str) -> Progress {
+    Progress::Blocked {
+        code: "FinalSnapshotFailed",
+        description: format!("{NOT_HIBERNATED}: {cause}"),
+    }
+}

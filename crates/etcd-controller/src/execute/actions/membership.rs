@@ -1,0 +1,244 @@
+//! Removes members, and compares those that etcd lists with those that have pods. An Etcd that is created again with
+//! fewer replicas finds all earlier voters in its volumes, and they count for the quorum.
+
+use std::time::Duration;
+
+use api::{
+    Namespaced, names,
+    quorum::majority,
+    v1alpha1::{BootstrapMember, Etcd},
+};
+use kube::ResourceExt as _;
+use operator::children::delete;
+use service::error_chain;
+use steward_client::{
+    StewardError,
+    locator::{self, Location},
+    members::remove_member,
+};
+use steward_proto::v1::{DrainState, Member};
+use tokio::time::Instant;
+use tracing::info;
+
+use super::foreign_voters::{Dismissal, UNKNOWN_VOTER, dismissed, is_foreign_voter, next_dismissal};
+use crate::{
+    model::{
+        cluster::Layout,
+        error::ChildError,
+        per_etcd::PerEtcd,
+        progress::{Progress, RESYNC_INTERVAL},
+    },
+    objects::{context::StepContext, read::stateful_set::replicas, write::claims::delete_claim},
+};
+
+/// The pause after a steward hasn't answered. It doubles with each further failure.
+const FIRST_RETRY: Duration = Duration::from_secs(4);
+
+/// The last comparison of each Etcd. No watch reports changes within etcd, so it is repeated with each resync.
+#[derive(Default)]
+pub(crate) struct MembershipChecks(PerEtcd<Check>);
+
+#[derive(Clone)]
+struct Check {
+    generation: Option<i64>,
+    due: Instant,
+    retry_after: Duration,
+    progress: Progress,
+}
+
+impl MembershipChecks {
+    /// Removes the next member that is left of a larger cluster or of a join, and reports voters that aren't Druid's.
+    pub(crate) async fn check(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+        let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
+        let dismissed = dismissed(etcd, ctx.config.remove_old_members);
+        let Some(size) = settled_size(ctx, etcd) else {
+            self.forget(&uid);
+            let is_done = dismissed.is_empty() || etcd.spec.replicas == 0;
+            return if is_done {
+                Progress::Done
+            } else {
+                awaits_own_members()
+            };
+        };
+        let last = self.0.get(&uid).filter(|last| last.generation == generation);
+        let retry_after = match last {
+            Some(last) if Instant::now() < last.due => return last.progress,
+            Some(last) => last.retry_after,
+            None => FIRST_RETRY,
+        };
+        let (pause, retry_after, progress) = match compare(ctx, etcd, size, &dismissed).await {
+            Ok(progress) => (
+                progress.continue_after().unwrap_or(RESYNC_INTERVAL),
+                FIRST_RETRY,
+                progress,
+            ),
+            Err(error) if !dismissed.is_empty() => {
+                let progress = Progress::blocked_by("the old members aren't removed yet", &error);
+                (FIRST_RETRY, FIRST_RETRY, progress)
+            }
+            Err(error) => {
+                info!(error = error_chain(&error), "etcd's members can't be listed now");
+                (retry_after, RESYNC_INTERVAL.min(retry_after * 2), Progress::Done)
+            }
+        };
+        self.0.set(
+            &uid,
+            Check {
+                generation,
+                due: Instant::now() + pause,
+                retry_after,
+                progress: progress.clone(),
+            },
+        );
+        progress
+    }
+
+    /// The time until the next comparison, if one is scheduled. One that is due already waits until the spec is applied again.
+    pub(crate) fn due_in(&self, etcd: &Etcd) -> Option<Duration> {
+        self.0
+            .get(&etcd.uid()?)?
+            .due
+            .checked_duration_since(Instant::now())
+            .filter(|wait| !wait.is_zero())
+    }
+
+    pub(crate) fn forget(&self, uid: &str) {
+        self.0.forget(uid);
+    }
+}
+
+/// The number of members, if a majority serves, and neither scaling nor a recovery changes them.
+fn settled_size(ctx: StepContext<'_>, etcd: &Etcd) -> Option<u32> {
+    let set = ctx.caches.stateful_set(etcd)?;
+    let (size, status) = (replicas(&set), set.status.as_ref()?);
+    let is_settled = i64::from(size) == i64::from(etcd.spec.replicas)
+        && status.replicas <= etcd.spec.replicas
+        && usize::try_from(status.available_replicas?).ok()? >= majority(size as usize)
+        && etcd.recovery().is_none();
+    is_settled.then_some(size)
+}
+
+async fn compare(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    size: u32,
+    dismissed: &[&BootstrapMember],
+) -> Result<Progress, StewardError> {
+    let stewards = locator::by_rank(etcd, &ctx.caches.formed_members(etcd));
+    let first = stewards.first().ok_or(StewardError::NoMembers)?;
+    let listed = ctx.stewards.list_members(&first.target).await?;
+    let prefix = etcd.spec.member_name_prefix.as_deref();
+    let ordinal = |member: &Member| names::ordinal(&etcd.name_any(), prefix, &member.name);
+    if let Some(left) = listed
+        .iter()
+        .find(|member| ordinal(member) >= Some(size) && !member.error.is_empty())
+    {
+        return Ok(remove(ctx, etcd, &stewards, &left.name, "has no pod").await);
+    }
+    match next_dismissal(etcd, dismissed, &listed) {
+        Some(Dismissal::Remove(name)) => {
+            let cause = "is no longer in spec.etcd.bootstrapWithExistingCluster";
+            return Ok(remove(ctx, etcd, &stewards, name, cause).await);
+        }
+        Some(Dismissal::AwaitOwnMembers) => return Ok(awaits_own_members()),
+        None => {}
+    }
+    let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref();
+    let foreign = listed
+        .iter()
+        .filter(|member| {
+            !existing.is_some_and(|existing| existing.has_member(&member.name, &member.peer_urls))
+        })
+        .find(|member| is_foreign_voter(etcd, member));
+    Ok(foreign.map_or(Progress::Done, |Member { id, peer_urls, .. }| Progress::Blocked {
+        code: UNKNOWN_VOTER,
+        description: format!(
+            "etcd has a voter at {} that is no member of this Etcd, and counts for the quorum: remove it with \
+             `etcdctl member remove {id}`",
+            peer_urls.join(", ")
+        ),
+    }))
+}
+
+fn awaits_own_members() -> Progress {
+    Progress::WaitingForMembers(
+        "the old members are removed when all of this Etcd's members serve".to_owned(),
+    )
+}
+
+async fn remove(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    stewards: &[Location],
+    name: &str,
+    cause: &str,
+) -> Progress {
+    if let Err(error) = remove_member(ctx.stewards, stewards, name).await {
+        return Progress::blocked_by(
+            &format!("member {name} {cause}, and can't leave the cluster"),
+            &error,
+        );
+    }
+    let note = format!("member {name} {cause}, and has left the cluster");
+    let events = &ctx.operator.events;
+    events.normal(etcd, "Scale", "MemberRemoved", note.clone()).await;
+    Progress::Preparing(note)
+}
+
+/// Has the clients of a member moved to the others. Returns the progress as long as its removal has to wait for that.
+pub(super) async fn drain(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32, name: &str) -> Option<Progress> {
+    // A steward that doesn't answer, or is too old, holds nothing up.
+    let state = ctx.stewards.drain(&locator::location(etcd, ordinal).target).await;
+    matches!(state, Ok(DrainState::Draining))
+        .then(|| Progress::Preparing(format!("the clients of member {name} move to the other members")))
+}
+
+/// Removes the last member of a cluster that is scaled in, and takes it out of `layout`. Done if it has left.
+pub(crate) async fn remove_last(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    ordinal: u32,
+    has_pod: bool,
+    deletes_claim: bool,
+    layout: &mut Layout,
+) -> Result<Progress, ChildError> {
+    let (namespace, cluster) = (etcd.namespace_any(), etcd.name_any());
+    let name = names::member(&cluster, etcd.spec.member_name_prefix.as_deref(), ordinal);
+    if has_pod
+        && ordinal < layout.replicas
+        && let Some(draining) = drain(ctx, etcd, ordinal, &name).await
+    {
+        return Ok(draining);
+    }
+    let stewards: Vec<_> = (0..ordinal).map(|other| locator::location(etcd, other)).collect();
+    match remove_member(ctx.stewards, &stewards, &name).await {
+        Ok(true) => {
+            info!(member = name, "removed a member from the cluster");
+            let note = format!("member {name} has left the cluster, which is scaled in");
+            let events = &ctx.operator.events;
+            events.normal(etcd, "Scale", "MemberRemoved", note).await;
+        }
+        Ok(false) => {}
+        // The other stewards restart for the shorter list of members. The call is repeated once the pod is gone.
+        Err(_) if has_pod && ordinal >= layout.replicas => {}
+        Err(error) => {
+            let consequence = format!("member {name} can't leave the cluster");
+            return Ok(Progress::blocked_by(&consequence, &error));
+        }
+    }
+    layout.replicas = layout.replicas.min(ordinal);
+    if !has_pod {
+        if deletes_claim {
+            let claim = names::volume_claim(etcd.volume_claim_template(), &cluster, ordinal);
+            delete_claim(ctx.operator, etcd, &claim).await?;
+        }
+        // The member's record goes last: as long as that exists, the removal is repeated.
+        if let Some(lease) = ctx.caches.leases.get(&namespace, &name) {
+            delete(ctx.client(), &*lease).await?;
+        }
+        if let Some(member) = ctx.caches.members.get(&namespace, &name) {
+            delete(ctx.client(), &*member).await?;
+        }
+    }
+    Ok(Progress::Done)
+}

@@ -1,0 +1,140 @@
+//! Brings the members' claims to the size in the spec. The StatefulSet has size and class too, for claims that it creates
+//! later, but in a field that can't be changed. So the StatefulSet is created again, and its pods keep running.
+
+use api::{labels::annotation, names, quantity, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::{
+    Client, ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use operator::{RequestError, children::delete, request_error};
+use serde_json::json;
+use service::clock;
+use tracing::info;
+
+use crate::{
+    model::{
+        cluster::{Layout, ValidatedCluster},
+        error::{ChildError, ReconcileError},
+        operation::is_observed,
+        progress::Progress,
+    },
+    objects::{
+        build::stateful_set::stateful_set,
+        context::StepContext,
+        read::{
+            claims::Claims,
+            pods::{list_pods, pod_of},
+            stateful_set::STORAGE,
+        },
+        requests::{beside, delete_unchanged, try_create},
+        write::claims::own_claim,
+    },
+    plan::volumes::{ClaimStep, ComparedClaim},
+};
+
+const NOT_ENLARGED: &str = "VolumeNotEnlarged";
+
+/// Changes the claims that can follow the spec without a new volume. If that succeeds, and the StatefulSet could be created
+/// again, `layout` gets the volumes of the spec. Otherwise all other changes are applied.
+pub(crate) async fn resize_volumes(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    claims: &Claims,
+    cluster: &ValidatedCluster,
+    layout: &mut Layout,
+) -> Result<Progress, ReconcileError> {
+    let (volume, wanted) = (&cluster.volume, &cluster.volume.storage);
+    let is_applied = layout.storage == *wanted;
+    let is_edited = !is_applied || (cluster.applied.is_some() && !is_observed(etcd));
+    for ordinal in (0..layout.replicas).filter(|ordinal| !is_applied && !claims.contains_key(ordinal)) {
+        let name = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
+        match own_claim(ctx.client(), etcd, &name).await {
+            Err(error @ ChildError::ForeignClaim(_)) => return Ok(Progress::blocked(&error)),
+            found => drop(found?),
+        }
+    }
+    let mut progress = Progress::Done;
+    for (ordinal, claim) in claims.range(..layout.replicas) {
+        progress = progress.and(match (ComparedClaim { claim, volume }).next_step(is_edited) {
+            ClaimStep::Keep => Progress::Done,
+            ClaimStep::Request(size) => request(ctx.client(), claim, size).await?,
+            ClaimStep::Recreate => {
+                // Until the StatefulSet has the volumes of the spec, it would create the same claim again.
+                if is_applied {
+                    delete_unbound(ctx.client(), etcd, claim, *ordinal).await?;
+                }
+                Progress::UnderWay("claims that never got a volume are created again".to_owned())
+            }
+        });
+    }
+    if is_applied || matches!(progress, Progress::Blocked { .. }) {
+        return Ok(progress);
+    }
+    let applied = std::mem::replace(&mut layout.storage, wanted.clone());
+    // Policies and quotas may have changed since the StatefulSet was created. Its own name is taken.
+    let mut probe = stateful_set(cluster, layout);
+    probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
+    if let Some(refusal) = try_create(&beside(ctx.client(), etcd), &probe, true).await? {
+        layout.storage = applied;
+        return Ok(Progress::Blocked {
+            code: NOT_ENLARGED,
+            description: format!(
+                "the StatefulSet can't be created again with the volumes of the spec: {refusal}. Everything else is \
+                 applied: correct what the API server refuses"
+            ),
+        });
+    }
+    Ok(progress)
+}
+
+/// Sets the size that a claim requests. Blocked if the API server refuses it.
+async fn request(
+    client: &Client,
+    claim: &PersistentVolumeClaim,
+    size: u64,
+) -> Result<Progress, RequestError> {
+    let (name, size) = (claim.name_any(), quantity::from_bytes(size).0);
+    // The UID keeps the patch from another claim that has got the name since.
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: clock::now()}},
+        "spec": {"resources": {"requests": {STORAGE: size}}},
+    }));
+    let api = beside::<PersistentVolumeClaim>(client, claim);
+    match api.patch(&name, &PatchParams::default(), &patch).await {
+        Ok(_) => {
+            info!(claim = name, size, "requested another size of a volume");
+            Ok(Progress::Done)
+        }
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Progress::Blocked {
+            code: NOT_ENLARGED,
+            description: format!(
+                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. Everything else is applied: set \
+                 storageCapacity to the size of the volumes, have the storage class allow it, or change storageClass too",
+                status.message
+            ),
+        }),
+        Err(error) => Err(request_error(format!("resize PersistentVolumeClaim {name}"))(
+            error,
+        )),
+    }
+}
+
+/// Deletes a claim unless it was bound since it was read, and the pod that waits for it.
+async fn delete_unbound(
+    client: &Client,
+    etcd: &Etcd,
+    claim: &PersistentVolumeClaim,
+    ordinal: u32,
+) -> Result<(), RequestError> {
+    if delete_unchanged(client, claim).await? {
+        info!(
+            claim = claim.name_any(),
+            "deleted a claim that never got a volume"
+        );
+        if let Some(pod) = pod_of(etcd, &list_pods(client, etcd).await?, ordinal) {
+            delete(client, pod).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,298 @@
+//! Has the stewards prepare the cluster for another minor version of etcd.
+
+use api::{
+    Namespaced,
+    capability::Capability,
+    labels::annotation::SKIP_SNAPSHOT,
+    names,
+    quorum::majority,
+    v1alpha1::{Etcd, MemberStatus},
+};
+use futures::future::join_all;
+use kube::ResourceExt as _;
+use operator::cache::decoded;
+use steward_client::{
+    StewardError,
+    backup_owner::SnapshotProgress,
+    locator,
+    members::{cancel_downgrade, enable_downgrade},
+};
+use steward_proto::v1::GetV2DataResponse;
+
+use crate::{
+    execute::snapshot::{Purpose, require_snapshot, while_snapshot_runs},
+    model::{
+        cluster::Layout,
+        etcd_version::{EtcdVersion, MemberVersions},
+        progress::Progress,
+        raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
+    },
+    objects::context::StepContext,
+    plan::{
+        capabilities,
+        version::{VersionChange, VersionStep, template_image},
+    },
+};
+
+/// The downgrade after which the members have stored snapshots of their raft logs.
+const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 5,
+    patch: None,
+};
+
+/// The first version that doesn't start on data of the v2 API. Members that have run it have none.
+const WITHOUT_V2: EtcdVersion = EtcdVersion {
+    major: 3,
+    minor: 6,
+    patch: None,
+};
+
+/// Takes the planned step, and gives `layout` the new image once the cluster is prepared for it.
+pub(crate) async fn change_version(
+    ctx: StepContext<'_>,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    change: &VersionChange,
+    layout: &mut Layout,
+) -> Progress {
+    let VersionChange { wanted, step, .. } = *change;
+    if change.cancels_downgrade
+        && let failed @ Progress::Blocked { .. } = cancel_conversion(ctx, etcd).await
+    {
+        return failed;
+    }
+    let progress = match step {
+        VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
+        VersionStep::WakeUp => Progress::UnderWay(format!(
+            "the members start with their old version first, to prepare their data for etcd {wanted}"
+        )),
+        VersionStep::AwaitData => Progress::Preparing(format!(
+            "before the members change to etcd {wanted}, the last update of etcd has to end"
+        )),
+        VersionStep::Update => match require_no_v2_data(ctx, etcd, wanted).await {
+            Progress::Done => take_snapshot_before(ctx, etcd, wanted).await,
+            unfinished => unfinished,
+        },
+        VersionStep::StoreRaftSnapshots => store_raft_snapshots(ctx, raft_snapshots, etcd, wanted).await,
+        VersionStep::TakeBack => convert_data(ctx, etcd, wanted).await,
+        VersionStep::Downgrade => match take_snapshot_before(ctx, etcd, wanted).await {
+            Progress::Done => convert_data(ctx, etcd, wanted).await,
+            unfinished => unfinished,
+        },
+    };
+    if progress == Progress::Done && step != VersionStep::Keep {
+        layout.etcd_image.clone_from(&change.image);
+        if step != VersionStep::Apply {
+            let note = format!("the members change to etcd {wanted}, one after the other");
+            let events = ctx.operator.events.apart();
+            events.normal(etcd, "Update", "UpdatingEtcd", note).await;
+        }
+    }
+    progress
+}
+
+/// The name of a pod, and what its steward has answered.
+type Search<'a> = (&'a str, Result<GetV2DataResponse, StewardError>);
+
+/// Done once it is known that the members have no data on which `wanted` wouldn't start.
+async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    if wanted.release() != WITHOUT_V2 {
+        return Progress::Done;
+    }
+    // A member that joins gets the data of the others, and may not be able to start before this change.
+    let mut members = decoded(ctx.caches.members_of(etcd));
+    members.retain(|member| !member.orders().joins_as_learner);
+    let stewards = locator::by_rank(etcd, &members);
+    let answers = stewards
+        .iter()
+        .map(|steward| ctx.stewards.v2_data(&steward.target));
+    let pods = stewards.iter().map(|steward| steward.pod.as_str());
+    let answers = join_all(answers).await;
+    judge_searches(etcd, wanted, &pods.zip(answers).collect::<Vec<_>>())
+}
+
+/// Each member that serves has to be searched, and a majority of all: after a wake-up, none serves yet. The others have the same
+/// log, and the new version may be their repair. Stewards of earlier releases can't search, and aren't waited for.
+fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> Progress {
+    let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
+    let serves = |pod: &str| {
+        let summaries = etcd.status.iter().flat_map(|status| &status.members);
+        let mut ready = summaries.filter(|summary| summary.status == MemberStatus::Ready);
+        ready.any(|summary| names::ordinal(&name, prefix, &summary.name) == names::ordinal(&name, None, pod))
+    };
+    let (mut progress, mut unsearched) = (Progress::Done, Vec::new());
+    for (pod, answer) in searches {
+        progress = progress.and(match answer {
+            Ok(answer) if !answer.found.is_empty() => {
+                return refused_for_v2_data(etcd, wanted, pod, &answer.found);
+            }
+            Ok(answer) if !answer.done => Progress::Preparing(format!(
+                "{pod} is searched for v2 data before the members change to etcd {wanted}"
+            )),
+            Err(error) if !error.is_unsupported() && serves(pod) => Progress::blocked_by(
+                &format!("the members don't change to etcd {wanted} until {pod} was searched for v2 data"),
+                error,
+            ),
+            Err(error) if !error.is_unsupported() => {
+                unsearched.push(*pod);
+                Progress::Done
+            }
+            _ => Progress::Done,
+        });
+    }
+    let has_majority = searches.len() - unsearched.len() >= majority(searches.len());
+    if has_majority || etcd.annotations().contains_key(SKIP_SNAPSHOT) {
+        return progress;
+    }
+    unsearched.sort_unstable();
+    progress.and(Progress::UnderWay(format!(
+        "the members change to etcd {wanted} when {} can be searched for v2 data. If they can't start with their old version, \
+         set the annotation {SKIP_SNAPSHOT}",
+        unsearched.join(", ")
+    )))
+}
+
+fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str) -> Progress {
+    let path = format!("{}/{}", etcd.namespace_any(), etcd.name_any());
+    Progress::Blocked {
+        code: "V2DataFound",
+        description: format!(
+            "the members keep their version, because etcd {wanted} doesn't start on the v2 data of {pod}: {found}. Backups \
+             have no v2 data. To drop it, stop the clients, run `druidctl snapshot {path}`, and go back to that snapshot with \
+             `druidctl rewind {path} --snapshot NAME`"
+        ),
+    }
+}
+
+/// Starts or polls the full snapshot before a change of version. Done if it is stored, or none is required.
+async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    let not_changed = format!(
+        "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
+         one, set the annotation druid.gardener.cloud/skip-snapshot"
+    );
+    let purpose = Purpose::Version(wanted.release());
+    match require_snapshot(ctx, etcd, purpose).await {
+        Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
+        Ok(Some(SnapshotProgress::Running)) => {
+            let description = format!("a full snapshot is taken before the members change to etcd {wanted}");
+            while_snapshot_runs(ctx, etcd, description)
+        }
+        Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
+            code: "SnapshotBeforeUpdateFailed",
+            description: format!("{not_changed}: {message}"),
+        },
+        Err(error) => Progress::blocked_by(&not_changed, &error),
+    }
+}
+
+/// Enables etcd's downgrade to `wanted`. Done if the data of all members is converted.
+async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
+    let (members, change) = (ctx.caches.formed_members(etcd), "a conversion of etcd's data");
+    if let Some(waiting) = capabilities::wait_for(etcd, &members, Capability::Downgrade, change) {
+        return waiting;
+    }
+    let version = wanted.release().to_string();
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match enable_downgrade(ctx.stewards, &stewards, &version).await {
+        Ok(unconverted) if unconverted.is_empty() => Progress::Done,
+        Ok(unconverted) => Progress::Preparing(format!(
+            "etcd converts the data of {} for etcd {version}",
+            unconverted.join(", ")
+        )),
+        Err(error) => {
+            Progress::blocked_by(&format!("the data can't be converted for etcd {version}"), &error)
+        }
+    }
+}
+
+/// Done once pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
+/// etcd gives up a downgrade when a member joins.
+pub(crate) async fn prepare_data_for_template(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let wanted = ctx.caches.stateful_set(etcd).as_deref().and_then(template_image);
+    let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
+    let members = MemberVersions::of(&ctx.caches.formed_members(etcd));
+    match (wanted, members) {
+        (Some(wanted), Some(members)) if members.highest.release() > wanted.release() => {
+            convert_data(ctx, etcd, wanted).await
+        }
+        _ => Progress::Done,
+    }
+}
+
+/// Makes the members store snapshots of their raft logs. Never done: they convert their data again afterwards.
+async fn store_raft_snapshots(
+    ctx: StepContext<'_>,
+    raft_snapshots: &RaftSnapshotProgress,
+    etcd: &Etcd,
+    wanted: EtcdVersion,
+) -> Progress {
+    let uid = etcd.uid().unwrap_or_default();
+    raft_snapshots.set(&uid, RaftSnapshots::Begun);
+    let mut progress = convert_data(ctx, etcd, BEFORE_RAFT_SNAPSHOTS).await;
+    if progress == Progress::Done {
+        progress = cancel_conversion(ctx, etcd).await;
+    }
+    match progress {
+        Progress::Done => raft_snapshots.set(&uid, RaftSnapshots::Stored),
+        Progress::Preparing(_) => {}
+        failed => return failed,
+    }
+    Progress::Preparing(format!(
+        "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
+    ))
+}
+
+async fn cancel_conversion(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
+    let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
+    match cancel_downgrade(ctx.stewards, &stewards).await {
+        Ok(()) => Progress::Done,
+        Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tonic::{Code, Status};
+
+    use super::*;
+
+    #[test]
+    fn members_that_do_not_serve_yet_are_searched_too() {
+        let (searched, silent, old) = (None, Some(Code::Unavailable), Some(Code::Unimplemented));
+        for (errors, is_skipped, goes_on) in [
+            (&[silent, silent, silent][..], false, false),
+            (&[silent], false, false),
+            (&[searched, silent, silent], false, false),
+            (&[searched, searched, silent], false, true),
+            (&[old, old, old], false, true),
+            (&[silent, silent, silent], true, true),
+        ] {
+            let manifest = json!({"metadata": {"name": "main"}, "spec": {"replicas": errors.len()}});
+            let mut etcd: Etcd = serde_json::from_value(manifest).unwrap();
+            let waiver = is_skipped.then(|| (SKIP_SNAPSHOT.to_owned(), String::new()));
+            etcd.annotations_mut().extend(waiver);
+            let answer = |error: &Option<Code>| match error {
+                Some(code) => Err(StewardError::Call {
+                    address: String::new(),
+                    status: Box::new(Status::new(*code, "")),
+                }),
+                None => Ok(GetV2DataResponse {
+                    done: true,
+                    found: String::new(),
+                }),
+            };
+            let pods = ["main-0", "main-1", "main-2"].into_iter();
+            let searches: Vec<_> = pods.zip(errors.iter().map(answer)).collect();
+            match judge_searches(&etcd, WITHOUT_V2, &searches) {
+                Progress::Done => assert!(goes_on, "{errors:?}"),
+                // A wake-up causes no error.
+                waiting => assert!(
+                    !goes_on && matches!(waiting, Progress::UnderWay(_)),
+                    "{errors:?}: {waiting:?}"
+                ),
+            }
+        }
+    }
+}

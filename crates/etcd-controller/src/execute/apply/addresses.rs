@@ -1,0 +1,71 @@
+//! Passes the addresses of new pods on from the status of the Etcd to its members, whose stewards can't read the Etcd. See
+//! docs/design/0049-addresses-of-new-pods.md.
+
+use api::{MemberOrders, OrderChange, PodAddresses, names, steward::path, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::PodSpec;
+use kube::ResourceExt as _;
+use service::{clock, error_chain};
+use tracing::info;
+
+use crate::{
+    model::pending_update::has_outdated_pods,
+    objects::{
+        context::StepContext,
+        read::pods::{container, has_pinned_steward, list_pods},
+        write::members::annotate_member,
+    },
+};
+
+/// Annotates the members that have other addresses than the status. A failure holds nothing up: DNS has the addresses soon.
+pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
+    let (name, now) = (etcd.name_any(), clock::now());
+    let summaries = etcd.status.iter().flat_map(|status| &status.members);
+    let mut wanted: PodAddresses = summaries
+        .filter_map(|member| {
+            let ordinal = names::ordinal(&name, etcd.spec.member_name_prefix.as_deref(), &member.name)?;
+            let address = member.address.clone().filter(|address| now < address.expiry())?;
+            Some((ordinal, address))
+        })
+        .collect();
+    if !wanted.is_empty() && !all_pods_follow_addresses(ctx, etcd).await {
+        wanted.clear();
+    }
+    for member in ctx.caches.members_of(etcd) {
+        let mut known = MemberOrders::of(&*member).addresses;
+        known.retain(|_, address| now < address.expiry());
+        if known == wanted {
+            continue;
+        }
+        let (change, action) = (
+            OrderChange::Addresses(wanted.clone()),
+            "pass the addresses of new pods on to a member",
+        );
+        if let Err(error) = annotate_member(ctx, etcd, &member.name_any(), &change, action).await {
+            info!(error = error_chain(&error), "a member has to wait for DNS");
+        }
+    }
+}
+
+/// Asks the pods that run, and those to come. A rollout must not find pods sooner than they find each other, or it would
+/// replace the last member that connects them.
+async fn all_pods_follow_addresses(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let Some(set) = ctx.caches.stateful_set(etcd) else {
+        return false;
+    };
+    let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
+    template.is_some_and(follows_addresses)
+        && (!has_outdated_pods(&set)
+            || list_pods(ctx.client(), etcd)
+                .await
+                .is_ok_and(|pods| pods.iter().flat_map(|pod| &pod.spec).all(follows_addresses)))
+}
+
+/// Pods of etcd-druid and of earlier releases have no hosts file that a steward can write, and a pinned steward may leave it alone.
+fn follows_addresses(pod: &PodSpec) -> bool {
+    let mounts = container(pod, names::STEWARD_CONTAINER).and_then(|steward| steward.volume_mounts.as_ref());
+    mounts
+        .into_iter()
+        .flatten()
+        .any(|mount| mount.mount_path == path::HOSTS)
+        && !has_pinned_steward(pod)
+}

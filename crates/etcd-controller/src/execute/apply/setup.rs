@@ -1,0 +1,176 @@
+//! Writes the two objects that have the members' [setup](crate::objects::setup): the ConfigMap first, then the StatefulSet.
+
+use api::{
+    AppliedState, MemberOrders,
+    capability::Capability,
+    conditions::member_fault::{CONTAINER_FAILING, ETCD_FAILING},
+    labels::annotation::{APPLIED_HASH, LAST_SERVED},
+    names,
+    quorum::majority,
+    v1alpha1::{Etcd, LastError},
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
+use kube::{Resource, ResourceExt as _, api::ObjectMeta};
+use operator::{RequestError, apply::Change, cache::decoded, children::is_controlled_by};
+use service::clock;
+
+use crate::{
+    model::{compat, error::ReconcileError},
+    objects::{
+        build::Objects,
+        context::StepContext,
+        read::stateful_set::{has_template_of_etcd_druid, replicas},
+        requests::get,
+        setup::{self, Applied, Members},
+        write::{Child, mounts::refresh_mounts},
+    },
+};
+
+/// Adapts the built objects to the pods that exist, and to an earlier rollback. An outdated cache could lose the setup that has
+/// served, or undo a rollback, so the objects are read if anything is about to change.
+pub(super) async fn carry_over(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    objects: &mut Objects,
+    wanted_id: &str,
+) -> Result<(), ReconcileError> {
+    let Some(config) = ctx.caches.applied_config(etcd) else {
+        return Ok(());
+    };
+    let set = ctx.caches.stateful_set(etcd);
+    let is_applied = |wanted_config: &ConfigMap, wanted_set: &StatefulSet| {
+        wanted_config.data == config.data
+            && wanted_config.annotations().get(LAST_SERVED) == config.annotations().get(LAST_SERVED)
+            && set.as_deref().map(AppliedState::of) == Some(AppliedState::of(wanted_set))
+    };
+    if is_applied(&objects.config_map, &objects.stateful_set) {
+        return Ok(());
+    }
+    let records = decoded(ctx.caches.members_of(etcd));
+    let adapt = |config: &ConfigMap, set: Option<&StatefulSet>| {
+        let (mut wanted_config, mut wanted_set) = (objects.config_map.clone(), objects.stateful_set.clone());
+        let applied = Applied {
+            config,
+            set,
+            members: Members {
+                etcd,
+                records: &records,
+            },
+            is_failing: set.is_none_or(|set| is_failing(ctx, etcd, set)),
+            separates_templates: separates_templates(ctx, etcd),
+        };
+        setup::carry_over(
+            &mut wanted_config,
+            &mut wanted_set,
+            wanted_id,
+            &applied,
+            clock::now(),
+        )?;
+        compat::keep_steward_file(&mut wanted_config, config);
+        Ok::<_, ReconcileError>((wanted_config, wanted_set))
+    };
+    let mut adapted = adapt(&config, set.as_deref())?;
+    if !is_applied(&adapted.0, &adapted.1)
+        && let (Some(config), set) = read(ctx, etcd).await?
+    {
+        adapted = adapt(&config, set.as_ref())?;
+    }
+    (objects.config_map, objects.stateful_set) = adapted;
+    let (config, template) = (&objects.config_map, setup::template_id(&objects.stateful_set));
+    for member in &mut objects.members {
+        order_options(member, config, template);
+    }
+    for lease in &mut objects.leases {
+        order_options(lease, config, template);
+    }
+    Ok(())
+}
+
+/// Orders the options that the newest pods get. After a rollback those aren't the spec's, and a switch of TLS would wait for ever.
+fn order_options(record: &mut impl Resource, config: &ConfigMap, template: Option<&str>) {
+    let hash = setup::options_hash(config, template, &record.name_any());
+    if MemberOrders::of(record).config_hash.is_some() && hash.is_some() {
+        MemberOrders::edit(record, |orders| orders.config_hash = hash);
+    }
+}
+
+/// The ConfigMap and the StatefulSet as the API server has them now.
+pub(crate) async fn read(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+) -> Result<(Option<ConfigMap>, Option<StatefulSet>), RequestError> {
+    let config: Option<ConfigMap> = get(ctx.client(), etcd, &names::config_map(&etcd.name_any())).await?;
+    let set: Option<StatefulSet> = get(ctx.client(), etcd, &names::stateful_set(&etcd.name_any())).await?;
+    Ok((
+        config.filter(|config| is_controlled_by(config, etcd)),
+        set.filter(|set| is_controlled_by(set, etcd)),
+    ))
+}
+
+/// Writes a ConfigMap that was [read] and changed. This needs no valid spec.
+pub(crate) async fn rewrite_config(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    before: &ConfigMap,
+    config: ConfigMap,
+) -> Result<(), ReconcileError> {
+    if config != *before {
+        let has_other_files = config.data != before.data;
+        rewrite(ctx, config).await?;
+        if has_other_files {
+            refresh_mounts(ctx.client(), etcd, .., Change::Updated).await;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a StatefulSet that was [read] and changed.
+pub(crate) async fn rewrite_set(ctx: StepContext<'_>, set: StatefulSet) -> Result<(), ReconcileError> {
+    rewrite(ctx, StatefulSet { status: None, ..set }).await
+}
+
+/// Uses server-side apply, and not a patch: the next apply of the spec has to own what it is to remove.
+async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), ReconcileError> {
+    object.annotations_mut().remove(APPLIED_HASH);
+    let read = std::mem::take(Resource::meta_mut(&mut object));
+    *object.meta_mut() = ObjectMeta {
+        name: read.name,
+        namespace: read.namespace,
+        labels: read.labels,
+        annotations: read.annotations,
+        owner_references: read.owner_references,
+        ..ObjectMeta::default()
+    };
+    let applied = ctx.operator.applier.apply(&object, None).await;
+    applied
+        .map(drop)
+        .map_err(|error| ReconcileError::Child(error.into()))
+}
+
+/// A cluster that has no quorum and no fault is starting.
+fn is_failing(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
+    let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
+    let members = ctx.caches.formed_members(etcd);
+    // A member that has never joined, such as a spare one without a volume, doesn't count for the quorum.
+    let voters = members.len().min(replicas(set) as usize);
+    let has_quorum = usize::try_from(ready.unwrap_or(0)).is_ok_and(|ready| ready >= majority(voters));
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    let mut reports = members.iter().filter_map(|member| member.status.as_ref());
+    let crashes = errors.any(|error| [ETCD_FAILING, CONTAINER_FAILING].contains(&error.code.as_str()))
+        || reports.any(|status| status.crash_loop.is_some());
+    let has_fault = etcd
+        .status
+        .iter()
+        .flat_map(|status| &status.last_errors)
+        .any(LastError::is_member_fault);
+    members.is_empty() || crashes || (has_fault && !has_quorum) || has_template_of_etcd_druid(set)
+}
+
+fn separates_templates(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let members = ctx.caches.formed_members(etcd);
+    let lacks = |capability: Capability| capability.lacked_by(&members).is_some();
+    // A new pod with a pinned steward may read the common files, and fail with the old settings.
+    let stays_too_old = etcd.spec.steward_image().is_some() && lacks(Capability::ReadTemplateFiles);
+    // No pod is replaced before the oldest stewards have restarted their etcd with the newest options.
+    !members.is_empty() && !stays_too_old && !lacks(Capability::YieldToRollouts)
+}

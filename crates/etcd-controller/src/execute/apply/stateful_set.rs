@@ -1,0 +1,121 @@
+//! The one writer of the StatefulSet, until the Etcd is deleted.
+
+use std::time::Duration;
+
+use api::{Namespaced, v1alpha1::Etcd};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::{
+    Api, ResourceExt as _,
+    api::{DeleteParams, Preconditions, PropagationPolicy},
+    runtime::wait::{await_condition, conditions::is_deleted},
+};
+use operator::{
+    Context, RequestError,
+    apply::{APPLIED_HASH, Change},
+    children::Deletion,
+    request_error,
+};
+use serde_json::json;
+use tokio::time::timeout;
+use tracing::info;
+
+use crate::{
+    model::{
+        cluster::{Layout, Storage},
+        compat,
+        error::ChildError,
+        pending_update,
+    },
+    objects::{
+        context::StepContext,
+        read::stateful_set::storage,
+        requests::patch,
+        write::{apply_child, kind_and_name, read},
+    },
+};
+
+/// How long to wait until the StatefulSet is gone. Kubernetes releases its pods first, usually within a second.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Records what users have requested, and marks a template that only Druid has changed: that waits for the maintenance
+/// window. The cache may lack what the last change of the spec has brought, so the StatefulSet is read if it seems to differ.
+pub(super) async fn mark_update(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    wanted: &mut StatefulSet,
+    layout: &Layout,
+) -> Result<(), ChildError> {
+    layout.update.record(wanted, &layout.etcd_image);
+    let mut existing = ctx.caches.stateful_set(etcd).as_deref().cloned();
+    let is_applied = existing
+        .as_ref()
+        .is_some_and(|set| pending_update::is_applied(wanted, set));
+    if !is_applied && pending_update::is_pending(wanted, existing.as_ref(), &layout.update) {
+        existing = read(ctx.operator, &*wanted).await?;
+    }
+    pending_update::mark(wanted, existing.as_ref(), &layout.update);
+    Ok(())
+}
+
+/// Applies the StatefulSet. The class and the size of its volumes can't be changed, so for them it is created again, and at once:
+/// without a StatefulSet, lost pods don't come back.
+pub(super) async fn write(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    wanted: &StatefulSet,
+) -> Result<(String, Change), ChildError> {
+    if let Some(existing) = ctx.caches.stateful_set(etcd) {
+        if let Some(fields) = compat::end_of_rolling_updates(&existing) {
+            let action = "end the rolling updates of the StatefulSet";
+            patch(ctx.client(), &*existing, &fields, action).await?;
+        }
+        // Other volumes than those of the spec may come from an outdated cache, and the API server refuses them then.
+        if storage(wanted) != storage(&existing)
+            && storage(wanted) == Storage::wanted_by(&etcd.spec).ok()
+            && let Deletion::Pending = delete_without_pods(ctx.operator, &existing).await?
+        {
+            return Err(ChildError::PredecessorLeft(kind_and_name(wanted)));
+        }
+    }
+    apply_child(ctx.operator, &ctx.caches.stateful_sets, wanted).await
+}
+
+/// Ends a hibernation for which no StatefulSet can be applied.
+pub(crate) async fn stop_pods(ctx: StepContext<'_>, set: &StatefulSet) -> Result<(), RequestError> {
+    let fields = json!({"metadata": {"uid": set.uid()}, "spec": {"replicas": 0}});
+    patch(ctx.client(), set, &fields, "scale the StatefulSet to 0").await
+}
+
+/// Leaves the StatefulSet, and the replacement of its pods, to etcd-druid.
+pub(crate) async fn hand_back(ctx: StepContext<'_>, set: &StatefulSet) -> Result<(), RequestError> {
+    let spec = json!({"updateStrategy": {"type": "RollingUpdate"}});
+    let fields = json!({"metadata": {"annotations": {APPLIED_HASH: null}}, "spec": spec});
+    patch(ctx.client(), set, &fields, "hand the StatefulSet back").await
+}
+
+async fn delete_without_pods(context: &Context, existing: &StatefulSet) -> Result<Deletion, RequestError> {
+    let (name, uid) = (existing.name_any(), existing.uid().unwrap_or_default());
+    let params = DeleteParams {
+        propagation_policy: Some(PropagationPolicy::Orphan),
+        preconditions: Some(Preconditions {
+            uid: existing.uid(),
+            resource_version: None,
+        }),
+        ..DeleteParams::default()
+    };
+    info!(name, "creating the StatefulSet again for other volumes");
+    let api = |client| Api::<StatefulSet>::namespaced(client, &existing.namespace_any());
+    match api(context.client.clone()).delete(&name, &params).await {
+        // A finalizer holds it until its pods are released.
+        Ok(answer) if answer.as_ref().left().is_some() => {
+            let gone = await_condition(api(context.watch_client.clone()), &name, is_deleted(&uid));
+            match timeout(DELETION_TIMEOUT, gone).await {
+                Ok(Ok(_)) => Ok(Deletion::Done),
+                _ => Ok(Deletion::Pending),
+            }
+        }
+        Ok(_) => Ok(Deletion::Done),
+        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(Deletion::Done),
+        Err(error) => Err(request_error("delete the StatefulSet without its pods")(error)),
+    }
+}

@@ -1,0 +1,450 @@
+//! Replaces the pods of an Etcd after their template has changed, one at a time, so that the quorum is kept.
+//!
+//! The StatefulSet has the update strategy `OnDelete`, so its controller creates a pod with the newest template
+//! whenever one is deleted. Each reconcile takes at most one step, and all state is that of the cluster: a
+//! rollout continues after a crash, and follows a template that changes meanwhile.
+
+mod decision;
+mod etcd_druid;
+pub(crate) mod limit;
+mod lost_volumes;
+mod member;
+pub(crate) mod obstacle;
+mod offline_resize;
+mod outdated_volumes;
+mod preflight;
+mod quota;
+mod rollback;
+mod serving;
+pub(crate) mod stage;
+mod successor;
+
+use std::time::Duration;
+
+use api::{
+    Namespaced, names,
+    v1alpha1::{Etcd, RecoveryPhase},
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
+use kube::{Resource as _, ResourceExt as _};
+use operator::{Context, RequestError, cache::decoded, children::is_controlled_by};
+use service::{backoff, clock, error_chain};
+use steward_client::{StewardCalls, StewardError, locator, members::list_members};
+use tokio::time::Instant;
+use tracing::info;
+
+use self::{
+    decision::{RolloutStep, next_step},
+    limit::RolloutLimit,
+    lost_volumes::replace_lost_volume,
+    member::{Health, Member, STUCK_AFTER, add_answers, observe},
+    obstacle::{Obstacle, Obstacles},
+    serving::Cluster,
+};
+use crate::{
+    model::{
+        error::{ReconcileError, ValidateError},
+        operation::{is_observed, is_suspended},
+        pending_update::{Due, due, has_outdated_pods},
+        progress::{Blockage, Progress},
+    },
+    objects::{
+        context::StepContext,
+        read::{
+            caches::Caches,
+            claims::Claims,
+            pods::{list_pods, pod_of, runs_steward, waiting_reason},
+        },
+        requests::{delete_unchanged, get},
+    },
+};
+
+/// The pause after a step: the next one is possible at once if another pod is broken.
+const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
+/// Pause before a cluster asks again for its place among those whose pods are replaced.
+const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a rollout asks for a member that is ready but doesn't answer the others. That is usual for a new pod, until
+/// they know its address, and no watch reports the end of it.
+const SILENT_MEMBER_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a rollout checks whether etcd has converted its data or has restarted, or an obstacle is gone.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// The StatefulSet and its pods as the API server has them now.
+struct Observed {
+    set: StatefulSet,
+    pods: Vec<Pod>,
+}
+
+/// Whether pods that serve may be replaced.
+enum Permission {
+    Now,
+    /// After this time; `None`: when the spec has changed.
+    Later(Option<Duration>),
+}
+
+/// How a step of the rollout has ended.
+enum Attempt {
+    /// Nothing is in the way. The next step follows after this time, or when a watch reports a change.
+    Continue(Option<Duration>),
+    /// The step is repeated after this time.
+    HeldUp(Obstacle, Duration),
+}
+
+/// The result of [`Rollouts::proceed`].
+pub(crate) struct Rollout {
+    pub(crate) blockage: Option<Blockage>,
+    /// When to continue if no watch may report what the replacements wait for.
+    pub(crate) next_step: Result<Option<Duration>, ReconcileError>,
+}
+
+/// What the rollouts of all Etcds keep between reconciles.
+pub(crate) struct Rollouts {
+    pub(crate) limit: RolloutLimit,
+    obstacles: Obstacles,
+}
+
+impl Rollouts {
+    pub(crate) fn new(limit: RolloutLimit) -> Self {
+        Self {
+            limit,
+            obstacles: Obstacles::default(),
+        }
+    }
+
+    /// Replaces the next outdated pod or chooses the next of the `outdated` claims, and replaces the next lost volume, if the
+    /// Etcd allows that. `progress` is that of the spec.
+    pub(crate) async fn proceed(
+        &self,
+        ctx: StepContext<'_>,
+        etcd: &Etcd,
+        progress: &Progress,
+        outdated: &Claims,
+    ) -> Rollout {
+        if !may_roll_out(etcd) {
+            return self.only_roll_back(ctx, etcd).await;
+        }
+        let began = Instant::now();
+        let supervision = match rollback::supervise(ctx, etcd).await {
+            Ok(supervision) => supervision,
+            Err(error) => {
+                return Rollout {
+                    next_step: Err(error),
+                    ..self.hold(ctx, etcd)
+                };
+            }
+        };
+        let replaces_serving = !matches!(progress, Progress::Preparing(_));
+        let failure =
+            |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
+        let (obstacle, pod) = match take_step(ctx, &self.limit, etcd, outdated, replaces_serving).await {
+            Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
+            Ok(Attempt::HeldUp(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
+            Err(error @ ReconcileError::Steward(_)) => {
+                info!(error = error_chain(&error), "a rollout waits for a steward");
+                pause_rollout(ctx.caches, &self.limit, etcd);
+                (failure(&error), Ok(Some(SILENT_MEMBER_INTERVAL)))
+            }
+            Err(error) => (failure(&error), Err(error)),
+        };
+        // Also after an error: the rollout may wait for a member that has lost its volume.
+        let volume = replace_lost_volume(ctx, etcd).await;
+        let obstacle = match &volume {
+            Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
+            Ok(_) => obstacle,
+        };
+        let blockage = self.obstacles.record(etcd, obstacle, began);
+        let next_step = pod.and_then(|pause| {
+            let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
+            Ok(pause
+                .into_iter()
+                .chain(volume?)
+                .chain(supervision.recheck_after)
+                .min())
+        });
+        let blockage = supervision
+            .failure
+            .as_deref()
+            .map(obstacle::rolled_back)
+            .or(blockage);
+        Rollout { blockage, next_step }
+    }
+
+    /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
+    ///
+    /// This is all that a rollout may do while the spec is invalid, or while a recovery starts the members again: an earlier
+    /// edit must not keep them down. Then a broken pod is replaced even without a rollback: it may have options that were
+    /// corrected since, or an older etcd than the restored data.
+    pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        let next_step = async {
+            let members_start = !is_suspended(etcd)
+                && etcd.recovery().is_some_and(|recovery| {
+                    matches!(recovery.phase, RecoveryPhase::Restoring | RecoveryPhase::Joining)
+                });
+            if !may_roll_out(etcd) && !members_start {
+                return Ok(None);
+            }
+            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_start {
+                return Ok(None);
+            }
+            let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =
+                take_step(ctx, &self.limit, etcd, &Claims::new(), false).await?
+            else {
+                return Ok(None);
+            };
+            Ok(Some(pause))
+        };
+        let next_step = next_step.await;
+        Rollout {
+            next_step,
+            ..self.hold(ctx, etcd)
+        }
+    }
+
+    /// Replaces nothing in this reconcile. A rollback is still reported, or the Etcd would seem to be as its spec says.
+    pub(crate) fn hold(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        pause_rollout(ctx.caches, &self.limit, etcd);
+        self.obstacles.forget(&etcd.uid().unwrap_or_default());
+        Rollout {
+            blockage: rollback::known_failure(ctx, etcd)
+                .as_deref()
+                .map(obstacle::rolled_back),
+            next_step: Ok(None),
+        }
+    }
+
+    pub(crate) fn forget(&self, uid: &str) {
+        self.obstacles.forget(uid);
+        self.limit.finish(uid);
+    }
+}
+
+/// Whether pods and volumes may be replaced: not while the Etcd is suspended or being recovered.
+pub(crate) fn may_roll_out(etcd: &Etcd) -> bool {
+    !is_suspended(etcd) && etcd.recovery().is_none()
+}
+
+/// Takes the next step of a rollout, if there is one. Without `replaces_serving`, it only replaces broken pods: the
+/// template is about to change again.
+async fn take_step(
+    ctx: StepContext<'_>,
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    outdated: &Claims,
+    replaces_serving: bool,
+) -> Result<Attempt, ReconcileError> {
+    if ctx
+        .caches
+        .stateful_set(etcd)
+        .is_some_and(|set| stage::is_queued(limit, etcd, &set))
+    {
+        return Ok(Attempt::Continue(Some(OTHER_ROLLOUTS_INTERVAL)));
+    }
+    let Some(Observed { set, pods }) = observe_rollout(ctx, etcd, outdated).await? else {
+        pause_rollout(ctx.caches, limit, etcd);
+        if !is_observed(etcd) && !ctx.caches.formed_members(etcd).is_empty() {
+            preflight::cancel(ctx.client(), etcd).await?;
+        }
+        return Ok(Attempt::Continue(None));
+    };
+    let records = decoded(ctx.caches.members_of(etcd));
+    let mut members = observe(etcd, &set, &pods, &records, clock::now());
+    etcd_druid::add_roles(ctx.caches, etcd, &pods, &mut members);
+    offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
+    let is_rolled_back = rollback::known_failure(ctx, etcd).is_some();
+    for member in &mut members {
+        // The template has served before, so a pod that crashes with the failed one needn't wait for a proof of it.
+        if is_rolled_back && member.is_outdated && member.is_crashing && member.health == Health::Stuck {
+            member.health = Health::NotRunning;
+        }
+        member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
+    }
+    let mut are_asked = false;
+    if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
+        if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
+            pause_rollout(ctx.caches, limit, etcd);
+            return Ok(Attempt::Continue(pause));
+        }
+        // What the API server has may be out of date.
+        are_asked = members.len() > 1;
+        if are_asked {
+            ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
+        }
+    }
+    let step = next_step(&members);
+    if let RolloutStep::ReplaceBroken(member) | RolloutStep::ReplaceServing(member) = step
+        && let Some(pod) = pod_of(etcd, &pods, member.ordinal)
+        && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
+    {
+        pause_rollout(ctx.caches, limit, etcd);
+        return Ok(Attempt::HeldUp(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
+    }
+    match step {
+        RolloutStep::Done => Ok(Attempt::Continue(None)),
+        RolloutStep::WaitFor(other) => {
+            info!(member = other.name, health = ?other.health, "a rollout waits for a member");
+            if due(etcd, &set, clock::now()).map_err(ValidateError::from)? != Due::Now {
+                let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
+                return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
+            }
+            let pause = if are_asked {
+                SILENT_MEMBER_INTERVAL
+            } else {
+                ASK_AGAIN_AFTER
+            };
+            Ok(Attempt::HeldUp(
+                Obstacle::member(other, pod_of(etcd, &pods, other.ordinal)),
+                pause,
+            ))
+        }
+        RolloutStep::ReplaceBroken(member) => {
+            replace_broken(ctx, etcd, &pods, member).await?;
+            Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
+        }
+        RolloutStep::ReplaceServing(member) => {
+            let cluster = Cluster {
+                set: &set,
+                pods: &pods,
+                members: &members,
+                outdated,
+            };
+            serving::take_turn(ctx, limit, etcd, cluster, member).await
+        }
+    }
+}
+
+async fn replace_broken(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &Member,
+) -> Result<(), ReconcileError> {
+    if rollback::is_on_probation(ctx, etcd) {
+        match serving::record_stop(ctx, etcd, member).await {
+            // The record may be what is broken.
+            Err(error) if error.is_not_found() => {}
+            recorded => recorded?,
+        }
+    }
+    let why = why_broken(pod_of(etcd, pods, member.ordinal), member);
+    replace(ctx.operator, etcd, pods, member, &why).await?;
+    Ok(())
+}
+
+/// Whether pods that serve may be replaced now.
+fn permission(
+    limit: &RolloutLimit,
+    etcd: &Etcd,
+    set: &StatefulSet,
+    members: &[Member],
+    replaces_serving: bool,
+) -> Result<Permission, ValidateError> {
+    if !replaces_serving {
+        return Ok(Permission::Later(None));
+    }
+    match due(etcd, set, clock::now())? {
+        Due::Now => {}
+        Due::At(time) => return Ok(Permission::Later(Some(backoff::until(time)))),
+        Due::OnRequest => return Ok(Permission::Later(None)),
+    }
+    let is_under_way = members.iter().any(|member| !member.is_outdated);
+    let uid = etcd.uid().unwrap_or_default();
+    let namespace = etcd.namespace_any();
+    if limit.start(&namespace, &uid, stage::cause(set), is_under_way) {
+        return Ok(Permission::Now);
+    }
+    info!("a rollout waits for those of other clusters");
+    Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
+}
+
+/// Frees the cluster's place in the rollout limit, but only once all its pods serve: a version that doesn't work
+/// must not reach all clusters. Call it when no further pod is replaced for now.
+fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
+    let serves = caches.stateful_set(etcd).is_none_or(|set| {
+        let status = set.status.as_ref();
+        status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)
+    });
+    if serves {
+        limit.finish(&etcd.uid().unwrap_or_default());
+    }
+}
+
+/// Reads the StatefulSet and its pods; `None` if the cached StatefulSet shows no outdated pod. Both come from the
+/// API server, since a cache may not have the last deletion yet.
+async fn observe_rollout(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    outdated: &Claims,
+) -> Result<Option<Observed>, RequestError> {
+    let name = names::stateful_set(&etcd.name_any());
+    let cached = ctx.caches.stateful_sets.get(&etcd.namespace_any(), &name);
+    if !cached.is_some_and(|set| set.0.as_ref().is_ok_and(|set| is_rolling(etcd, set, outdated))) {
+        return Ok(None);
+    }
+    let set: Option<StatefulSet> = get(ctx.client(), etcd, &name).await?;
+    let Some(set) = set.filter(|set| is_controlled_by(set, etcd) && is_rolling(etcd, set, outdated)) else {
+        return Ok(None);
+    };
+    let pods = list_pods(ctx.client(), etcd).await?;
+    Ok(Some(Observed { set, pods }))
+}
+
+/// Asks a steward for the state of all members. Without any steward, what the kubelets report has to do.
+async fn ask_members(
+    stewards: &dyn StewardCalls,
+    etcd: &Etcd,
+    pods: &[Pod],
+    members: &mut [Member],
+) -> Result<(), StewardError> {
+    let running = pods.iter().filter(|pod| runs_steward(pod));
+    let running: Vec<_> = running
+        .filter_map(|pod| locator::in_pod(etcd, &pod.name_any()))
+        .collect();
+    if !running.is_empty() {
+        add_answers(members, &list_members(stewards, &running).await?);
+    }
+    Ok(())
+}
+
+async fn replace(
+    context: &Context,
+    etcd: &Etcd,
+    pods: &[Pod],
+    member: &Member,
+    why: &str,
+) -> Result<(), RequestError> {
+    let Some(pod) = pod_of(etcd, pods, member.ordinal) else {
+        return Ok(());
+    };
+    if delete_unchanged(&context.client, pod).await? {
+        let name = pod.name_any();
+        info!(pod = name, why, "replacing an outdated pod");
+        let note = format!("replacing pod {name}, which is outdated: {why}");
+        let events = context.events.related_to(pod.object_ref(&()));
+        events.normal(etcd, "Update", "PodReplaced", note).await;
+    }
+    Ok(())
+}
+
+/// Whether outdated pods are left to this controller.
+fn is_rolling(etcd: &Etcd, set: &StatefulSet, outdated: &Claims) -> bool {
+    let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
+    let is_on_delete = strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("OnDelete"));
+    let is_current = set
+        .status
+        .as_ref()
+        .is_some_and(|status| status.observed_generation >= set.metadata.generation);
+    let has_work =
+        has_outdated_pods(set) || (is_current && (offline_resize::is_due(etcd) || !outdated.is_empty()));
+    is_on_delete && set.metadata.deletion_timestamp.is_none() && has_work
+}
+
+fn why_broken(pod: Option<&Pod>, member: &Member) -> String {
+    let state = match member.health {
+        Health::Stuck => "its etcd crashes, or hasn't served for a minute",
+        _ => "no etcd runs in it",
+    };
+    match pod.and_then(waiting_reason) {
+        Some(reason) => format!("{state} ({reason})"),
+        None => state.to_owned(),
+    }
+}

@@ -1,0 +1,192 @@
+//! Decides when an obstacle of a rollout becomes an error in the status. Every rollout meets some that pass.
+
+use std::time::Duration;
+
+use api::v1alpha1::{Etcd, LastError};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use service::{Reason as _, error_chain};
+use tokio::time::Instant;
+
+use super::member::{Health, Member};
+use crate::{
+    model::{
+        error::ReconcileError,
+        per_etcd::PerEtcd,
+        progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
+    },
+    objects::read::pods::{is_ready, pod_condition, waiting_reason},
+};
+
+pub(crate) const POD_REFUSED: &str = "PodRefused";
+pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
+
+/// What keeps a rollout from its next step.
+pub(super) struct Obstacle {
+    /// Identifies the obstacle across reconciles, in which its description may vary.
+    key: String,
+    /// How long the obstacle may last before it is reported.
+    patience: Duration,
+    blockage: Blockage,
+}
+
+impl Obstacle {
+    fn new(key: String, patience: Duration, code: &'static str, description: String) -> Self {
+        let blockage = Blockage { code, description };
+        Self {
+            key,
+            patience,
+            blockage,
+        }
+    }
+
+    /// A request has failed. `consequence` says what isn't done because of that.
+    pub(super) fn failure(consequence: &str, error: &ReconcileError) -> Self {
+        let remedy = match error {
+            ReconcileError::Steward(error) if error.reason() != api::conditions::member::LOCKED_OUT => {
+                ". Check the stewards, and that network policies let the etcd-controller reach them"
+            }
+            _ => "",
+        };
+        let description = format!("{consequence}: {}{remedy}", error_chain(error));
+        Self::new(
+            consequence.to_owned(),
+            FAULT_PATIENCE,
+            ROLLOUT_BLOCKED,
+            description,
+        )
+    }
+
+    /// The API server would refuse the successor of a pod.
+    pub(super) fn refusal(refusal: &str) -> Self {
+        let description = format!(
+            "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, or \
+             the policy or quota"
+        );
+        Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
+    }
+
+    /// The preflight pod has this fault, or hasn't ended yet. `consequence` says what stays because of that.
+    pub(super) fn preflight(consequence: &str, fault: Option<&str>) -> Self {
+        let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
+        Self::new(
+            "preflight".to_owned(),
+            fault.map_or(START_PATIENCE, |_| Duration::ZERO),
+            ROLLOUT_BLOCKED,
+            format!("{consequence}, because {cause}"),
+        )
+    }
+
+    /// The members' data isn't that of the template's version yet. `progress` is that of its conversion.
+    pub(super) fn conversion(progress: &Progress) -> Self {
+        let (cause, patience) = match progress {
+            Progress::Blocked { description, .. } => (description.as_str(), FAULT_PATIENCE),
+            _ => (
+                "etcd hasn't converted its data for the earlier version",
+                START_PATIENCE,
+            ),
+        };
+        let description = format!("outdated pods aren't replaced, because {cause}");
+        Self::new("conversion".to_owned(), patience, ROLLOUT_BLOCKED, description)
+    }
+
+    /// A member has to serve first.
+    pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
+        let (state, patience) = match (member.health, pod.and_then(fault_of)) {
+            (Health::NoPod, _) => ("its pod is missing or terminates", START_PATIENCE),
+            (_, Some(fault)) => (fault, FAULT_PATIENCE),
+            (Health::Degraded, _) => ("its steward isn't ready", FAULT_PATIENCE),
+            (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_PATIENCE),
+            _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_PATIENCE),
+            _ => ("its pod isn't ready", START_PATIENCE),
+        };
+        let name = &member.name;
+        let description = format!(
+            "outdated pods aren't replaced before member {name} serves ({state}): remove that cause, or take the change back"
+        );
+        Self::new(
+            format!("{name} {patience:?}"),
+            patience,
+            ROLLOUT_BLOCKED,
+            description,
+        )
+    }
+}
+
+/// A rollback is reported at once, and for as long as it lasts.
+pub(super) fn rolled_back(cause: &str) -> Blockage {
+    Blockage {
+        code: ROLLOUT_BLOCKED,
+        description: format!(
+            "the change is rolled back, because {cause}. Correct the spec, or remove the cause and run `druidctl restart` to try again"
+        ),
+    }
+}
+
+/// The reason that the scheduler or the kubelet gives for a pod that doesn't run.
+fn fault_of(pod: &Pod) -> Option<&str> {
+    let unscheduled = pod_condition(pod, "PodScheduled").filter(|scheduled| scheduled.status == "False");
+    waiting_reason(pod).or_else(|| unscheduled?.reason.as_deref())
+}
+
+/// The key of each rollout's obstacle, and from when it is reported.
+#[derive(Default)]
+pub(crate) struct Obstacles(PerEtcd<Option<(String, Instant)>>);
+
+impl Obstacles {
+    /// Records the obstacle that a reconcile has met in a step that `began` then. Returns what to report.
+    pub(super) fn record(&self, etcd: &Etcd, obstacle: Option<Obstacle>, began: Instant) -> Option<Blockage> {
+        let uid = etcd.uid().unwrap_or_default();
+        let Some(Obstacle {
+            key,
+            patience,
+            blockage,
+        }) = obstacle
+        else {
+            self.0.set(&uid, None);
+            return None;
+        };
+        let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
+        let due = match self.0.get(&uid) {
+            // A reported rollout stays so until it moves, also if a pod that crashes changes its state.
+            Some(Some((before, due))) if before == key || due <= began => due,
+            // The controller has restarted.
+            None if reported.any(|error| error.code == blockage.code) => began,
+            _ => began + patience,
+        };
+        let due = due.min(began + patience);
+        self.0.set(&uid, Some((key, due)));
+        (due <= began + began.elapsed()).then_some(blockage)
+    }
+
+    pub(crate) fn forget(&self, uid: &str) {
+        self.0.forget(uid);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::EtcdSpec;
+
+    use super::*;
+
+    #[test]
+    fn only_an_obstacle_that_outlasts_dns_caches_is_reported() {
+        let (etcd, obstacles) = (Etcd::new("main", EtcdSpec::default()), Obstacles::default());
+        let start = Instant::now();
+        for (second, key, is_reported) in [
+            (0, Some("a"), false),
+            (35, Some("a"), false),
+            (40, Some("b"), false),
+            (80, Some("b"), false),
+            (85, Some("b"), true),
+            (86, Some("a"), true),
+            (90, None, false),
+            (95, Some("a"), false),
+        ] {
+            let obstacle = key.map(|key| Obstacle::failure(key, &ReconcileError::Gone));
+            let blockage = obstacles.record(&etcd, obstacle, start + Duration::from_secs(second));
+            assert_eq!(blockage.is_some(), is_reported, "{second}");
+        }
+    }
+}

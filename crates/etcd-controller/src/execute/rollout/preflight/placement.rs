@@ -1,0 +1,156 @@
+//! Where a preflight pod runs, and what it requests. The successor fits if the old pod's node has room for the increase,
+//! or any node for all of it. Pure.
+
+use api::names::{ETCD_CONTAINER, STEWARD_CONTAINER};
+use k8s_openapi::{
+    api::core::v1::{
+        Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, ResourceRequirements,
+    },
+    apimachinery::pkg::api::resource::Quantity,
+};
+
+use super::container;
+use crate::{execute::rollout::quota::millis, objects::read::pods::pod_condition};
+
+/// Enough for a program that only prints its version, in thousandths.
+const SMALL: [(&str, u128); 2] = [("cpu", 100), ("memory", 128 * 1024 * 1024 * 1000)];
+
+/// Variants of `anywhere` of which each proves that it fits in place of `old`. The later ones are for namespaces that
+/// refuse the earlier ones.
+pub(super) fn candidates(anywhere: PodSpec, old: &PodSpec) -> Vec<PodSpec> {
+    let mut in_place = anywhere.clone();
+    if let Some(node) = &old.node_name {
+        pin(&mut in_place, node);
+    }
+    for tried in containers(&mut in_place) {
+        // The launcher's image is tried with the steward's resources.
+        let name = if tried.name == ETCD_CONTAINER {
+            ETCD_CONTAINER
+        } else {
+            STEWARD_CONTAINER
+        };
+        let freed = container(old, name).and_then(|old| old.resources.as_ref());
+        tried.resources = tried.resources.take().map(|wanted| increase(wanted, freed));
+    }
+    let mut small = in_place.clone();
+    containers(&mut small)
+        .filter_map(|tried| tried.resources.as_mut())
+        .for_each(level);
+    vec![in_place, small, anywhere]
+}
+
+/// Why the scheduler finds no node, unless it only waits for a claim or for pods that it has preempted.
+pub(super) fn misfit(pod: &Pod) -> Option<&str> {
+    let scheduled = pod_condition(pod, "PodScheduled")?;
+    let cause = scheduled.message.as_deref()?.split(". ").next()?;
+    let waits = cause.to_lowercase().contains("persistentvolumeclaim")
+        || cause.contains("PVC")
+        || pod.status.as_ref()?.nominated_node_name.is_some();
+    (scheduled.reason.as_deref() == Some("Unschedulable") && !waits).then_some(cause)
+}
+
+/// How many rules of the node affinity name a node.
+pub(super) fn pins(spec: Option<&PodSpec>) -> usize {
+    spec.and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref())
+        .and_then(|affinity| {
+            affinity
+                .required_during_scheduling_ignored_during_execution
+                .as_ref()
+        })
+        .into_iter()
+        .flat_map(|required| &required.node_selector_terms)
+        .flat_map(|term| term.match_fields.iter().flatten())
+        .count()
+}
+
+/// Ties the pod to a node by affinity: `nodeName` would bypass the scheduler.
+fn pin(spec: &mut PodSpec, node: &str) {
+    let affinity = spec
+        .affinity
+        .get_or_insert_default()
+        .node_affinity
+        .get_or_insert_default();
+    let required = affinity
+        .required_during_scheduling_ignored_during_execution
+        .get_or_insert_default();
+    if required.node_selector_terms.is_empty() {
+        required.node_selector_terms.push(NodeSelectorTerm::default());
+    }
+    for term in &mut required.node_selector_terms {
+        term.match_fields
+            .get_or_insert_default()
+            .push(NodeSelectorRequirement {
+                key: "metadata.name".to_owned(),
+                operator: "In".to_owned(),
+                values: Some(vec![node.to_owned()]),
+            });
+    }
+}
+
+fn containers(spec: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
+    spec.init_containers
+        .iter_mut()
+        .flatten()
+        .chain(&mut spec.containers)
+}
+
+/// The wanted resources, without the requests that the old container frees.
+fn increase(mut wanted: ResourceRequirements, freed: Option<&ResourceRequirements>) -> ResourceRequirements {
+    // A limit without a request is requested too.
+    let mut requests = wanted.limits.clone().unwrap_or_default();
+    requests.extend(wanted.requests.unwrap_or_default());
+    for (name, amount) in &mut requests {
+        let freed = freed.and_then(|freed| millis(&freed.requests.as_ref()?.get(name)?.0));
+        if let (Some(needed), Some(freed)) = (millis(&amount.0), freed) {
+            *amount = Quantity(format!("{}m", needed.saturating_sub(freed)));
+        }
+    }
+    wanted.requests = Some(requests);
+    wanted
+}
+
+/// Raises the requests to [`SMALL`], for the minimum of a LimitRange, and lowers the limits to them, for a quota.
+fn level(resources: &mut ResourceRequirements) {
+    for (name, small) in SMALL {
+        let [request, limit] =
+            [&mut resources.requests, &mut resources.limits].map(|list| list.as_mut()?.get_mut(name));
+        let amount = |quantity: Option<&Quantity>| millis(&quantity?.0);
+        let Some(requested) = amount(request.as_deref()) else {
+            continue;
+        };
+        let level = requested
+            .max(small)
+            .min(amount(limit.as_deref()).unwrap_or(u128::MAX));
+        for quantity in request.into_iter().chain(limit) {
+            *quantity = Quantity(format!("{level}m"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_candidate_requests_at_least_the_increase() {
+        let pod = |request: &str, limit: &str| -> PodSpec {
+            let resources = json!({"requests": {"cpu": request}, "limits": {"cpu": limit}});
+            from_value(json!({"nodeName": "a", "containers": [{"name": "etcd", "resources": resources}]}))
+                .unwrap()
+        };
+        for (wanted, added, small) in [("1", "0m", "100m"), ("3", "2000m", "2000m")] {
+            let found = candidates(pod(wanted, "8"), &pod("1", "8"));
+            let found: Vec<_> = found
+                .into_iter()
+                .map(|spec| (pins(Some(&spec)), spec.containers))
+                .collect();
+            let expected = [(1, added, "8"), (1, small, small), (0, wanted, "8")];
+            assert_eq!(
+                found,
+                expected.map(|(pins, request, limit)| (pins, pod(request, limit).containers))
+            );
+        }
+    }
+}

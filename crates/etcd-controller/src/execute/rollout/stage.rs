@@ -1,0 +1,73 @@
+//! How far a rollout is, by the cached StatefulSet and ConfigMap alone. No request is made.
+
+use api::{
+    AppliedState, Namespaced,
+    v1alpha1::{Etcd, LastOperationState},
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
+use kube::ResourceExt as _;
+use service::clock;
+
+use super::limit::{Cause, RolloutLimit};
+use crate::{
+    model::pending_update::{Due, due, has_outdated_pods, is_marked},
+    objects::setup::has_earlier,
+};
+
+const UPDATING: &str = "the pods are brought up to date";
+
+pub(super) fn cause(set: &StatefulSet) -> Cause {
+    if is_marked(set) {
+        Cause::DruidUpdate
+    } else {
+        Cause::Request
+    }
+}
+
+/// Whether the rollout can only wait for those of other clusters. Broken pods are replaced without a place.
+pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) -> bool {
+    let is_under_way = set
+        .status
+        .as_ref()
+        .is_some_and(|status| status.updated_replicas > Some(0));
+    has_outdated_pods(set)
+        && is_due(etcd, set)
+        && are_all_ready(set)
+        && !limit.may_start(
+            &etcd.namespace_any(),
+            &etcd.uid().unwrap_or_default(),
+            cause(set),
+            is_under_way,
+        )
+}
+
+/// The description of the last operation, from a new template until the last new pod is ready. `has_new_spec` says that
+/// this reconcile has applied a new spec, which the cache may not show yet.
+pub(crate) fn description(
+    etcd: &Etcd,
+    set: &StatefulSet,
+    config: Option<&ConfigMap>,
+    has_new_spec: bool,
+) -> Option<String> {
+    let status = set.status.as_ref()?;
+    let last = etcd.status.as_ref()?.last_operation.as_ref()?;
+    let generation = etcd.metadata.generation?;
+    let is_stale = has_new_spec && AppliedState::of(set).generation != Some(generation);
+    let is_unknown = status.observed_generation.is_some()
+        && (is_stale || (status.observed_generation < set.metadata.generation && is_due(etcd, set)));
+    // The revisions are equal after an edit was taken back, and the earlier setup isn't kept if it didn't serve.
+    let has_changed = config.is_some_and(has_earlier)
+        || (status.current_revision.is_some() && status.current_revision != status.update_revision);
+    let awaits_last_pod = last.state == LastOperationState::Processing && has_changed && !are_all_ready(set);
+    let is_under_way = is_unknown || (has_outdated_pods(set) && is_due(etcd, set)) || awaits_last_pod;
+    (is_under_way && etcd.spec.replicas > 0).then(|| UPDATING.to_owned())
+}
+
+fn is_due(etcd: &Etcd, set: &StatefulSet) -> bool {
+    matches!(due(etcd, set, clock::now()), Ok(Due::Now))
+}
+
+fn are_all_ready(set: &StatefulSet) -> bool {
+    let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
+    ready >= set.spec.as_ref().and_then(|spec| spec.replicas)
+}

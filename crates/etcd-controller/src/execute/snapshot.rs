@@ -1,0 +1,185 @@
+//! Takes the snapshot that is required before hibernation, and before a change of etcd's minor version.
+
+use std::{fmt, time::Duration};
+
+use api::{
+    backup_access::BackupAccess, capability::may_have_earlier_keys, labels::annotation, v1alpha1::Etcd,
+};
+use kube::ResourceExt as _;
+use operator::cache::decoded;
+use service::{clock, error_chain};
+use steward_client::{
+    StewardError,
+    backup_owner::{SnapshotProgress, advance_snapshot},
+    locator,
+};
+use steward_proto::{
+    error_info,
+    v1::{CreateSnapshotRequest, SnapshotType},
+};
+use tokio::time::Instant;
+
+use crate::{
+    model::{etcd_version::EtcdVersion, progress::Progress},
+    objects::{context::StepContext, read::backup_secrets::read_backup_secrets},
+};
+
+/// How long to wait for the members to get a new store or new keys. Some changes need new pods.
+const STORE_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// The change that a snapshot is taken for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Shows that backups work, before a hibernation takes anything from clients.
+    BeforeHibernation,
+    /// The final snapshot, from the database of the stopped member with this ordinal.
+    Hibernation { ordinal: u32, applied_index: u64 },
+    /// The final snapshot of a cluster whose stewards can't stop etcd.
+    HibernationWhileServing,
+    /// The members change to this minor version of etcd.
+    Version(EtcdVersion),
+    /// The cluster goes back to etcd-druid.
+    HandBack,
+}
+
+impl fmt::Display for Purpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BeforeHibernation => f.write_str("before-hibernation"),
+            Self::Hibernation {
+                ordinal,
+                applied_index,
+            } => write!(f, "hibernation-{ordinal}-{applied_index}"),
+            Self::HibernationWhileServing => f.write_str("hibernation"),
+            Self::HandBack => f.write_str("hand-back"),
+            Self::Version(version) => write!(f, "etcd-{version}"),
+        }
+    }
+}
+
+/// The store in which a snapshot is required. `None` if there is none, or the user doesn't want to wait.
+pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
+    BackupAccess::of(etcd)
+        .map(|access| access.store)
+        .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
+}
+
+/// The second store, if a snapshot has to reach that too: no steward copies to it once the Etcd hibernates. Otherwise empty.
+pub(crate) fn required_secondary_store(etcd: &Etcd) -> String {
+    let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
+    secondary.map(|access| access.store).unwrap_or_default()
+}
+
+/// Starts a snapshot in the store that the spec names now, with the keys that its Secrets have now, or asks how far
+/// it is. `None`: the Etcd has no store, or its user doesn't want to wait. The same request finds the same snapshot,
+/// also after a restart of this controller.
+pub(crate) async fn require_snapshot(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    purpose: Purpose,
+) -> Result<Option<SnapshotProgress>, StewardError> {
+    let Some(store) = required_store(etcd) else {
+        return Ok(None);
+    };
+    let uid = etcd.uid().unwrap_or_default();
+    // Watches may trigger the next reconcile at once.
+    if let Some(message) = ctx.attempts.recent_failure(&uid) {
+        return Ok(Some(SnapshotProgress::Failed(message)));
+    }
+    let secrets = match read_backup_secrets(ctx.client(), etcd).await {
+        Ok(secrets) => secrets.fingerprint(),
+        Err(error) => return Ok(Some(SnapshotProgress::Failed(error_chain(&error)))),
+    };
+    let generation = etcd.metadata.generation.unwrap_or(0);
+    // After a failure, only a full snapshot shows that another attempt is worth stopping etcd.
+    let is_delta = purpose == Purpose::BeforeHibernation && ctx.attempts.failures(&uid) == 0;
+    let type_ = if is_delta {
+        SnapshotType::Delta
+    } else {
+        SnapshotType::Full
+    };
+    let request = CreateSnapshotRequest {
+        r#type: type_.into(),
+        r#final: matches!(
+            purpose,
+            Purpose::Hibernation { .. } | Purpose::HibernationWhileServing
+        ),
+        accept_fewer_keys: false,
+        // A snapshot doesn't count if the Secrets change while it is taken.
+        request_id: format!(
+            "{purpose}-{uid}-{generation}-{}-{secrets}",
+            ctx.attempts.failures(&uid)
+        ),
+        r#async: true,
+        store,
+        secondary_store: required_secondary_store(etcd),
+        secrets,
+    };
+    let published = etcd
+        .backup_secrets()
+        .filter(|published| published.fingerprint() == request.secrets);
+    if may_have_earlier_keys(etcd, &ctx.caches.formed_members(etcd), published, clock::now()) {
+        ctx.attempts
+            .await_store(&uid, &request.request_id, true, Instant::now());
+        return Ok(Some(SnapshotProgress::Running));
+    }
+    let stewards = match purpose {
+        Purpose::Hibernation { ordinal, .. } => vec![locator::location(etcd, ordinal)],
+        _ => locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd))),
+    };
+    let earlier = ctx.attempts.started(&uid, &request.request_id);
+    let earlier = earlier.map(|started| (started.steward, started.operation.id));
+    let started = match advance_snapshot(ctx.stewards, &stewards, &request, earlier).await {
+        Ok(started) => started,
+        Err(error) if error.is_unsupported() => return Err(error),
+        Err(error) => return after_refusal(ctx, &uid, &request.request_id, error).map(Some),
+    };
+    let progress = SnapshotProgress::of(&started.operation);
+    ctx.attempts.start(&uid, request.request_id, started);
+    if let SnapshotProgress::Failed(message) = &progress {
+        ctx.attempts.fail(&uid, message);
+    }
+    Ok(Some(progress))
+}
+
+/// The state of a snapshot that no steward has accepted. Fails if the backup owner wasn't found.
+fn after_refusal(
+    ctx: StepContext<'_>,
+    uid: &str,
+    request_id: &str,
+    error: StewardError,
+) -> Result<SnapshotProgress, StewardError> {
+    let reason = error.given_reason();
+    let has_other_store = reason.as_deref() == Some(error_info::OTHER_STORE);
+    let is_of_owner = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
+
+    let waited = ctx
+        .attempts
+        .await_store(uid, request_id, has_other_store, Instant::now());
+    // A steward doesn't answer while it starts again with its new store.
+    let may_get_store = has_other_store || !is_of_owner;
+    if may_get_store && waited.is_some_and(|waited| waited < STORE_TIMEOUT) {
+        Ok(SnapshotProgress::Running)
+    } else if is_of_owner {
+        Ok(SnapshotProgress::Failed(error_chain(&error)))
+    } else {
+        Err(error)
+    }
+}
+
+/// The progress while a required snapshot runs, which decides whether pods may be replaced meanwhile.
+pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description: String) -> Progress {
+    let uid = etcd.uid().unwrap_or_default();
+    if ctx.attempts.awaits_store(&uid) {
+        // Only new pods have the credentials of another store.
+        Progress::UnderWay(format!(
+            "{description}. This waits until the members have the store that the spec names, and its keys"
+        ))
+    } else if ctx.attempts.failures(&uid) > 0 {
+        // Another change may be what the backups need.
+        Progress::UnderWay(description)
+    } else {
+        // A pod that is replaced would interrupt it.
+        Progress::Preparing(description)
+    }
+}

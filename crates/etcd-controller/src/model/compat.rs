@@ -1,0 +1,100 @@
+//! Special cases for the objects and stewards of earlier releases. Most keep an update of Druid from restarting etcd or the
+//! stewards of all clusters at once, whatever the maintenance window and the limit of rollouts. Pure.
+
+use api::{schedule::CronSchedule, steward::FILE, takeover::CONFIG_FILE, v1alpha1::Etcd};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
+use serde_json::{Value, json};
+
+use crate::{
+    model::{
+        cluster::{EtcdOptions, ValidatedCluster},
+        config_files::steward_config,
+        operation::is_observed,
+    },
+    pki::cert_manager::Certificate,
+};
+
+/// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these options
+/// when they wake up, or with a new spec that sets one of the fields.
+pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied: Option<&ConfigMap>) {
+    let files = applied
+        .into_iter()
+        .flat_map(|config| config.data.iter().flatten());
+    let of_members =
+        files.filter(|(name, text)| *name != FILE && *name != CONFIG_FILE && text.contains("data-dir"));
+    // While pods are replaced, only the files for the new template may have them.
+    let has_options: Vec<_> = of_members
+        .map(|(_, text)| text.contains("backend-bbolt-freelist-type"))
+        .collect();
+    let lacks_options = !has_options.is_empty() && !has_options.contains(&true);
+    let is_set = etcd.spec.etcd.backend_bbolt_freelist_type.is_some() || options.serves_profiles;
+    if lacks_options && (is_observed(etcd) || !is_set) {
+        options.freelist_type = None;
+        options.serves_profiles = false;
+    }
+}
+
+/// Keeps the text of the stewards' file while it means the same. Releases write it differently, and all stewards of a
+/// cluster start again when a byte of it changes.
+pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: &ConfigMap) {
+    let meaning = |text: &str| {
+        let mut config = steward_config(text)?;
+        // Release 304eeaf lacks this key. It only matters during a switch of TLS, which changes the file anyway.
+        config.cluster.mixed_peer_schemes |= config.cluster.peer_tls;
+        Some(config)
+    };
+    if let Some(wanted) = wanted.data.as_mut().and_then(|data| data.get_mut(FILE))
+        && let Some(applied) = applied.data.as_ref().and_then(|data| data.get(FILE))
+        && applied != wanted
+        && meaning(applied) == meaning(wanted)
+    {
+        wanted.clone_from(applied);
+    }
+}
+
+/// Keeps the common name that an earlier release has requested, which may be a user in etcd. It changes only with the
+/// issuer, or if that has refused the certificate from the start.
+pub(crate) fn keep_common_name(wanted: &mut Certificate, existing: &Certificate) {
+    let status = existing.status.as_ref();
+    let is_refused =
+        status.is_some_and(|status| status.revision.is_none() && status.last_failure_time.is_some());
+    // cert-manager may have filled in the kind and the group of the issuer.
+    if existing.spec.issuer_ref.name == wanted.spec.issuer_ref.name && !is_refused {
+        wanted.spec.common_name.clone_from(&existing.spec.common_name);
+    }
+}
+
+/// The volume in which the steward reads etcd's certificates. A pinned one may be of release 304eeaf, and look for its
+/// client certificate there too.
+pub(crate) fn etcd_tls_volume(cluster: &ValidatedCluster) -> &'static str {
+    if cluster.images.steward == cluster.launcher_image {
+        "druid-etcd-tls"
+    } else {
+        "druid-client-tls"
+    }
+}
+
+/// The patch that ends the rolling updates of an earlier release or of etcd-druid, before the template changes.
+/// Server-side apply would leave the defaults of `RollingUpdate`, which the API server refuses beside `OnDelete`.
+pub(crate) fn end_of_rolling_updates(set: &StatefulSet) -> Option<Value> {
+    let strategy = set.spec.as_ref()?.update_strategy.as_ref()?;
+    let patch = || json!({"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}}});
+    strategy.rolling_update.is_some().then(patch)
+}
+
+/// A schedule for stewards of any release: earlier ones exit on a range that wraps around.
+pub(crate) fn portable(schedule: Option<&CronSchedule>) -> Option<CronSchedule> {
+    schedule.map(CronSchedule::without_wrapping_ranges)
+}
+
+/// Stewards up to 0.2.0 don't record foreign voters, so only an error of the last reconcile with one of these `codes` tells.
+pub(crate) fn has_met_foreign_voters(etcd: &Etcd, codes: [&str; 2]) -> bool {
+    let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+    errors.any(|error| codes.contains(&error.code.as_str()))
+}
+
+/// Whether the checks apply that earlier releases lacked. Members may run well with a spec that was reconciled before,
+/// for example with files that a webhook adds.
+pub(crate) fn gets_newer_checks(etcd: &Etcd) -> bool {
+    !is_observed(etcd)
+}

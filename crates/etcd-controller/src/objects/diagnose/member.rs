@@ -1,0 +1,200 @@
+//! Why a member doesn't serve although Kubernetes reports no fault of its pod. Pure.
+
+use std::time::Duration;
+
+use api::{
+    capability::Capability,
+    conditions::{member as reason, member_fault},
+    names::ETCD_CONTAINER,
+    takeover::is_pod_of_etcd_druid,
+    v1alpha1::{Alarm, Condition, EtcdMemberStatus, find_condition},
+};
+use jiff::Timestamp;
+use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
+use kube::ResourceExt as _;
+
+use super::{Finding, excerpt, has_lasted, readiness};
+use crate::{
+    model::progress::Blockage,
+    objects::read::{
+        member_objects::{is_drained, is_restoring},
+        pods::{is_ready, pod_condition, running_container},
+    },
+};
+
+/// Longer than the 30 seconds for which DNS caches hide a new pod from the other members.
+const PATIENCE: Duration = Duration::from_secs(35);
+
+/// What a member reports while its etcd starts or stops.
+const STARTING: [&str; 4] = [
+    reason::NOT_SERVING,
+    reason::NO_LEADER,
+    reason::NO_QUORUM,
+    reason::QUORUM_MISSING,
+];
+/// What a member reports until the others let it join or start.
+const WAITING: [&str; 7] = [
+    reason::DATA_OF_OTHER_CLUSTER,
+    reason::DATA_UNCONFIRMED,
+    reason::FIRST_MEMBER_RESTORING,
+    reason::MEMBERS_UNKNOWN,
+    reason::NO_CLUSTER_TO_JOIN,
+    reason::PEERS_UNREACHABLE,
+    reason::WAITING_TO_JOIN,
+];
+
+/// What happens to the cluster as a whole.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances<'a> {
+    /// When the last of the serving members began to serve.
+    pub(super) last_arrival: Option<&'a Time>,
+    pub(super) hibernates: bool,
+}
+
+/// `None` if the member serves, or has been missing only for a moment.
+pub(super) fn finding(
+    pod: &Pod,
+    report: Option<&EtcdMemberStatus>,
+    circumstances: Circumstances<'_>,
+    now: Timestamp,
+) -> Option<Finding> {
+    // Without a steward in the pod, a report is missing or outdated.
+    if is_pod_of_etcd_druid(pod) {
+        return None;
+    }
+    let (name, ready) = (pod.name_any(), readiness(report));
+    let of_pod = pod_condition(pod, "Ready")
+        .and_then(|ready| ready.last_transition_time.as_ref())
+        .or(pod.metadata.creation_timestamp.as_ref());
+    let since = match ready.filter(|_| is_ready(pod)) {
+        Some(ready) if ready.is_true() => return None,
+        Some(ready) => of_pod.max(ready.last_transition_time.as_ref()),
+        None => of_pod,
+    };
+    if !has_lasted(since, PATIENCE, now) {
+        return None;
+    }
+    if running_container(pod, ETCD_CONTAINER).is_none() {
+        return Some(Finding::Delay(format!("pod {name} is starting")));
+    }
+    if report.is_some_and(is_drained) {
+        return Some(Finding::Delay(format!(
+            "{name} has no clients while it is defragmented or removed"
+        )));
+    }
+    let initialized = report.and_then(|report| find_condition(&report.conditions, reason::INITIALIZED));
+    let cause = initialized
+        .into_iter()
+        .chain(ready)
+        .find(|condition| !condition.is_true());
+    let why = cause.map_or("", |cause| cause.reason.as_str());
+    let crashes = report.and_then(|report| report.crash_loop.as_ref());
+    // Between two crashes, the steward checks the data.
+    if let Some(crashes) = crashes.filter(|_| [reason::NOT_SERVING, reason::VALIDATING].contains(&why)) {
+        return Some(Finding::Fault(Blockage {
+            code: member_fault::ETCD_FAILING,
+            description: format!(
+                "the etcd of {name} crashes at each start, with {}",
+                excerpt(&crashes.message)
+            ),
+        }));
+    }
+    let is_failing = cause.is_some_and(|cause| {
+        matches!(
+            cause.reason.as_str(),
+            reason::NOT_SERVING | reason::VOLUME_UNWRITABLE | reason::RESTORATION_FAILED
+        )
+    });
+    if !is_failing && report.is_some_and(is_restoring) {
+        return Some(Finding::Delay(format!("the data of {name} is being restored")));
+    }
+    if report.is_some_and(|report| report.alarms.contains(&Alarm::Corrupt)) {
+        return Some(Finding::Fault(Blockage {
+            code: member_fault::MEMBER_NOT_SERVING,
+            description: format!(
+                "etcd has raised the alarm CORRUPT for {name}: replace the member, and disarm the alarm"
+            ),
+        }));
+    }
+    if circumstances.hibernates && STARTING.contains(&why) {
+        return Some(Finding::Delay(format!(
+            "{name} is stopped for the final snapshot"
+        )));
+    }
+    let progress = last_progress(pod, report, why, circumstances);
+    if progress.is_some() && !has_lasted(progress, PATIENCE, now) {
+        return Some(Finding::Delay(format!("{name} is starting")));
+    }
+    Some(match cause {
+        Some(cause) => of_condition(&name, cause),
+        None => Finding::NeedsOthers(Blockage {
+            code: member_fault::MEMBER_NOT_SERVING,
+            description: format!(
+                "the steward of {name} doesn't report the member's state: see its log, and check that it reaches the \
+                 API server"
+            ),
+        }),
+    })
+}
+
+/// When the member last came closer to serving. A restore or a join has several steps, and each of them gets its own time.
+fn last_progress<'a>(
+    pod: &'a Pod,
+    report: Option<&'a EtcdMemberStatus>,
+    why: &str,
+    circumstances: Circumstances<'a>,
+) -> Option<&'a Time> {
+    let first_start = running_container(pod, ETCD_CONTAINER)
+        .filter(|container| container.restart_count == 0)
+        .and_then(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    // Stewards of earlier releases report no crash loop, so each of its restarts would look like progress.
+    let data_ready = report
+        .filter(|report| report.reports(Capability::ReadTemplateFiles) && report.crash_loop.is_none())
+        .and_then(|report| find_condition(&report.conditions, reason::INITIALIZED))
+        .and_then(|initialized| initialized.last_transition_time.as_ref());
+    if STARTING.contains(&why) {
+        first_start.max(data_ready)
+    } else if WAITING.contains(&why) {
+        first_start.max(circumstances.last_arrival)
+    } else {
+        first_start.filter(|_| why.is_empty())
+    }
+}
+
+fn of_condition(name: &str, condition: &Condition) -> Finding {
+    let (why, message) = (condition.reason.as_str(), excerpt(&condition.message));
+    let fault = |code, remedy: &str| Blockage {
+        code,
+        description: format!("{name} doesn't serve ({why}): {message}{remedy}"),
+    };
+    match why {
+        // The messages have figures of progress, which would change the status each time.
+        reason::VALIDATING
+        | reason::LEARNER
+        | reason::RECOVERING
+        | reason::SCALED_IN
+        | reason::CONFIG_OUTDATED => Finding::Delay(format!("{name} doesn't serve yet ({why})")),
+        reason::NOT_SERVING => Finding::Fault(fault(
+            member_fault::ETCD_FAILING,
+            "; check etcd's options, certificates and volume",
+        )),
+        // The data is intact, so this is no lost member, and nobody is advised to recover the cluster.
+        reason::VOLUME_UNWRITABLE => Finding::Fault(fault(
+            member_fault::ETCD_FAILING,
+            "; for a full volume, raise spec.storageCapacity",
+        )),
+        reason::NO_LEADER | reason::NO_QUORUM => Finding::NeedsOthers(fault(
+            member_fault::MEMBER_NOT_SERVING,
+            "; check the other members, and the network between them. On the volumes of a larger Etcd, begin with its \
+             number of replicas",
+        )),
+        reason::QUORUM_MISSING
+        | reason::CORRUPT_ALARM
+        | reason::MEMBERS_UNKNOWN
+        | reason::WAITING_TO_JOIN
+        | reason::FIRST_MEMBER_RESTORING
+        | reason::NO_CLUSTER_TO_JOIN
+        | reason::DATA_UNCONFIRMED => Finding::NeedsOthers(fault(member_fault::MEMBER_NOT_SERVING, "")),
+        _ => Finding::Fault(fault(member_fault::MEMBER_NOT_SERVING, "")),
+    }
+}

@@ -1,0 +1,164 @@
+//! The faults that the scheduler and the kubelet report in the status of a pod. Pure.
+
+use std::time::Duration;
+
+use api::conditions::member_fault;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use kube::ResourceExt as _;
+use operator::pod::is_node_reporting;
+use serde_json::Value;
+
+use super::{excerpt, has_lasted};
+use crate::{
+    model::progress::Blockage,
+    objects::read::pods::{container_statuses, pod_condition},
+};
+
+/// The kubelet's reasons for a container whose image it doesn't get.
+const PULL_FAILURES: [&str; 5] = [
+    "ErrImagePull",
+    "ImagePullBackOff",
+    "ErrImageNeverPull",
+    "InvalidImageName",
+    "RegistryUnavailable",
+];
+const PULL_TIMEOUT: Duration = Duration::from_mins(2);
+/// For this long, it is usual that a pod waits for its volume or its node.
+const PATIENCE: Duration = Duration::from_secs(25);
+
+pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
+    let (name, status) = (pod.name_any(), pod.status.as_ref()?);
+    if let Some(scheduled) =
+        pod_condition(pod, "PodScheduled").filter(|scheduled| scheduled.status == "False")
+    {
+        // Further sentences say what the scheduler has tried in vain, such as preemption.
+        let cause = excerpt(scheduled.message.as_deref()?.split(". ").next()?);
+        return is_slow_to_start(pod, now).then(|| Blockage {
+            code: member_fault::UNSCHEDULABLE,
+            description: format!(
+                "pod {name} fits on no node ({cause}): correct the resources or schedulingConstraints, or provide a \
+                 node that can mount its volume"
+            ),
+        });
+    }
+    // The kubelet has evicted or rejected the pod.
+    if let (Some("Failed"), Some(cause)) = (status.phase.as_deref(), &status.message) {
+        return Some(not_started(&name, cause));
+    }
+    if !is_node_reporting(pod) {
+        let node = pod.spec.as_ref()?.node_name.as_ref()?;
+        return Some(Blockage {
+            code: member_fault::NODE_NOT_READY,
+            description: format!(
+                "node {node} of pod {name} isn't ready: bring it back, or delete the Node if it is gone for good"
+            ),
+        });
+    }
+    container_statuses(pod).find_map(|container| container_fault(&name, container))
+}
+
+pub(super) fn is_slow_to_start(pod: &Pod, now: Timestamp) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    phase == Some("Pending") && has_lasted(pod.metadata.creation_timestamp.as_ref(), PATIENCE, now)
+}
+
+/// The fault of a pod that has outlasted its grace period, whose end is the deletion timestamp.
+pub(super) fn overdue_termination(pod: &Pod, now: Timestamp) -> Option<Blockage> {
+    has_lasted(pod.metadata.deletion_timestamp.as_ref(), PATIENCE, now).then(|| {
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+        let remedy = match pod.finalizers() {
+            [] => format!(
+                "bring its node {} back, or delete the Node if it is gone for good",
+                node.unwrap_or_default()
+            ),
+            finalizers => format!("have its finalizers removed ({})", finalizers.join(", ")),
+        };
+        Blockage {
+            code: member_fault::POD_NOT_TERMINATED,
+            description: format!("pod {} doesn't terminate: {remedy}", pod.name_any()),
+        }
+    })
+}
+
+pub(super) fn not_started(pod: &str, cause: &str) -> Blockage {
+    Blockage {
+        code: member_fault::POD_NOT_STARTED,
+        description: format!(
+            "the kubelet can't run pod {pod} ({}): provide what is missing, or correct the spec",
+            excerpt(cause)
+        ),
+    }
+}
+
+fn container_fault(pod: &str, container: &ContainerStatus) -> Option<Blockage> {
+    let state = container.state.as_ref()?;
+    let last_exit = container
+        .last_state
+        .as_ref()
+        .and_then(|last| last.terminated.as_ref());
+    let Some(waiting) = &state.waiting else {
+        let exit = state.terminated.as_ref().filter(|exit| exit.exit_code != 0)?;
+        return Some(crash(pod, &container.name, exit));
+    };
+    let reason = waiting.reason.as_deref()?;
+    let message = waiting.message.as_deref().unwrap_or(reason);
+    match reason {
+        "PodInitializing" | "ContainerCreating" => None,
+        "CrashLoopBackOff" => Some(crash(pod, &container.name, last_exit?)),
+        _ if PULL_FAILURES.contains(&reason) => {
+            // Between its attempts, the kubelet repeats the error with a prefix. The status must not alternate.
+            let cause = excerpt(message.rsplit("ErrImagePull: ").next()?);
+            Some(Blockage {
+                code: member_fault::IMAGE_NOT_PULLED,
+                description: format!(
+                    "pod {pod} can't pull image {} ({cause}): correct the image, or the access to its registry",
+                    container.image
+                ),
+            })
+        }
+        _ => Some(not_started(pod, message)),
+    }
+}
+
+/// Whether the pod has waited for this image for longer than a registry is usually away.
+pub(crate) fn has_failed_to_pull(pod: &Pod, image: &str, now: Timestamp) -> bool {
+    let is_waiting = |container: &ContainerStatus| {
+        let reason = container
+            .state
+            .as_ref()
+            .and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+        container.image == image && reason.is_some_and(|reason| PULL_FAILURES.contains(&reason))
+    };
+    container_statuses(pod).any(is_waiting)
+        && has_lasted(pod.metadata.creation_timestamp.as_ref(), PULL_TIMEOUT, now)
+}
+
+fn crash(pod: &str, container: &str, exit: &ContainerStateTerminated) -> Blockage {
+    let what = if exit.reason.as_deref() == Some("OOMKilled") {
+        "runs out of memory (OOMKilled): raise the memory in its resources".to_owned()
+    } else {
+        let cause = exit.message.as_deref().and_then(last_error);
+        let cause = cause
+            .map(|cause| format!(" ({})", excerpt(&cause)))
+            .unwrap_or_default();
+        format!(
+            "exits with code {}{cause}: see its log, and correct its image or settings",
+            exit.exit_code
+        )
+    };
+    Blockage {
+        code: member_fault::CONTAINER_FAILING,
+        description: format!("container {container} of pod {pod} {what}"),
+    }
+}
+
+/// The error at the end of a log: a plain line, or a structured one of the level `ERROR`.
+fn last_error(log: &str) -> Option<String> {
+    let line = log.trim().lines().next_back()?;
+    let Ok(entry) = serde_json::from_str::<Value>(line) else {
+        return Some(line.to_owned());
+    };
+    let error = entry["error"].as_str().or_else(|| entry["message"].as_str())?;
+    (entry["level"] == "ERROR").then(|| error.to_owned())
+}

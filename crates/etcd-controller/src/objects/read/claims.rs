@@ -1,0 +1,58 @@
+//! The PersistentVolumeClaims of an Etcd's members. They aren't cached: only the custodian watches them.
+
+use std::collections::BTreeMap;
+
+use api::{
+    labels::{self, annotation},
+    names,
+    v1alpha1::Etcd,
+};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::{Client, ResourceExt as _};
+use operator::RequestError;
+
+use crate::{model::ownership::check_claim, objects::requests::list};
+
+/// By the ordinal of the member.
+pub(crate) type Claims = BTreeMap<u32, PersistentVolumeClaim>;
+
+/// The claims of all members, also of those that were scaled in.
+pub(crate) async fn list_claims(client: &Client, etcd: &Etcd) -> Result<Claims, RequestError> {
+    let (name, template) = (etcd.name_any(), etcd.volume_claim_template());
+    let claims: Vec<PersistentVolumeClaim> = list(client, etcd, &labels::of_etcd(&name)).await?;
+    let own = claims
+        .into_iter()
+        .filter(|claim| check_claim(claim, etcd).is_ok());
+    let with_ordinal = |claim: PersistentVolumeClaim| {
+        Some((names::ordinal(&name, Some(template), &claim.name_any())?, claim))
+    };
+    Ok(own.filter_map(with_ordinal).collect())
+}
+
+/// The part of a claim in a replacement of volumes, as [`annotation::REPLACEMENT`] has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// An edit of the spec has asked for another volume.
+    Outdated,
+    /// It is the turn of this outdated claim: its member leaves the cluster.
+    Leaving,
+    /// Its member only runs while an only member gets its new volume.
+    Spare,
+}
+
+impl Mark {
+    pub(crate) fn of(claim: &PersistentVolumeClaim) -> Option<Self> {
+        let text = claim.annotations().get(annotation::REPLACEMENT)?;
+        [Self::Outdated, Self::Leaving, Self::Spare]
+            .into_iter()
+            .find(|mark| mark.as_str() == text)
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Outdated => "outdated",
+            Self::Leaving => "leaving",
+            Self::Spare => "spare",
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Gathers what the validation of an Etcd needs: the Secrets that it refers to, each read by its name, and
+//! what the caches hold of its members. Secrets are never listed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use api::{
+    Namespaced, names,
+    steward::{ClusterConfig, FILE},
+    v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus, SecretReference, StoreProvider, StoreSpec},
+};
+use futures::future::try_join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, Secret},
+};
+use kube::{Api, Client, ResourceExt as _, core::PartialObjectMeta};
+use operator::{RequestError, children::is_controlled_by};
+use service::clock;
+
+use super::{
+    caches::Caches,
+    certificate_sources::{PortSources, of_client_port, of_peer_port, of_steward_port},
+};
+use crate::{
+    model::{
+        cluster::PeerTls, config_files::steward_config, error::DereferenceError, operation::is_observed,
+        ownership::has_finalizer,
+    },
+    objects::requests::get,
+};
+
+/// What the validation needs besides the Etcd itself.
+#[derive(Debug, Clone, Default)]
+pub struct Referenced {
+    pub namespace: String,
+    /// The Secrets that the Etcd refers to, by name. Secrets that don't exist are left out.
+    pub secrets: BTreeMap<String, Secret>,
+    /// Members that have formed a cluster.
+    pub formed_members: Vec<Arc<EtcdMember>>,
+    /// The StatefulSet of the members.
+    pub stateful_set: Option<StatefulSet>,
+    /// The configuration that was last applied.
+    pub applied_config: Option<ConfigMap>,
+    /// When the objects were read. The validity of certificates is judged at this time.
+    pub read_at: Timestamp,
+    /// Whether only certificates are renewed. Ports whose Secrets lack something then keep what they have.
+    pub is_renewal: bool,
+}
+
+/// Whether the members have formed a cluster, as far as anybody has recorded, or a pod shows: if it is ready, its
+/// member serves, although it may not have recorded the cluster yet.
+pub(crate) fn has_formed(etcd: &Etcd, formed: &[Arc<EtcdMember>], set: Option<&StatefulSet>) -> bool {
+    let ready = set.and_then(|set| set.status.as_ref()?.ready_replicas);
+    !formed.is_empty() || is_recorded(etcd) || ready > Some(0)
+}
+
+impl Referenced {
+    pub fn has_formed(&self, etcd: &Etcd) -> bool {
+        has_formed(etcd, &self.formed_members, self.stateful_set.as_ref())
+    }
+
+    /// The cluster in the configuration that was last applied.
+    pub fn applied_cluster(&self) -> Option<ClusterConfig> {
+        cluster_of(self.applied_config.as_ref()?)
+    }
+
+    /// The status of a member, if it is among those that have formed the cluster.
+    pub fn status_of(&self, member: &str) -> Option<&EtcdMemberStatus> {
+        self.formed_member(member)?.status.as_ref()
+    }
+
+    pub fn formed_member(&self, name: &str) -> Option<&EtcdMember> {
+        let mut members = self.formed_members.iter().map(AsRef::as_ref);
+        members.find(|formed| formed.metadata.name.as_deref() == Some(name))
+    }
+}
+
+/// The cluster in a configuration.
+pub(crate) fn cluster_of(config: &ConfigMap) -> Option<ClusterConfig> {
+    let text = config.data.as_ref()?.get(FILE)?;
+    Some(steward_config(text)?.cluster)
+}
+
+/// Reads the Secrets that an Etcd refers to. Of those that the pods only mount, no content is requested.
+pub(crate) async fn dereference(
+    client: &Client,
+    caches: &Caches,
+    etcd: &Etcd,
+) -> Result<Referenced, DereferenceError> {
+    let namespace = etcd.namespace_any();
+    let api = Api::<Secret>::namespaced(client.clone(), &namespace);
+    let (applied_config, formed_members) = (caches.applied_config(etcd), caches.formed_members(etcd));
+    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
+    let mut with_data = secrets_with_data(etcd, source);
+    let cluster = applied_config.as_ref().and_then(cluster_of);
+    if may_use_tls(etcd, cluster.as_ref(), &formed_members) {
+        with_data.insert(names::etcd_tls_secret(&etcd.name_any()));
+    }
+    let names: BTreeSet<_> = mounted_secrets(etcd)
+        .into_iter()
+        .chain(secrets_of_user(etcd))
+        .chain(with_data.clone())
+        .collect();
+    let secrets = try_join_all(names.into_iter().map(|name| {
+        let (api, needs_data) = (api.clone(), with_data.contains(&name));
+        async move {
+            if let Some(secret) = caches.recent_secrets.get(etcd, &name) {
+                return Ok(Some((name, secret)));
+            }
+            let secret = if needs_data {
+                api.get_opt(&name).await
+            } else {
+                let metadata = api.get_metadata_opt(&name).await;
+                metadata.map(|metadata| metadata.map(without_data))
+            };
+            if let Ok(Some(secret)) = &secret {
+                caches.recent_secrets.remember(etcd, &name, secret);
+            }
+            match secret {
+                Ok(secret) => Ok(secret.map(|secret| (name, secret))),
+                Err(source) => Err(DereferenceError::Secret {
+                    name,
+                    source: Box::new(source),
+                }),
+            }
+        }
+    }))
+    .await?;
+    let may_be_new = formed_members.is_empty() && !is_recorded(etcd);
+    Ok(Referenced {
+        stateful_set: stateful_set(client, caches, etcd, may_be_new).await?,
+        namespace,
+        secrets: secrets.into_iter().flatten().collect(),
+        formed_members,
+        applied_config,
+        read_at: clock::now(),
+        is_renewal: false,
+    })
+}
+
+/// Whether the status of the Etcd has a cluster.
+pub(crate) fn is_recorded(etcd: &Etcd) -> bool {
+    let status = etcd.status.as_ref();
+    status.is_some_and(|status| status.cluster_id.is_some())
+}
+
+/// The StatefulSet of the members. If the cluster `may_be_new`, a new spec may make its members start over. Then
+/// the StatefulSet is read from the API server: the cache may lack it, or not show yet that the members serve.
+async fn stateful_set(
+    client: &Client,
+    caches: &Caches,
+    etcd: &Etcd,
+    may_be_new: bool,
+) -> Result<Option<StatefulSet>, RequestError> {
+    let cached = caches.stateful_set(etcd).as_deref().cloned();
+    // Members that have just started would be taken for those of an earlier start.
+    let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
+    let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;
+    let may_start_over = may_be_new && has_finalizer(etcd) && (!is_observed(etcd) || seems_stopped);
+    if !may_start_over {
+        return Ok(cached);
+    }
+    let set: Option<StatefulSet> = get(client, etcd, &names::stateful_set(&etcd.name_any())).await?;
+    Ok(set.filter(|set| is_controlled_by(set, etcd)))
+}
+
+/// Whether an etcd has certificates, or gets some.
+fn may_use_tls(etcd: &Etcd, applied: Option<&ClusterConfig>, members: &[Arc<EtcdMember>]) -> bool {
+    let spec = &etcd.spec.etcd;
+    spec.client_url_tls.is_some()
+        || spec.peer_url_tls.is_some()
+        || applied.is_some_and(|applied| applied.client_tls || PeerTls::of(applied) != PeerTls::Off)
+        || members.iter().any(|member| {
+            // They may still have the files of a port that doesn't use them any more.
+            let status = member.status.as_ref();
+            serves_clients_with_tls(member)
+                || status.is_some_and(|status| status.observed_certificates_hash.is_some())
+        })
+}
+
+/// Whether clients get their certificates from Druid.
+pub(crate) fn serves_managed_clients(etcd: &Etcd) -> bool {
+    let tls = etcd.spec.etcd.client_url_tls.as_ref();
+    tls.is_some_and(|tls| tls.managed.is_some() || tls.issuer_ref.is_some())
+}
+
+pub(crate) fn serves_clients_with_tls(member: &EtcdMember) -> bool {
+    let status = member.status.as_ref();
+    status.is_some_and(|status| status.client_tls_enabled == Some(true))
+}
+
+fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
+    Secret {
+        metadata: object.metadata,
+        ..Secret::default()
+    }
+}
+
+/// Names of the Secrets that the spec refers to, without those that Druid or cert-manager makes for this Etcd. Those of
+/// `restoreFrom` are needed only once, and left out too.
+pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
+    let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd, None);
+    let (name, peer) = (etcd.name_any(), etcd.spec.etcd.peer_url_tls.as_ref());
+    // Druid doesn't use this one, but etcd-druid has held it.
+    let steward_tls = etcd.spec.backup.tls.as_ref();
+    all.extend(steward_tls.and_then(|tls| tls.client_tls_secret_ref.as_ref()?.name.clone()));
+    all.remove(&names::managed_tls_secret(&name));
+    if serves_managed_clients(etcd) {
+        for made in [
+            names::client_tls_secret,
+            names::issued_server_secret,
+            names::issued_client_secret,
+        ] {
+            all.remove(&made(&name));
+        }
+    }
+    if peer.is_some_and(|tls| tls.issuer_ref.is_some()) {
+        all.remove(&names::issued_peer_secret(&name));
+    }
+    // No Secret has any other name, and a request for one would fail for ever.
+    all.retain(|name| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    });
+    all
+}
+
+/// Names of the Secrets that pods mount as they are.
+pub(crate) fn mounted_secrets(etcd: &Etcd) -> BTreeSet<String> {
+    let backup = &etcd.spec.backup;
+    let stores = stores(etcd).filter_map(StoreSpec::secret_name);
+    let signing = backup.signing.as_ref().and_then(|signing| signing.secret_name());
+    let encryption = backup
+        .encryption
+        .as_ref()
+        .map(api::v1alpha1::EncryptionSpec::secret_name);
+    stores
+        .chain(signing)
+        .chain(encryption)
+        .map(str::to_owned)
+        .collect()
+}
+
+fn stores(etcd: &Etcd) -> impl Iterator<Item = &StoreSpec> {
+    let backup = &etcd.spec.backup;
+    let secondary = backup.secondary.as_ref().map(|secondary| &secondary.store);
+    backup.store.iter().chain(secondary)
+}
+
+/// Names of the Secrets whose content is copied or read: certificates, and the password of etcd's root user.
+/// Credentials of a store aren't among them, but for provider Local, whose Secret only names a folder.
+fn secrets_with_data(etcd: &Etcd, source: Option<&StoreSpec>) -> BTreeSet<String> {
+    let ports = [of_client_port(etcd), of_peer_port(etcd), of_steward_port(etcd)];
+    let ports = ports.iter().flatten();
+    let mut names: BTreeSet<_> = ports.flat_map(PortSources::secrets).cloned().collect();
+    if serves_managed_clients(etcd) {
+        names.insert(names::client_tls_secret(&etcd.name_any()));
+    }
+    let name_of = |reference: &SecretReference| reference.name.clone();
+    names.extend(etcd.spec.etcd.auth_secret_ref.as_ref().and_then(name_of));
+    for store in stores(etcd).chain(source) {
+        if matches!(store.provider(), Ok(Some(StoreProvider::Local))) {
+            names.extend(store.secret_ref.as_ref().and_then(name_of));
+        }
+    }
+    names
+}

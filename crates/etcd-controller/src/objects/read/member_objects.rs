@@ -1,0 +1,99 @@
+//! The objects in which the members of an Etcd report: EtcdMembers or, with the feature gate `EtcdMember` off, their
+//! Leases. After the gate was switched, both kinds exist until every member has reported in the new one, so that nothing is
+//! lost that they have recorded. Meanwhile this controller writes its annotations to both.
+
+use std::sync::Arc;
+
+use api::{
+    Namespaced,
+    capability::Capability,
+    conditions::member,
+    labels::{self, component},
+    member_record::{self, Record},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdMemberStatus, RestorationStatus, RestorationType},
+};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::{Api, Client, ResourceExt as _, api::ListParams};
+use operator::{RequestError, reconcile::Guarded, request_error};
+
+use super::caches::Caches;
+use crate::{config::Config, model::cluster::MemberObjects, objects::requests::list};
+
+impl MemberObjects {
+    /// Finds out where the members report. `gate` is the feature gate `EtcdMember`.
+    pub(crate) fn of(caches: &Caches, etcd: &Etcd, gate: bool, config: &Config) -> Self {
+        let leases = caches.record_leases_of(etcd);
+        let reporting: Vec<_> = leases.iter().filter(|lease| reports_in(lease)).collect();
+        let must_stay = |lease: &&Arc<Guarded<Lease>>| renews_snapshot_leases_only_there(lease);
+        if gate && !(config.snapshot_leases && reporting.iter().any(must_stay)) {
+            return if reporting.is_empty() {
+                Self::EtcdMembers
+            } else {
+                Self::ToEtcdMembers
+            };
+        }
+        let has_switched = |member: &Arc<Guarded<EtcdMember>>| {
+            let mut names = reporting.iter().map(|lease| lease.name_any());
+            names.any(|name| name == member.name_any())
+        };
+        if caches.etcd_members_of(etcd).iter().all(has_switched) {
+            Self::Leases
+        } else {
+            Self::ToLeases
+        }
+    }
+}
+
+fn reports_in(lease: &Guarded<Lease>) -> bool {
+    lease.0.as_ref().is_ok_and(member_record::has_status)
+}
+
+/// Whether the steward that reports in this Lease would stop renewing those of the snapshots if it reported in an EtcdMember,
+/// as stewards up to 0.3.0 do.
+fn renews_snapshot_leases_only_there(lease: &Guarded<Lease>) -> bool {
+    let record = member_record::choose(None::<Record>, lease.0.as_ref().ok());
+    let status = record.and_then(|record| record.0.ok()?.status);
+    status.is_some_and(|status| status.lacks(Capability::RenewSnapshotLeases))
+}
+
+/// What the members have recorded, as the API server has it now.
+pub(crate) async fn read_records(
+    client: &Client,
+    etcd: &Etcd,
+    objects: MemberObjects,
+) -> Result<Vec<Arc<Record>>, RequestError> {
+    let namespace = etcd.namespace_any();
+    let (mut members, mut leases) = (Vec::new(), Vec::new());
+    if objects.include_etcd_members() {
+        let of_etcd = ListParams::default().labels(&format!("{}={}", labels::OWNED_BY, etcd.name_any()));
+        let api = Api::<Record>::namespaced(client.clone(), &namespace);
+        let listed = api.list(&of_etcd).await;
+        members = listed.map_err(request_error("list the EtcdMembers"))?.items;
+    }
+    if objects.include_leases() {
+        let mut of_members = labels::of_etcd(&etcd.name_any());
+        of_members.insert(labels::COMPONENT.to_owned(), component::MEMBER_LEASE.to_owned());
+        leases = list::<Lease>(client, etcd, &of_members).await?;
+    }
+    let members = members.into_iter().map(Arc::new).collect();
+    Ok(member_record::merge(members, &leases))
+}
+
+pub(crate) fn is_restoring(status: &EtcdMemberStatus) -> bool {
+    let last = status.last_restoration.as_ref();
+    last.is_some_and(|last| {
+        last.status == RestorationStatus::InProgress && last.type_ != RestorationType::FromLeader
+    })
+}
+
+/// Whether the member's pod is unready on purpose. That lasts as long as its defragmentation does.
+pub(crate) fn is_drained(status: &EtcdMemberStatus) -> bool {
+    let mut conditions = status.conditions.iter();
+    conditions.any(|condition| condition.reason == member::DRAINED)
+}
+
+/// The condition with which a member reports that it can't run with its new configuration.
+pub(crate) fn configuration_refusal(status: &EtcdMemberStatus) -> Option<&Condition> {
+    let mut conditions = status.conditions.iter();
+    conditions.find(|condition| condition.reason == member::PEER_TLS_MISMATCH && !condition.is_true())
+}

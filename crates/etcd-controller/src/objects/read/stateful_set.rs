@@ -1,0 +1,53 @@
+//! Reads sizes and storage classes from the members' StatefulSet and their claims. Pure.
+
+use api::{AppliedState, quantity, takeover::has_sidecar};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
+
+use crate::model::cluster::Storage;
+
+pub(crate) const STORAGE: &str = "storage";
+
+/// The volumes that the StatefulSet creates.
+pub(crate) fn storage(set: &StatefulSet) -> Option<Storage> {
+    let claims = set.spec.as_ref()?.volume_claim_templates.as_ref()?;
+    requested_storage(claims.first()?)
+}
+
+/// The volumes of the last spec that the StatefulSet is known to have followed.
+pub(crate) fn applied_storage(set: &StatefulSet) -> Option<Storage> {
+    serde_json::from_value(AppliedState::of(set).storage?).ok()
+}
+
+/// What earlier specs have asked for in place of `wanted`. Besides the [applied](applied_storage) spec, that is the one in the
+/// claim template: claims may have followed it, even if the edit was taken back before it counted as applied.
+pub(crate) fn storage_before(set: &StatefulSet, wanted: &Storage) -> Option<Storage> {
+    let (applied, template) = (applied_storage(set)?, storage(set)?);
+    Some(Storage {
+        capacity: applied.capacity.max(template.capacity),
+        class: if applied.class == wanted.class {
+            template.class
+        } else {
+            applied.class
+        },
+    })
+}
+
+pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Option<Storage> {
+    let spec = claim.spec.as_ref()?;
+    Some(Storage {
+        class: spec.storage_class_name.clone().filter(|class| !class.is_empty()),
+        capacity: quantity::bytes(spec.resources.as_ref()?.requests.as_ref()?.get(STORAGE)?).ok()?,
+    })
+}
+
+pub(crate) fn replicas(set: &StatefulSet) -> u32 {
+    let replicas = set.spec.as_ref().and_then(|spec| spec.replicas);
+    u32::try_from(replicas.unwrap_or(0)).unwrap_or(0)
+}
+
+pub(crate) fn has_template_of_etcd_druid(set: &StatefulSet) -> bool {
+    set.spec
+        .as_ref()
+        .and_then(|spec| spec.template.spec.as_ref())
+        .is_some_and(has_sidecar)
+}

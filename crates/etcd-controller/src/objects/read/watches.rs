@@ -1,0 +1,218 @@
+//! The watches that fill the caches, and the changes that trigger a reconcile.
+
+use api::{
+    MemberOrders, Namespaced,
+    conditions::{all_members_updated, data_volumes_ready, member, ready, tls_ready},
+    labels, member_record,
+    v1alpha1::{
+        Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole, find_condition,
+    },
+};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::{
+    Resource as _, ResourceExt,
+    runtime::{Controller, reflector::ObjectRef},
+};
+use operator::{Context, cache, reconcile::Guarded};
+use serde::Serialize;
+use service::clock;
+
+use super::{
+    caches::Caches,
+    member_objects::configuration_refusal,
+    recent_secrets::RecentSecrets,
+    secret_reports::{SecretReports, secret_report},
+};
+use crate::model::operation::requested_operation;
+
+/// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
+/// child changes.
+pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) {
+    let readiness = &context.readiness;
+    let (etcds, changed) = cache::watch_changes(
+        context.watched(),
+        cache::everything(),
+        readiness,
+        watched_part_of_etcd,
+    );
+    let mut controller = Controller::for_stream(changed, etcds);
+    macro_rules! owned {
+        ($watched_part:expr) => {{
+            let (store, changed) = cache::watch_children(context.watched(), readiness, $watched_part);
+            controller = controller.owns_stream(changed);
+            store
+        }};
+    }
+    let caches = Caches {
+        etcds: controller.store(),
+        service_accounts: owned!(ResourceExt::resource_version),
+        roles: owned!(ResourceExt::resource_version),
+        role_bindings: owned!(ResourceExt::resource_version),
+        config_maps: owned!(ResourceExt::resource_version),
+        services: owned!(ResourceExt::resource_version),
+        disruption_budgets: owned!(ResourceExt::resource_version),
+        network_policies: owned!(ResourceExt::resource_version),
+        stateful_sets: owned!(ResourceExt::resource_version),
+        // Members renew their Leases every few seconds. Only what they record there matters, and deletions.
+        leases: owned!(watched_part_of_lease),
+        members: {
+            let (store, changed) =
+                cache::watch_children(context.watched(), readiness, watched_part_of_member);
+            // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
+            controller = controller.watches_stream(changed, |member| {
+                let etcd = member.labels().get(labels::OWNED_BY)?;
+                Some(ObjectRef::new(etcd).within(&member.namespace_any()))
+            });
+            store
+        },
+        recent_secrets: RecentSecrets::default(),
+        secret_reports: SecretReports::default(),
+    };
+    (controller, caches)
+}
+
+/// The part of an Etcd whose changes wake this controller. Most of the status is written by controllers that follow it.
+fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
+    let meta = etcd.meta();
+    let status = etcd.0.as_ref().ok().and_then(|etcd| etcd.status.as_ref());
+    // The next step of a change follows when this one is reported.
+    let step = status
+        .and_then(|status| status.last_operation.as_ref())
+        .filter(|last| last.state == LastOperationState::Processing)
+        .map(|last| last.description.clone());
+    (
+        (meta.generation, etcd.0.as_ref().ok().map(backup_secrets_inputs)),
+        meta.annotations.clone(),
+        meta.labels.clone(),
+        meta.deletion_timestamp.clone(),
+        status.map(|status| (status.version.clone(), status.retained.clone())),
+        etcd.0
+            .as_ref()
+            .is_ok_and(|etcd| etcd.is_watched_by_etcd_druid(clock::now())),
+        status.and_then(|status| status.recovery.clone()),
+        (step, awaited_report(etcd)),
+        // Only the custodian watches the pods.
+        status.map(|status| {
+            let addresses = status.members.iter().filter_map(|member| member.address.clone());
+            addresses.collect::<Vec<_>>()
+        }),
+        // Only the custodian watches the claims.
+        status
+            .and_then(|status| find_condition(&status.conditions, data_volumes_ready::TYPE))
+            .map(|volumes| volumes.reason.clone())
+            .filter(|reason| {
+                matches!(
+                    reason.as_str(),
+                    data_volumes_ready::DIFFERENT | data_volumes_ready::RESTART_REQUIRED
+                )
+            }),
+        // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
+        status.is_some_and(|status| !status.last_errors.is_empty()),
+        etcd.0
+            .as_ref()
+            .ok()
+            .filter(|etcd| has_logins(etcd))
+            .map(access_state),
+    )
+}
+
+/// What `status.backupSecrets` depends on, besides the spec and the Secrets. The chain is among it because a steward may get a new
+/// key before the next poll finds it.
+pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize + use<> {
+    (
+        etcd.is_of_etcd_druid(),
+        etcd.newest_chain().cloned(),
+        etcd.backup_secrets().is_some(),
+    )
+}
+
+/// The annotation that requests a reconcile is removed when the custodian has reported on the change.
+fn awaited_report(etcd: &Guarded<Etcd>) -> Option<(bool, Option<i64>)> {
+    let requested = etcd
+        .0
+        .as_ref()
+        .ok()
+        .filter(|etcd| requested_operation(etcd).is_some());
+    let updated = requested?.condition(all_members_updated::TYPE)?;
+    Some((updated.is_true(), updated.observed_generation))
+}
+
+/// Whether clients may have to log in.
+pub(crate) fn has_logins(etcd: &Etcd) -> bool {
+    etcd.spec.etcd.authentication.is_some() || etcd.spec.etcd.auth_secret_ref.is_some()
+}
+
+/// What EtcdUsers depend on in the status: whether the Etcd serves, and whether its members replace certificates.
+pub(crate) fn access_state(etcd: &Etcd) -> (bool, bool) {
+    let tls = etcd.condition(tls_ready::TYPE);
+    (
+        etcd.condition(ready::TYPE).is_some_and(Condition::is_true),
+        tls.is_some_and(|tls| tls.reason == tls_ready::ROTATING),
+    )
+}
+
+/// The part of a Lease whose changes wake this controller: what a member records there in place of an EtcdMember.
+fn watched_part_of_lease(lease: &Guarded<Lease>) -> impl PartialEq + use<> {
+    let record = member_record::choose(None::<Guarded<EtcdMember>>, lease.0.as_ref().ok());
+    let has_status = lease.0.as_ref().is_ok_and(member_record::has_status);
+    (has_status, record.as_ref().map(watched_part_of_member))
+}
+
+/// The part of an EtcdMember whose changes wake this controller.
+fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<> {
+    let status = member.0.as_ref().ok().and_then(|member| member.status.as_ref());
+    let decodable = member.0.is_ok();
+    let recorded = status.map(|status| (status.cluster_id.is_some(), status.peer_tls_enabled));
+    // A rollout waits until members serve, have caught up, and don't restart.
+    let serves = status.map(|status| {
+        let is_true = |type_| find_condition(&status.conditions, type_).is_some_and(Condition::is_true);
+        let has_caught_up = status.behind.unwrap_or(0) == 0;
+        (
+            is_true(member::READY),
+            is_true(member::RESTARTING),
+            has_caught_up,
+            status.crash_loop.is_some(),
+        )
+    });
+    let refusal = status
+        .and_then(configuration_refusal)
+        .map(|condition| condition.message.clone());
+    let orders = MemberOrders::of(member);
+    let is_learner = status.is_some_and(|status| status.role == Some(MemberRole::Learner));
+    let versions = status.map(|status| {
+        let EtcdMemberStatus {
+            etcd_version,
+            storage_version,
+            downgrade_target,
+            ..
+        } = status;
+        [etcd_version, storage_version, downgrade_target].map(Clone::clone)
+    });
+    // Steps of TLS wait until all members have followed.
+    let followed = status.map(|status| {
+        let certificates = (
+            status.observed_tls_hash.clone(),
+            status.observed_certificates_hash.clone(),
+        );
+        (
+            status.observed_config_hash.clone(),
+            certificates,
+            status.client_tls_enabled,
+        )
+    });
+    (
+        decodable,
+        recorded,
+        serves,
+        refusal,
+        (
+            orders.joins_as_learner,
+            orders.leaves,
+            orders.recovery,
+            orders.config_hash,
+        ),
+        (is_learner, followed, versions),
+        status.map(|status| (status.authentication.clone(), status.observed_users_hash.clone())),
+        status.map(secret_report),
+    )
+}

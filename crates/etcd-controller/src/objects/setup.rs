@@ -1,0 +1,336 @@
+//! The *setup* of the members is their pod template, together with the settings that have to fit it. An edit changes it as one
+//! value, although the template is in the StatefulSet and the settings are in the ConfigMap. Pure. See
+//! docs/design/0054-one-setup.md.
+//!
+//! Invariants:
+//! - A pod reads the settings that were built together with its template ([`files`]).
+//! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before ([`LastServed`]). It is
+//!   written together with the new settings and before the new template, so a crash can't lose it.
+//! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
+//! - A setup that was rolled back isn't applied again while the spec asks for the same one.
+//!
+//! Example: an edit adds a volume, and an option of etcd that names a file in it. The old pods keep their options, and each
+//! new pod starts with both. If etcd crashes there, template and options are those of before the edit again.
+
+mod files;
+mod service;
+
+use api::{
+    AppliedState,
+    labels::annotation::LAST_SERVED,
+    names::{INSTALL_CONTAINER, STEWARD_CONTAINER},
+    steward::POD_TEMPLATE_ENV,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, PodTemplateSpec},
+};
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use self::files::SettingsByTemplate;
+pub(crate) use self::{
+    files::{Settings, options_hash},
+    service::{Members, announced_restart},
+};
+use crate::{
+    model::{error::EncodeError, pending_update::has_outdated_pods},
+    objects::read::{pods::container, stateful_set::replicas},
+};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Setup {
+    pub(crate) template: PodTemplateSpec,
+    /// Of the template as Druid has built it. The API server adds defaults, so templates are compared by this.
+    pub(crate) template_hash: Option<String>,
+    settings: Settings,
+}
+
+impl Setup {
+    /// What a new pod gets. `None` without members: their files are gone then.
+    fn of(config: &ConfigMap, set: &StatefulSet) -> Option<Self> {
+        Some(Self {
+            template: set.spec.as_ref()?.template.clone(),
+            template_hash: AppliedState::of(set).template_hash,
+            settings: Settings::read(config, template_id(set))?,
+        })
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.template_hash == other.template_hash && self.settings == other.settings
+    }
+
+    /// Whether an Etcd that hibernated with this setup may return to it if `wanted` fails. Months may have passed: the images
+    /// of an earlier Druid may be gone, and a store that the spec has left may be empty.
+    fn may_wake_for(&self, wanted: &Self) -> bool {
+        !self.is_same_as(wanted)
+            && self.druid_image() == wanted.druid_image()
+            && self.settings.has_stores_of(&wanted.settings)
+    }
+
+    /// The image of the launcher, which no spec can pin.
+    fn druid_image(&self) -> Option<&str> {
+        container(self.template.spec.as_ref()?, INSTALL_CONTAINER)?
+            .image
+            .as_deref()
+    }
+
+    /// Gives the StatefulSet this template. Nothing waits for a maintenance window then: a member is down.
+    fn restore_template(&self, set: &mut StatefulSet) {
+        set.spec.get_or_insert_default().template = self.template.clone();
+        AppliedState::edit(set, |state| {
+            state.template_hash.clone_from(&self.template_hash);
+            state.update_pending = false;
+        });
+    }
+}
+
+/// The setup to roll back to, while the members haven't all served with a newer one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LastServed {
+    pub(crate) setup: Setup,
+    /// Identifies the setup that the spec asks for.
+    wanted_id: String,
+    /// When the members were last given another setup.
+    pub(crate) changed_at: Timestamp,
+    /// Why the wanted setup was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
+}
+
+impl LastServed {
+    fn new(setup: Setup, wanted_id: &str, changed_at: Timestamp) -> Self {
+        Self {
+            setup,
+            wanted_id: wanted_id.to_owned(),
+            changed_at,
+            failure: None,
+        }
+    }
+
+    pub(crate) fn of(config: &ConfigMap) -> Option<Self> {
+        serde_json::from_str(config.annotations().get(LAST_SERVED)?).ok()
+    }
+
+    /// Whether this setup stays in place of the one with that ID.
+    pub(crate) fn replaces(&self, wanted_id: &str) -> bool {
+        self.failure.is_some() && self.wanted_id == wanted_id
+    }
+
+    fn write(record: Option<&Self>, config: &mut ConfigMap) {
+        let annotations = config.annotations_mut();
+        match record {
+            Some(record) => annotations.insert(LAST_SERVED.to_owned(), json!(record).to_string()),
+            None => annotations.remove(LAST_SERVED),
+        };
+    }
+}
+
+/// The objects as they were applied last, and what is known about the members.
+pub(crate) struct Applied<'a> {
+    pub(crate) config: &'a ConfigMap,
+    pub(crate) set: Option<&'a StatefulSet>,
+    pub(crate) members: Members<'a>,
+    /// Whether the applied setup may be why members don't serve. An edit may be the repair then, and is never rolled back.
+    pub(crate) is_failing: bool,
+    /// False if stewards would ignore the files for their template. All pods get the newest settings at once then.
+    pub(crate) separates_templates: bool,
+}
+
+impl Applied<'_> {
+    /// Whether the members wake up with the `wanted` StatefulSet. A wake-up that was interrupted has left the new settings beside
+    /// the old template.
+    fn wakes_up_with(&self, wanted: &StatefulSet) -> bool {
+        Settings::read(self.config, None).is_none()
+            || (replicas(wanted) > 0 && self.set.is_some_and(|set| replicas(set) == 0))
+    }
+
+    fn is_proven(&self) -> bool {
+        self.set
+            .is_some_and(|set| self.members.all_serve_with(self.config, set))
+    }
+
+    /// As [`Self::is_proven`], but the members may have been stopped since.
+    fn has_run(&self) -> bool {
+        self.set
+            .is_some_and(|set| self.members.all_have_run_with(self.config, set))
+    }
+
+    /// Whether etcd has run with the options of the `current` setup. `record` has the last setup that is known to have served.
+    /// An edit of a failing cluster and some wake-ups leave no record.
+    fn has_proven_options(&self, current: &Setup, record: Option<&LastServed>) -> bool {
+        let have_served = record.map_or(!self.is_failing, |record| {
+            record.setup.settings.etcd == current.settings.etcd
+        });
+        have_served || self.has_run()
+    }
+
+    /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup
+    /// that has failed.
+    fn record_for_hibernation(
+        &self,
+        current: Option<Setup>,
+        record: Option<LastServed>,
+        wanted_id: &str,
+        now: Timestamp,
+    ) -> Option<LastServed> {
+        let served = current.filter(|_| !self.is_failing);
+        let supersedes_record = served.is_some() && self.has_run();
+        match record {
+            Some(record) if !supersedes_record => {
+                Some(LastServed::new(record.setup, wanted_id, record.changed_at))
+            }
+            _ => served.map(|served| LastServed::new(served, wanted_id, now)),
+        }
+    }
+
+    /// Gives `settings` to the pods of the `wanted` template, in the `config` that is about to be applied.
+    fn add_settings(
+        &self,
+        config: &mut ConfigMap,
+        wanted: &StatefulSet,
+        settings: Settings,
+    ) -> Result<(), EncodeError> {
+        let existing = SettingsByTemplate::read(self.config).filter(|_| self.separates_templates);
+        distribute(existing, self.set, template_id(wanted), settings).write(config)
+    }
+}
+
+/// Adapts the objects that were built from the spec to the pods that exist, and to an earlier rollback. `wanted_id`
+/// identifies the setup in the spec.
+pub(crate) fn carry_over(
+    config: &mut ConfigMap,
+    set: &mut StatefulSet,
+    wanted_id: &str,
+    applied: &Applied<'_>,
+    now: Timestamp,
+) -> Result<(), EncodeError> {
+    let (record, wanted) = (LastServed::of(applied.config), Setup::of(config, set));
+    if let Some(rollback) = record.as_ref().filter(|record| record.replaces(wanted_id)) {
+        if wanted.is_some() {
+            rollback.setup.restore_template(set);
+            applied.add_settings(config, set, rollback.setup.settings.clone())?;
+        }
+        LastServed::write(Some(rollback), config);
+        return Ok(());
+    }
+
+    let wakes_up = applied.wakes_up_with(set);
+    let current = applied
+        .set
+        .filter(|_| !wakes_up)
+        .and_then(|set| Setup::of(applied.config, set));
+    let Some(mut next) = wanted else {
+        let kept = applied.record_for_hibernation(current, record, wanted_id, now);
+        LastServed::write(kept.as_ref(), config);
+        return Ok(());
+    };
+    if let Some(current) = &current
+        && current.template_hash == next.template_hash
+        && AppliedState::of(set).awaited_etcd_image.is_some()
+        && applied.has_proven_options(current, record.as_ref())
+    {
+        // The wanted options may be those of the version that the members are being prepared for. Unproven ones aren't kept in their
+        // place: the edit may be their correction, and would be blamed for their failure.
+        next.settings.etcd.clone_from(&current.settings.etcd);
+    }
+    applied.add_settings(config, set, next.settings.clone())?;
+
+    let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
+    let unchanged = record.as_ref().filter(|_| !is_changed);
+    let changed_at = unchanged.map_or(now, |record| record.changed_at);
+    let served = match record {
+        Some(record) if wakes_up => Some(record.setup).filter(|served| served.may_wake_for(&next)),
+        // The previous edit is only on probation.
+        Some(_) if is_changed && applied.is_proven() => current,
+        Some(record) => Some(record.setup),
+        None => current.filter(|_| is_changed && !applied.is_failing),
+    };
+    let record = served.map(|served| LastServed::new(served, wanted_id, changed_at));
+    LastServed::write(record.as_ref(), config);
+    Ok(())
+}
+
+/// Puts the setup of `record` back into the applied objects. Idempotent.
+pub(crate) fn roll_back(
+    config: &mut ConfigMap,
+    set: &mut StatefulSet,
+    record: &LastServed,
+) -> Result<(), EncodeError> {
+    let failed = set.clone();
+    record.setup.restore_template(set);
+    let (existing, settings) = (SettingsByTemplate::read(config), record.setup.settings.clone());
+    distribute(existing, Some(&failed), template_id(set), settings).write(config)?;
+    LastServed::write(Some(record), config);
+    Ok(())
+}
+
+/// Forgets earlier setups, but for that of `kept`. To be called when all members serve with the one that is applied.
+pub(crate) fn forget_earlier(
+    config: &mut ConfigMap,
+    set: &StatefulSet,
+    kept: Option<&LastServed>,
+) -> Result<(), EncodeError> {
+    if let Some(settings) = Settings::read(config, template_id(set)) {
+        SettingsByTemplate::all(settings).write(config)?;
+    }
+    LastServed::write(kept, config);
+    Ok(())
+}
+
+/// Whether the ConfigMap has anything for [`forget_earlier`].
+pub(crate) fn has_earlier(config: &ConfigMap) -> bool {
+    config.annotations().contains_key(LAST_SERVED) || files::has_files_for_templates(config)
+}
+
+/// Gives `settings` to the pods of the template `id`, and leaves other pods theirs. `applied` is the StatefulSet before it
+/// gets that template.
+fn distribute(
+    existing: Option<SettingsByTemplate>,
+    applied: Option<&StatefulSet>,
+    id: Option<&str>,
+    settings: Settings,
+) -> SettingsByTemplate {
+    let has_no_others = |set: &StatefulSet| {
+        let has_pods = set.status.as_ref().is_some_and(|status| status.replicas > 0);
+        all_pods_have_template(set) && (template_id(set) == id || !has_pods)
+    };
+    // Without a StatefulSet, pods of any template may be left.
+    let Some(mut all) = existing.filter(|_| !applied.is_some_and(has_no_others)) else {
+        return SettingsByTemplate::all(settings);
+    };
+    if let Some(unused) = applied
+        .filter(|set| is_template_unused(set))
+        .and_then(template_id)
+    {
+        all.remove(unused);
+    }
+    all.set(id, settings);
+    all
+}
+
+/// The ID by which the pods of this StatefulSet's template find their files. Templates of earlier releases have none.
+pub(crate) fn template_id(set: &StatefulSet) -> Option<&str> {
+    let steward = container(set.spec.as_ref()?.template.spec.as_ref()?, STEWARD_CONTAINER)?;
+    let mut env = steward.env.iter().flatten();
+    env.find(|variable| variable.name == POD_TEMPLATE_ENV)?
+        .value
+        .as_deref()
+}
+
+/// Whether it is known that no pod has an earlier template, not even one that terminates.
+pub(crate) fn all_pods_have_template(set: &StatefulSet) -> bool {
+    let status = set.status.as_ref();
+    status.is_some_and(|status| status.observed_generation >= set.metadata.generation)
+        && !has_outdated_pods(set)
+}
+
+/// Whether there are pods, and none of them has the StatefulSet's template.
+pub(crate) fn is_template_unused(set: &StatefulSet) -> bool {
+    let updated = set.status.as_ref().and_then(|status| status.updated_replicas);
+    has_outdated_pods(set) && updated.unwrap_or(0) == 0
+}

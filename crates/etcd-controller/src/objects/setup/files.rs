@@ -1,0 +1,190 @@
+//! Reads and writes the settings in the ConfigMap, for each pod template that pods have.
+//!
+//! The common files are for all pods that have no files of their own, which includes those of earlier releases. Members,
+//! addresses and TLS concern the whole cluster, so they are the same in the files of all templates.
+
+use std::{collections::BTreeMap, mem::swap};
+
+use api::{
+    steward::{FILE, etcd_config_hash, etcd_file, file_for_template},
+    v1alpha1::BackupSpec,
+};
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::model::{
+    config_files::{etcd_options, steward_config},
+    error::EncodeError,
+};
+
+type Options = Map<String, Value>;
+
+/// The options by which a member finds the others, and is found.
+const OF_CLUSTER: [&str; 11] = [
+    "name",
+    "data-dir",
+    "initial-cluster-token",
+    "initial-cluster",
+    "initial-advertise-peer-urls",
+    "advertise-client-urls",
+    "listen-peer-urls",
+    "listen-client-urls",
+    "listen-metrics-urls",
+    "client-transport-security",
+    "peer-transport-security",
+];
+
+/// The settings that may depend on a pod's image, volumes, variables or resources.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    /// etcd's options, but for those of the whole cluster.
+    pub(super) etcd: Options,
+    /// Has only the stores, and their keys and scratch space.
+    stores: BackupSpec,
+}
+
+impl Settings {
+    /// `etcd` is the configuration of any member.
+    pub(crate) fn new(mut etcd: Options, mut backup: BackupSpec) -> Self {
+        etcd.retain(|name, _| !OF_CLUSTER.contains(&name.as_str()));
+        let mut stores = BackupSpec::default();
+        swap_stores(&mut stores, &mut backup);
+        Self { etcd, stores }
+    }
+
+    pub(super) fn has_stores_of(&self, other: &Self) -> bool {
+        self.stores == other.stores
+    }
+
+    /// What pods of this template read.
+    pub(super) fn read(config: &ConfigMap, template: Option<&str>) -> Option<Self> {
+        let steward = steward_config(text(config, template, FILE)?)?;
+        let of_first = etcd_file(&steward.cluster.members.first()?.name);
+        let etcd = etcd_options(text(config, template, &of_first)?)?;
+        Some(Self::new(etcd, steward.backup))
+    }
+}
+
+/// The hash that a member reports once its etcd runs with the options for this template.
+pub(crate) fn options_hash(config: &ConfigMap, template: Option<&str>, member: &str) -> Option<String> {
+    let options = etcd_options(text(config, template, &etcd_file(member))?)?;
+    Some(etcd_config_hash(&options))
+}
+
+#[derive(Debug)]
+pub(super) struct SettingsByTemplate {
+    common: Settings,
+    /// By the ID of the template.
+    own: BTreeMap<String, Settings>,
+}
+
+impl SettingsByTemplate {
+    pub(super) fn all(common: Settings) -> Self {
+        let own = BTreeMap::new();
+        Self { common, own }
+    }
+
+    pub(super) fn read(config: &ConfigMap) -> Option<Self> {
+        let own = |id: &str| Some((id.to_owned(), Settings::read(config, Some(id))?));
+        Some(Self {
+            common: Settings::read(config, None)?,
+            own: template_ids(config).filter_map(own).collect(),
+        })
+    }
+
+    /// Pods whose template has no ID can only read the common files.
+    pub(super) fn set(&mut self, template: Option<&str>, settings: Settings) {
+        match template {
+            Some(id) => drop(self.own.insert(id.to_owned(), settings)),
+            None => self.common = settings,
+        }
+    }
+
+    pub(super) fn remove(&mut self, template: &str) {
+        self.own.remove(template);
+    }
+
+    /// Combines the settings with the cluster in the common files. A template only gets the files that differ.
+    pub(super) fn write(&self, config: &mut ConfigMap) -> Result<(), EncodeError> {
+        let common = files_with(&self.common, config)?;
+        let mut all = common.clone();
+        for (id, settings) in &self.own {
+            for (name, text) in files_with(settings, config)? {
+                let differs = if name == FILE {
+                    settings.stores != self.common.stores
+                } else {
+                    settings.etcd != self.common.etcd
+                };
+                if differs {
+                    all.insert(file_for_template(id, &name), text);
+                }
+            }
+        }
+        config.data = Some(all);
+        Ok(())
+    }
+}
+
+pub(super) fn has_files_for_templates(config: &ConfigMap) -> bool {
+    template_ids(config).next().is_some()
+}
+
+/// The IDs of the templates that have files of their own, once for each file.
+fn template_ids(config: &ConfigMap) -> impl Iterator<Item = &str> {
+    let names = config.data.iter().flat_map(BTreeMap::keys);
+    names.filter_map(|name| template_of(config, name))
+}
+
+fn template_of<'a>(config: &ConfigMap, file: &'a str) -> Option<&'a str> {
+    let (id, common) = file.split_once('.')?;
+    config.data.as_ref()?.contains_key(common).then_some(id)
+}
+
+/// The common files with other settings. A file that has them already keeps its text: stewards restart when a byte changes.
+fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String, String>, EncodeError> {
+    let mut files = config.data.clone().unwrap_or_default();
+    files.retain(|name, _| template_of(config, name).is_none());
+    let (Some(present), Some(mut steward)) = (
+        Settings::read(config, None),
+        text(config, None, FILE).and_then(steward_config),
+    ) else {
+        return Ok(files);
+    };
+    if present.stores != settings.stores {
+        swap_stores(&mut steward.backup, &mut settings.stores.clone());
+        files.insert(FILE.to_owned(), EncodeError::yaml(FILE, &steward)?);
+    }
+    if present.etcd != settings.etcd {
+        for name in steward
+            .cluster
+            .members
+            .iter()
+            .map(|member| etcd_file(&member.name))
+        {
+            let mut options = text(config, None, &name)
+                .and_then(etcd_options)
+                .unwrap_or_default();
+            options.retain(|name, _| OF_CLUSTER.contains(&name.as_str()));
+            options.extend(settings.etcd.clone());
+            let text = EncodeError::yaml(&name, &options)?;
+            files.insert(name, text);
+        }
+    }
+    Ok(files)
+}
+
+fn swap_stores(a: &mut BackupSpec, b: &mut BackupSpec) {
+    swap(&mut a.store, &mut b.store);
+    swap(&mut a.secondary, &mut b.secondary);
+    swap(&mut a.signing, &mut b.signing);
+    swap(&mut a.encryption, &mut b.encryption);
+    swap(&mut a.scratch_volume, &mut b.scratch_volume);
+}
+
+/// The file that pods of this template read.
+fn text<'a>(config: &'a ConfigMap, template: Option<&str>, name: &str) -> Option<&'a str> {
+    let files = config.data.as_ref()?;
+    let own = template.and_then(|id| files.get(&file_for_template(id, name)));
+    Some(own.or_else(|| files.get(name))?)
+}

@@ -1,0 +1,74 @@
+//! Marks PersistentVolumeClaims, and deletes them with their data where the Etcd allows it. The StatefulSet could delete
+//! them too, but it is scaled to 0 when an Etcd hibernates, and deleted when volumes change.
+
+use api::{labels::annotation, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::{Client, ResourceExt as _};
+use operator::{Context, RequestError, children::delete};
+use serde_json::json;
+use service::Reason as _;
+
+use crate::{
+    model::{error::ChildError, ownership::check_claim},
+    objects::{
+        read::{
+            claims::{Mark, list_claims},
+            dereference::is_recorded,
+        },
+        requests::{get, patch},
+    },
+};
+
+/// Reads the claim of a member in order to change or delete it. Fails if the claim isn't the Etcd's.
+pub(crate) async fn own_claim(
+    client: &Client,
+    etcd: &Etcd,
+    name: &str,
+) -> Result<Option<PersistentVolumeClaim>, ChildError> {
+    let claim = get::<PersistentVolumeClaim>(client, etcd, name).await?;
+    if let Some(claim) = &claim {
+        check_claim(claim, etcd)?;
+    }
+    Ok(claim)
+}
+
+/// Sets or removes the mark of a claim. The UID keeps it from another claim that has got the name since.
+pub(crate) async fn mark_claim(
+    client: &Client,
+    claim: &PersistentVolumeClaim,
+    mark: Option<Mark>,
+) -> Result<(), RequestError> {
+    let annotations = json!({annotation::REPLACEMENT: mark.map(Mark::as_str)});
+    let fields = json!({"metadata": {"uid": claim.uid(), "annotations": annotations}});
+    let action = format!("mark PersistentVolumeClaim {}", claim.name_any());
+    patch(client, claim, &fields, &action).await
+}
+
+/// Deletes a claim if it exists. Kubernetes keeps it as long as a pod uses it. A foreign claim stays, with an Event.
+pub(crate) async fn delete_claim(context: &Context, etcd: &Etcd, name: &str) -> Result<(), ChildError> {
+    match own_claim(&context.client, etcd, name).await {
+        Ok(Some(claim)) => {
+            delete(&context.client, &claim).await?;
+        }
+        Ok(None) => {}
+        Err(error @ ChildError::ForeignClaim(_)) => {
+            let events = &context.events;
+            events
+                .warning(etcd, "Reconcile", error.reason(), error.to_string())
+                .await;
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Deletes the claims of all members, also of those that were scaled in before. An Etcd that has never run leaves the
+/// claims of an earlier one of this name alone.
+pub(crate) async fn delete_all_claims(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
+    for claim in list_claims(client, etcd).await?.values() {
+        if is_recorded(etcd) || claim.creation_timestamp() >= etcd.creation_timestamp() {
+            delete(client, claim).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Druid's finalizer on the Secrets that Etcds name.
+//!
+//! Secrets are never listed. To find one that the spec doesn't name any more, `status.protectedSecrets` has its name from
+//! before it gets the finalizer until it is released.
+
+use std::collections::BTreeSet;
+
+use api::{labels::finalizer, v1alpha1::Etcd};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{
+    ResourceExt as _,
+    api::{Patch, PatchParams},
+    core::PartialObjectMetaExt as _,
+};
+use operator::{RequestError, finalizers, request_error};
+use serde_json::json;
+
+use crate::{
+    model::error::DereferenceError,
+    objects::{
+        context::StepContext,
+        read::dereference::{Referenced, dereference, secrets_of_user},
+        requests::{beside, reread},
+    },
+};
+
+/// Releases the Secrets that the Etcd has ceased to name. If `protects`, those that it names get the finalizer.
+/// Otherwise, only those are recorded that have it already, as from etcd-druid. `read` saves reading them again.
+pub(crate) async fn hold_secrets(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    read: Option<&Referenced>,
+    protects: bool,
+) -> Result<(), DereferenceError> {
+    let referenced = match read {
+        Some(read) => read,
+        None => &dereference(ctx.client(), ctx.caches, etcd).await?,
+    };
+    let named = secrets_of_user(etcd);
+    let is_held = |secret: &Secret| secret.finalizers().iter().any(|name| name == finalizer::DRUID);
+    // The API server adds no finalizer to an object that is being deleted.
+    let mut wanted: Vec<&Secret> = named
+        .iter()
+        .filter_map(|name| referenced.secrets.get(name))
+        .filter(|secret| is_held(secret) || (protects && secret.metadata.deletion_timestamp.is_none()))
+        .collect();
+    let names: BTreeSet<String> = wanted.iter().map(|secret| secret.name_any()).collect();
+    if names != recorded(etcd) {
+        replace_record(ctx, etcd, &names).await?;
+    }
+    wanted.retain(|secret| !is_held(secret));
+    for secret in wanted {
+        ctx.caches.recent_secrets.forget(etcd);
+        let secret = secret.metadata.clone().into_response_partial::<Secret>();
+        let added = finalizers::add(ctx.client(), &secret, finalizer::DRUID).await;
+        added.map_err(request_error(format!(
+            "add the finalizer to Secret {}",
+            secret.name_any()
+        )))?;
+    }
+    Ok(())
+}
+
+/// Releases all Secrets of an Etcd that is being deleted.
+pub(crate) async fn release_secrets(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+    release(ctx, etcd, &recorded(etcd) | &secrets_of_user(etcd)).await
+}
+
+async fn replace_record(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    names: &BTreeSet<String>,
+) -> Result<(), RequestError> {
+    // The cache may lack the names that were recorded last.
+    let live = reread(ctx.client(), etcd).await?;
+    // Without a finalizer of its own, the Etcd could vanish with the record.
+    let added = finalizers::add(ctx.client(), &live, finalizer::DRUID).await;
+    added.map_err(request_error("add the finalizer"))?;
+    release(ctx, etcd, &recorded(&live) - names).await?;
+    let patch = Patch::Merge(json!({"status": {"protectedSecrets": names}}));
+    let written = beside::<Etcd>(ctx.client(), etcd)
+        .patch_status(&etcd.name_any(), &PatchParams::default(), &patch)
+        .await;
+    written
+        .map(drop)
+        .map_err(request_error("record the protected Secrets"))
+}
+
+/// Removes the finalizer from those of the Secrets that no Etcd of any class names.
+async fn release(ctx: StepContext<'_>, etcd: &Etcd, names: BTreeSet<String>) -> Result<(), RequestError> {
+    let api = beside::<Secret>(ctx.client(), etcd);
+    for name in names {
+        let secret = api.get_metadata_opt(&name).await;
+        let secret = secret.map_err(request_error(format!("read Secret {name}")))?;
+        if let Some(secret) = secret
+            && !secret.finalizers().is_empty()
+            && !is_named(ctx, etcd, &name)
+        {
+            let removed = finalizers::remove(ctx.client(), &secret, finalizer::DRUID).await;
+            removed.map_err(request_error(format!("remove the finalizer of Secret {name}")))?;
+        }
+    }
+    Ok(())
+}
+
+/// Etcds that are being deleted don't count: two of them would leave the Secret to each other.
+fn is_named(ctx: StepContext<'_>, etcd: &Etcd, secret: &str) -> bool {
+    let names_it = |other: &Etcd| {
+        other.metadata.namespace == etcd.metadata.namespace
+            && other.metadata.deletion_timestamp.is_none()
+            && secrets_of_user(other).contains(secret)
+    };
+    ctx.caches
+        .etcds
+        .find(|other| other.0.as_ref().is_ok_and(names_it))
+        .is_some()
+}
+
+/// The names in `status.protectedSecrets`.
+pub(crate) fn recorded(etcd: &Etcd) -> BTreeSet<String> {
+    etcd.status
+        .iter()
+        .flat_map(|status| &status.protected_secrets)
+        .cloned()
+        .collect()
+}

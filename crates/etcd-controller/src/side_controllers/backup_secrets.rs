@@ -1,0 +1,229 @@
+//! The controller that keeps `status.backupSecrets` current, for the programs that may not read Secrets. It works whether or not
+//! the spec can be applied. It polls, because watching Secrets needs the right to list them.
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    Namespaced,
+    v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask, EtcdOpsTaskStatus, TaskState},
+};
+use async_trait::async_trait;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{
+    Client, Resource, ResourceExt as _,
+    runtime::{
+        controller::Action,
+        reflector::{ObjectRef, Store},
+    },
+};
+use operator::{
+    Context, RequestError,
+    apply::{Applier, Change, hash},
+    cache::{everything, watch_news},
+    reconcile::{self, Guarded, Reconciler},
+};
+use serde_json::json;
+use service::{clock, health::Readiness};
+
+use crate::{
+    config::Config,
+    model::{error::ReconcileError, per_etcd::PerEtcd},
+    objects::{
+        read::{
+            backup_secrets::{missing_store_secrets, read_backup_secrets},
+            watches::backup_secrets_inputs,
+        },
+        write::mounts::refresh_mounts,
+    },
+    side_controllers::{Queue, Wakeups, reference},
+};
+
+const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
+/// How often the Secrets are read while a task relies on them.
+const TASK_INTERVAL: Duration = Duration::from_secs(3);
+/// How often keys are read, and a missing Secret is looked for.
+const KEYS_INTERVAL: Duration = Duration::from_secs(20);
+/// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever changes.
+const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
+
+/// Wakes this controller when an Etcd has changed in a way that concerns its Secrets.
+pub(crate) struct Trigger {
+    queue: Queue,
+    /// By the Etcd's UID, a hash of the inputs that last woke this controller.
+    seen: PerEtcd<String>,
+}
+
+impl Trigger {
+    pub(crate) fn new() -> (Self, Wakeups) {
+        let (queue, wakeups) = super::queue();
+        let seen = PerEtcd::default();
+        (Self { queue, seen }, wakeups)
+    }
+
+    pub(crate) fn check(&self, etcd: &Etcd) {
+        let inputs = hash(&(etcd.metadata.generation, backup_secrets_inputs(etcd)));
+        let uid = etcd.uid().unwrap_or_default();
+        if self.seen.lock().insert(uid, inputs.clone()) != Some(inputs) {
+            self.queue.wake(reference(etcd));
+        }
+    }
+
+    pub(crate) fn forget(&self, etcd: &impl Resource) {
+        self.seen.forget(&etcd.uid().unwrap_or_default());
+    }
+}
+
+/// Runs until the process shuts down.
+pub(crate) async fn run(context: &Context, config: Config, etcds: Store<Guarded<Etcd>>, wakeups: Wakeups) {
+    // The other controllers don't wait for this cache.
+    let readiness = Readiness::default();
+    let (tasks, task_changes) = watch_news::<EtcdOpsTask, Store<_>, _>(
+        context.watched(),
+        everything(),
+        &readiness,
+        trim_task,
+        |old, new| old.and_then(relies_on) != relies_on(new),
+    );
+    let Some(controller) = wakeups.into_controller(etcds, context).await else {
+        return;
+    };
+    let controller = controller.watches_stream(task_changes, |task| relies_on(&task));
+    let reconciler = SecretsReader {
+        client: context.client.clone(),
+        config,
+        tasks,
+    };
+    reconcile::run("backup-secrets", controller, reconciler, context).await;
+}
+
+struct SecretsReader {
+    client: Client,
+    config: Config,
+    tasks: Store<Guarded<EtcdOpsTask>>,
+}
+
+#[async_trait]
+impl Reconciler for SecretsReader {
+    type Error = ReconcileError;
+    type Object = Etcd;
+
+    async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, ReconcileError> {
+        if etcd.metadata.deletion_timestamp.is_some() || etcd.is_of_etcd_druid() {
+            return Ok(Action::await_change());
+        }
+        // The tasks come first: the Secrets have to be read after these have begun.
+        let read_for_tasks = self.tasks_of(&etcd);
+        let secrets = BackupSecrets {
+            read_for_tasks,
+            ..read_status(&self.client, &etcd, clock::now()).await?
+        };
+        let has_findings = !secrets.names.is_empty() || !secrets.missing.is_empty();
+        let status = if has_findings {
+            json!({"backupSecrets": secrets})
+        } else {
+            json!({})
+        };
+        let applier = Applier::new(self.client.clone(), FIELD_MANAGER);
+        applier.apply_status(&*etcd, &status, &["backupSecrets"]).await?;
+        if etcd
+            .backup_secrets()
+            .is_some_and(|before| before.fingerprint() != secrets.fingerprint())
+        {
+            refresh_mounts(&self.client, &etcd, .., Change::Updated).await;
+        }
+        Ok(if !has_findings && !hibernates_with_store(&etcd) {
+            Action::await_change()
+        } else if !secrets.read_for_tasks.is_empty() {
+            Action::requeue(TASK_INTERVAL)
+        } else if etcd.spec.backup.has_keys() || !secrets.missing.is_empty() {
+            Action::requeue(KEYS_INTERVAL)
+        } else {
+            Action::requeue(self.config.reread_secrets_after(ADDRESS_INTERVAL))
+        })
+    }
+}
+
+/// `status.backupSecrets`, without the tasks.
+pub(crate) async fn read_status(
+    client: &Client,
+    etcd: &Etcd,
+    now: Timestamp,
+) -> Result<BackupSecrets, RequestError> {
+    let mut secrets = read_backup_secrets(client, etcd).await?;
+    if etcd.spec.backup.has_keys() {
+        let unchanged = etcd
+            .backup_secrets()
+            .filter(|before| before.fingerprint() == secrets.fingerprint());
+        let before = unchanged.and_then(|before| before.changed_at.clone());
+        secrets.changed_at = before.or(Some(Time(now)));
+    }
+    if hibernates_with_store(etcd) {
+        secrets.missing = missing_store_secrets(client, etcd).await?;
+    }
+    Ok(secrets)
+}
+
+/// No steward reports on the store's Secret then.
+fn hibernates_with_store(etcd: &Etcd) -> bool {
+    etcd.spec.replicas == 0 && etcd.spec.backup.store.is_some()
+}
+
+impl SecretsReader {
+    /// The sorted UIDs of the tasks that rely on the Secrets of an Etcd.
+    fn tasks_of(&self, etcd: &Etcd) -> Vec<String> {
+        let own = Some(reference(etcd));
+        let tasks = self.tasks.state_filter(|task| relies_on(task) == own);
+        let mut uids: Vec<_> = tasks.iter().filter_map(|task| task.uid()).collect();
+        uids.sort();
+        uids
+    }
+}
+
+/// The Etcd of a running task that has snapshots taken.
+fn relies_on(task: &Guarded<EtcdOpsTask>) -> Option<ObjectRef<Guarded<Etcd>>> {
+    let task = task.0.as_ref().ok()?;
+    let (config, etcd) = (&task.spec.config, task.spec.etcd_name.as_ref()?);
+    let takes_snapshots = config.on_demand_snapshot.is_some()
+        || config.rewind.is_some()
+        || config.verify_backups.is_some()
+        || config.restore_keys.is_some();
+    let runs = task.status.as_ref()?.state == Some(TaskState::InProgress);
+    (takes_snapshots && runs).then(|| ObjectRef::new(etcd).within(&task.namespace_any()))
+}
+
+fn trim_task(task: &mut EtcdOpsTask) {
+    task.metadata.annotations = None;
+    task.status = task.status.take().map(|status| EtcdOpsTaskStatus {
+        state: status.state,
+        ..EtcdOpsTaskStatus::default()
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn etcd(generation: i64, status: &serde_json::Value) -> Etcd {
+        let metadata = json!({"name": "main", "namespace": "ns", "uid": "1", "generation": generation});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"replicas": 1}, "status": status}))
+            .unwrap()
+    }
+
+    /// The driver calls `check` in each reconcile, and each wake-up costs a request for each Secret.
+    #[test]
+    fn only_a_change_of_the_inputs_wakes_the_controller() {
+        let (trigger, mut wakeups) = Trigger::new();
+        let mut wakes = |etcd: &Etcd| {
+            trigger.check(etcd);
+            wakeups.take_pending() == 1
+        };
+        assert!(wakes(&etcd(1, &json!({}))), "a new Etcd");
+        assert!(!wakes(&etcd(1, &json!({"readyReplicas": 1}))), "other status");
+        assert!(wakes(&etcd(2, &json!({}))), "an edit");
+        assert!(wakes(&etcd(2, &json!({"backupSecrets": {}}))), "the report");
+        assert!(wakes(&etcd(2, &json!({}))), "the report was removed");
+        trigger.forget(&etcd(2, &json!({})));
+        assert!(wakes(&etcd(2, &json!({}))), "back from another installation");
+    }
+}

@@ -1,0 +1,174 @@
+//! Moves all clusters of the installation to one operator, a few at a time. It only sets their labels: each cluster then
+//! moves as if a user had asked for it.
+
+use std::time::Duration;
+
+use api::{
+    takeover::{OPERATOR_LABEL, Operator, taken_over as reason},
+    v1alpha1::Etcd,
+};
+use kube::ResourceExt as _;
+use operator::Context;
+use serde_json::json;
+use service::error_chain;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    model::operation::{is_observed, requested_operation},
+    objects::{
+        read::{caches::Caches, stateful_set::replicas},
+        requests::patch,
+    },
+};
+
+/// How often the caches are searched. That needs no request.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Labels the Etcds whose turn it is. Never returns.
+pub(crate) async fn move_all(context: Context, caches: Caches, to: Operator, limit: usize) {
+    loop {
+        sleep(INTERVAL).await;
+        let own = caches.etcds.state_filter(|etcd| context.scope.contains(etcd));
+        let etcds = own.iter().filter_map(|etcd| etcd.0.as_ref().ok());
+        let has_pods = |etcd: &Etcd| caches.stateful_set(etcd).is_none_or(|set| replicas(&set) > 0);
+        let due = next(etcds, has_pods, to, limit);
+        for etcd in due {
+            // With the resource version, a label that somebody has just set stays.
+            let metadata =
+                json!({"resourceVersion": etcd.resource_version(), "labels": {OPERATOR_LABEL: to}});
+            let (namespace, name) = (etcd.namespace(), etcd.name_any());
+            match patch(
+                &context.client,
+                etcd,
+                &json!({"metadata": metadata}),
+                "label the Etcd",
+            )
+            .await
+            {
+                Ok(()) => info!(namespace, name, ?to, "it is the turn of a cluster to move"),
+                Err(error) => warn!(
+                    namespace,
+                    name,
+                    error = error_chain(&error),
+                    "a cluster can't move yet"
+                ),
+            }
+        }
+    }
+}
+
+/// The Etcds that get the label now. Only clusters whose pods are replaced need one of `limit` places, and keep it until
+/// they have arrived: if moves fail, no further ones begin. Pure.
+fn next<'a>(
+    etcds: impl Iterator<Item = &'a Etcd>,
+    has_pods: impl Fn(&Etcd) -> bool,
+    to: Operator,
+    limit: usize,
+) -> Vec<&'a Etcd> {
+    let (mut now, mut waiting, mut places) = (Vec::new(), Vec::new(), limit);
+    for etcd in etcds.filter(|etcd| etcd.metadata.deletion_timestamp.is_none()) {
+        let Some(state) = etcd.condition(reason::TYPE).map(|found| found.reason.as_str()) else {
+            continue;
+        };
+        let is_moving = matches!(
+            (state, etcd.wanted_operator()),
+            (
+                reason::TAKING_OVER | reason::MEMBERS_STARTING | reason::HANDING_BACK,
+                _
+            ) | (reason::POSSIBLE, Some(Operator::Druid))
+                | (reason::COMPLETE, Some(Operator::EtcdDruid))
+        );
+        if is_moving && has_pods(etcd) {
+            places = places.saturating_sub(1);
+        }
+        let (is_due, begins) = match to {
+            // A cluster that has or had the label is only taken over by that, so never after a hand-back.
+            Operator::Druid => (
+                state == reason::POSSIBLE && etcd.retained_label(OPERATOR_LABEL).is_none(),
+                true,
+            ),
+            Operator::EtcdDruid => (etcd.wanted_operator() != Some(to), state == reason::COMPLETE),
+        };
+        match (is_due, begins && has_pods(etcd)) {
+            (true, true) => waiting.push(etcd),
+            (true, false) => now.push(etcd),
+            (false, _) => {}
+        }
+    }
+    // Whoever has changed a spec waits for it. The order is total, so a cache that lags chooses the same clusters again.
+    waiting.sort_by_cached_key(|etcd| {
+        let is_idle = is_observed(etcd) && requested_operation(etcd).is_none();
+        (is_idle, etcd.namespace(), etcd.name_any())
+    });
+    now.extend(waiting.into_iter().take(places));
+    now
+}
+
+#[cfg(test)]
+mod tests {
+    use api::labels::annotation::OPERATION_LEGACY;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn etcd(name: &str, state: &str, metadata: Value) -> Etcd {
+        let condition = json!({"type": reason::TYPE, "status": "False", "reason": state});
+        let mut manifest = json!({
+            "spec": {"replicas": 1}, "status": {"observedGeneration": 1, "conditions": [condition]},
+        });
+        manifest["metadata"] = metadata;
+        manifest["metadata"]["name"] = json!(name);
+        manifest["metadata"]["generation"] = json!(1);
+        serde_json::from_value(manifest).unwrap()
+    }
+
+    fn labeled(operator: &str) -> Value {
+        json!({"labels": {OPERATOR_LABEL: operator}})
+    }
+
+    fn chosen(etcds: &[Etcd], to: Operator, limit: usize) -> Vec<String> {
+        let has_pods = |etcd: &Etcd| etcd.name_any() != "hibernated";
+        let chosen = next(etcds.iter(), has_pods, to, limit);
+        chosen.into_iter().map(Etcd::name_any).collect()
+    }
+
+    #[test]
+    fn clusters_whose_spec_waits_get_the_free_places_first() {
+        let mut reserved = etcd("reserved", reason::POSSIBLE, json!({}));
+        reserved.status.as_mut().unwrap().retained =
+            serde_json::from_value(json!({"labels": {OPERATOR_LABEL: ""}})).unwrap();
+        let etcds = vec![
+            etcd("idle", reason::POSSIBLE, json!({})),
+            etcd(
+                "waits",
+                reason::POSSIBLE,
+                json!({"annotations": {OPERATION_LEGACY: "reconcile"}}),
+            ),
+            etcd("hibernated", reason::POSSIBLE, json!({})),
+            etcd("asked", reason::POSSIBLE, labeled("druid")),
+            etcd("moving", reason::TAKING_OVER, json!({})),
+            etcd("done", reason::COMPLETE, labeled("druid")),
+            etcd("blocked", reason::BLOCKED, json!({})),
+            etcd("back", reason::HANDED_BACK, labeled("etcd-druid")),
+            reserved,
+        ];
+        assert_eq!(chosen(&etcds, Operator::Druid, 2), ["hibernated"]);
+        assert_eq!(chosen(&etcds, Operator::Druid, 3), ["hibernated", "waits"]);
+        assert_eq!(
+            chosen(&etcds, Operator::Druid, 9),
+            ["hibernated", "waits", "idle"]
+        );
+    }
+
+    #[test]
+    fn a_hand_back_turns_takeovers_round_at_once() {
+        let etcds = vec![
+            etcd("a", reason::COMPLETE, labeled("druid")),
+            etcd("b", reason::COMPLETE, labeled("druid")),
+            etcd("moving", reason::TAKING_OVER, labeled("druid")),
+            etcd("stays", reason::HAND_BACK_BLOCKED, labeled("etcd-druid")),
+        ];
+        assert_eq!(chosen(&etcds, Operator::EtcdDruid, 2), ["moving", "a"]);
+    }
+}

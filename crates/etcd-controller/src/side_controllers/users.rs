@@ -1,0 +1,451 @@
+//! The controller of EtcdUsers. It takes all users of an Etcd at once: it writes their Secrets, has a steward make them the
+//! only ones of their kind in etcd, and reports. So nothing has to be remembered of a deleted EtcdUser, which needs no
+//! finalizer, and whatever a restore brings back is put right in the same way.
+
+mod certificate;
+mod secret;
+mod status;
+mod tripwire;
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use api::{
+    Namespaced,
+    capability::Capability,
+    conditions::user_ready,
+    labels::class_of,
+    v1alpha1::{Etcd, EtcdMember, EtcdUser, KeyAccess},
+};
+use async_trait::async_trait;
+use futures::TryStreamExt as _;
+use kube::{
+    Resource, ResourceExt as _,
+    api::ListParams,
+    runtime::{
+        Controller,
+        controller::Action,
+        reflector::{ObjectRef, Store},
+    },
+};
+use operator::{
+    Context, RequestError,
+    apply::hash,
+    cache::{everything, watch_news},
+    reconcile::{self, Guarded, Reconciler},
+    request_error,
+};
+use service::health::Readiness;
+use steward_client::{StewardCalls, locator::by_rank, members::apply_users};
+use steward_proto::v1::{Access, ApplyUsersRequest, ApplyUsersResponse, Permission, User};
+
+use self::{
+    secret::{Secrets, wants_gateway_secret},
+    status::{Fault, report},
+};
+use crate::{
+    config::Config,
+    model::{
+        operation::requested_operation,
+        per_etcd::PerEtcd,
+        progress::{RESYNC_INTERVAL, RETRY_AFTER},
+    },
+    objects::{
+        read::{caches::Caches, watches::access_state},
+        requests::beside,
+    },
+    side_controllers::{EtcdRef, Queue, Wakeups, reference},
+};
+
+/// Has the users of an Etcd reconciled.
+#[derive(Clone)]
+pub(crate) struct Trigger {
+    queue: Queue,
+    /// For each Etcd, a hash of what its users were last reconciled with, and until when that holds.
+    done: PerEtcd<(String, Instant)>,
+}
+
+impl Trigger {
+    pub(crate) fn new() -> (Self, Wakeups) {
+        let (queue, wakeups) = super::queue();
+        let done = PerEtcd::default();
+        (Self { queue, done }, wakeups)
+    }
+
+    /// The Etcd or its members may have changed. That costs no request unless it concerns the users.
+    pub(crate) fn check(&self, etcd: &Etcd) {
+        self.send(reference(etcd), requested_operation(etcd).is_some());
+    }
+
+    fn send(&self, etcd: EtcdRef, is_due: bool) {
+        if is_due {
+            self.done.forget(&key(etcd.namespace.as_deref(), &etcd.name));
+        }
+        self.queue.wake(etcd);
+    }
+}
+
+fn key(namespace: Option<&str>, etcd: &str) -> String {
+    format!("{}/{etcd}", namespace.unwrap_or_default())
+}
+
+/// Returns the trigger, and what runs the controllers until the process shuts down.
+pub(crate) fn start(
+    context: Context,
+    config: &Config,
+    caches: Caches,
+    stewards: Arc<dyn StewardCalls>,
+) -> (Trigger, impl Future<Output = ()> + use<>) {
+    let (trigger, wakeups) = Trigger::new();
+    // Etcds don't wait for this cache: its CRD may not be installed.
+    let (users, changes) = watch_news::<EtcdUser, Store<_>, _>(
+        context.watched(),
+        everything(),
+        &Readiness::default(),
+        |_| {},
+        |old, new| old.is_none_or(|old| watched_part(old) != watched_part(new)),
+    );
+    let reconciler = UsersOfEtcd {
+        context: context.clone(),
+        caches: caches.clone(),
+        users: users.clone(),
+        stewards,
+        trigger: trigger.clone(),
+        resync_interval: config.reread_secrets_after(RESYNC_INTERVAL),
+    };
+    let (etcds, on_change) = (caches.etcds.clone(), trigger.clone());
+    let changes = changes.inspect_ok(move |user| {
+        if let Some(etcd) = user
+            .0
+            .as_ref()
+            .ok()
+            .map(etcd_of)
+            .filter(|etcd| etcds.get(etcd).is_some())
+        {
+            on_change.send(etcd, true);
+        }
+    });
+    let run = async move {
+        let etcds = caches.etcds.clone();
+        let of_etcds = async {
+            if let Some(controller) = wakeups.into_controller(etcds, &context).await {
+                reconcile::run("etcd-users", controller, reconciler, &context).await;
+            }
+        };
+        let orphans = Orphans {
+            context: context.clone(),
+            caches,
+        };
+        let each = reconcile::run(
+            "etcduser",
+            Controller::for_stream(changes, users),
+            orphans,
+            &context,
+        );
+        tokio::join!(Box::pin(of_etcds), Box::pin(each));
+    };
+    (trigger, run)
+}
+
+/// The reason is among it because [`Orphans`] may write it just after the Etcd has appeared.
+fn watched_part(user: &Guarded<EtcdUser>) -> impl PartialEq + use<> {
+    let status = user.0.as_ref().ok().and_then(|user| user.status.as_ref());
+    let mut conditions = status.into_iter().flat_map(|status| &status.conditions);
+    let is_orphan = conditions.any(|condition| condition.reason == user_ready::ETCD_NOT_FOUND);
+    (
+        user.uid(),
+        user.meta().generation,
+        user.annotations().clone(),
+        is_orphan,
+    )
+}
+
+fn etcd_of(user: &EtcdUser) -> EtcdRef {
+    ObjectRef::new(&user.spec.etcd_name).within(&user.namespace_any())
+}
+
+struct UsersOfEtcd {
+    context: Context,
+    caches: Caches,
+    users: Store<Guarded<EtcdUser>>,
+    stewards: Arc<dyn StewardCalls>,
+    trigger: Trigger,
+    resync_interval: Duration,
+}
+
+#[async_trait]
+impl Reconciler for UsersOfEtcd {
+    type Error = Fault;
+    type Object = Etcd;
+
+    async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, Fault> {
+        let (done, key) = (
+            &self.trigger.done,
+            key(etcd.meta().namespace.as_deref(), &etcd.name_any()),
+        );
+        let members = self.caches.formed_members(&etcd);
+        let is_own = |user: &Guarded<EtcdUser>| {
+            user.meta().namespace == etcd.meta().namespace
+                && user
+                    .0
+                    .as_ref()
+                    .is_ok_and(|user| Some(&user.spec.etcd_name) == etcd.meta().name.as_ref())
+        };
+        let has_users = has_stored_users(&members) || !self.users.state_filter(is_own).is_empty();
+        if !has_users && !wants_gateway_secret(&etcd) {
+            done.forget(&key);
+            return Ok(Action::await_change());
+        }
+        // Only Etcds with authentication are watched for `Ready`. Looking at it again takes no request.
+        let is_awaited = etcd.spec.replicas > 0 && !access_state(&etcd).0;
+        let requeue = |after| Action::requeue(if is_awaited { RETRY_AFTER } else { after });
+        let inputs = hash(&(inputs(&etcd, &members), tripwire::state(&self.caches, &etcd)));
+        let now = Instant::now();
+        if let Some((_, until)) = done
+            .get(&key)
+            .filter(|(last, until)| *last == inputs && now < *until)
+        {
+            return Ok(requeue(until - now));
+        }
+        // This comes first, so that a change during the reconcile can take it back.
+        done.set(&key, (inputs, now + self.resync_interval));
+        let result = Box::pin(self.apply(&etcd, &members, has_users)).await;
+        if !matches!(result, Ok(None)) {
+            done.forget(&key);
+        }
+        Ok(requeue(
+            result?.unwrap_or(RESYNC_INTERVAL).min(self.resync_interval),
+        ))
+    }
+
+    fn forget(&self, etcd: &impl Resource) {
+        self.trigger
+            .done
+            .forget(&key(etcd.meta().namespace.as_deref(), &etcd.name_any()));
+    }
+}
+
+impl UsersOfEtcd {
+    /// Goes on after the fault of one user, and returns the first fault. Without one, returns when a short-lived
+    /// certificate has to be looked at again.
+    async fn apply(
+        &self,
+        etcd: &Etcd,
+        members: &[Arc<EtcdMember>],
+        has_users: bool,
+    ) -> Result<Option<Duration>, Fault> {
+        let context = &self.context;
+        let users = if has_users {
+            self.list(etcd).await?
+        } else {
+            Vec::new()
+        };
+        if let Some(fault) = unavailable(etcd) {
+            for user in &users {
+                report(context, user, Err(&fault)).await?;
+            }
+            return Ok(None);
+        }
+        let mut secrets = Secrets::read(context, etcd, members).await;
+        let mut written = Vec::new();
+        for user in &users {
+            written.push(secrets.apply_for_user(user).await);
+        }
+        let gateway = secrets.apply_for_gateway().await;
+        Box::pin(tripwire::set(context, &self.caches, etcd, secrets.references())).await;
+        // A user whose Secret has a fault keeps its password, and gets its permissions.
+        let passwords = written.iter().map(|written| written.clone().ok().flatten());
+        let request = ApplyUsersRequest {
+            users: users
+                .iter()
+                .zip(passwords)
+                .map(|(user, password)| wanted(user, password))
+                .collect(),
+        };
+        let applied = if has_users {
+            self.call_steward(etcd, members, &request).await
+        } else {
+            Ok(ApplyUsersResponse::default())
+        };
+        let mut faults = Vec::new();
+        for (user, written) in users.iter().zip(&written) {
+            // The steward's fault comes first: one that is too old may not report what the Secret waits for.
+            let access = applied
+                .as_ref()
+                .and_then(|applied| written.as_ref().and(Ok(applied)));
+            let deferred = access.ok().and_then(|applied| deferral(user, applied));
+            let access = access.map(|applied| status::Access {
+                is_enforced: applied.authentication_enabled,
+                needs_certificate: secrets.lack_certificates(),
+            });
+            let access = deferred.as_ref().map_or(access, Err);
+            faults.extend(report(context, user, access).await.err());
+            faults.extend(deferred);
+        }
+        faults.extend(applied.err());
+        faults.extend(written.into_iter().filter_map(Result::err).chain(gateway.err()));
+        faults
+            .into_iter()
+            .next()
+            .map_or_else(|| Ok(secrets.reread_after()), Err)
+    }
+
+    /// The cache may be behind, and a user that is missing here loses its access.
+    async fn list(&self, etcd: &Etcd) -> Result<Vec<EtcdUser>, Fault> {
+        let (api, all) = (
+            beside::<EtcdUser>(&self.context.client, etcd),
+            ListParams::default(),
+        );
+        let mut users = api
+            .list(&all)
+            .await
+            .map_err(request_error("list the EtcdUsers"))?
+            .items;
+        users.retain(|user| {
+            user.spec.etcd_name == etcd.name_any() && user.meta().deletion_timestamp.is_none()
+        });
+        Ok(users)
+    }
+
+    async fn call_steward(
+        &self,
+        etcd: &Etcd,
+        members: &[Arc<EtcdMember>],
+        request: &ApplyUsersRequest,
+    ) -> Result<ApplyUsersResponse, Fault> {
+        if !members.iter().any(|member| {
+            member
+                .status
+                .as_ref()
+                .is_some_and(|status| status.reports(Capability::ManageUsers))
+        }) {
+            let cause =
+                "the stewards are too old for EtcdUsers: remove spec.backup.image, or have the pods updated";
+            return Err(Fault::new("StewardOutdated", cause));
+        }
+        let applied = apply_users(&*self.stewards, &by_rank(etcd, members), request).await;
+        let applied = applied.map_err(Fault::from);
+        if let Err(fault) = &applied {
+            // A deleted EtcdUser has no status that could say so.
+            let events = &self.context.events;
+            events
+                .warning(etcd, "ApplyUsers", "UsersNotApplied", fault.to_string())
+                .await;
+        }
+        applied
+    }
+}
+
+/// Why a user isn't as its EtcdUser says while another Etcd shares the cluster.
+fn deferral(user: &EtcdUser, applied: &ApplyUsersResponse) -> Option<Fault> {
+    let name = user.username();
+    applied.deferred_users.contains(&name).then(|| {
+        let cause = format!(
+            "user {name} exists with another password or other permissions, and keeps them while the cluster has voters that \
+             aren't this Etcd's: copy its password into the Secret, or give the EtcdUser another name"
+        );
+        Fault::new("InExistingCluster", cause)
+    })
+}
+
+/// Whether etcd has users of EtcdUsers, which may have been deleted since.
+fn has_stored_users(members: &[Arc<EtcdMember>]) -> bool {
+    let mut statuses = members.iter().filter_map(|member| member.status.as_ref());
+    statuses.any(|status| status.observed_users_hash.is_some())
+}
+
+/// A hash of what the users depend on, but for themselves and the Secrets.
+fn inputs(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> String {
+    let statuses = members.iter().filter_map(|member| member.status.as_ref());
+    let reports = statuses.map(|status| {
+        let certificates = (&status.observed_tls_hash, &status.observed_certificates_hash);
+        (&status.cluster_id, &status.observed_users_hash, certificates)
+    });
+    let reports: BTreeSet<_> = reports.collect();
+    let meta = etcd.meta();
+    hash(&(
+        &meta.uid,
+        meta.generation,
+        &meta.deletion_timestamp,
+        access_state(etcd),
+        reports,
+    ))
+}
+
+/// Why no steward can be asked, and no Secret works.
+fn unavailable(etcd: &Etcd) -> Option<Fault> {
+    let (serves, _) = access_state(etcd);
+    let (reason, state) = if etcd.meta().deletion_timestamp.is_some() {
+        (user_ready::ETCD_NOT_FOUND, "is being deleted")
+    } else if etcd.spec.replicas == 0 {
+        (user_ready::ETCD_NOT_READY, "hibernates")
+    } else if etcd.is_of_etcd_druid() {
+        (user_ready::ETCD_NOT_READY, "is run by etcd-druid")
+    } else if !serves {
+        (user_ready::ETCD_NOT_READY, "isn't ready")
+    } else {
+        return None;
+    };
+    Some(Fault::new(reason, format!("Etcd {} {state}", etcd.name_any())))
+}
+
+fn wanted(user: &EtcdUser, password: Option<String>) -> User {
+    let permissions = user.spec.permissions.iter().filter_map(|permission| {
+        let access = match permission.access {
+            KeyAccess::Read => Access::Read,
+            KeyAccess::Write => Access::Write,
+            KeyAccess::ReadWrite => Access::ReadWrite,
+            KeyAccess::Unrecognized(_) => return None,
+        };
+        Some(Permission {
+            prefix: permission.prefix.clone(),
+            access: access.into(),
+        })
+    });
+    User {
+        name: user.username(),
+        password: password.unwrap_or_default(),
+        permissions: permissions.collect(),
+    }
+}
+
+/// Reports on EtcdUsers that have no Etcd.
+struct Orphans {
+    context: Context,
+    caches: Caches,
+}
+
+#[async_trait]
+impl Reconciler for Orphans {
+    type Error = Fault;
+    type Object = EtcdUser;
+
+    async fn reconcile(&self, user: Arc<EtcdUser>) -> Result<Action, Fault> {
+        if self.caches.etcds.get(&etcd_of(&user)).is_none() {
+            let cause = format!("this namespace has no Etcd {}", user.spec.etcd_name);
+            report(
+                &self.context,
+                &user,
+                Err(&Fault::new(user_ready::ETCD_NOT_FOUND, cause)),
+            )
+            .await?;
+        }
+        // An Etcd may vanish without a reconcile. Looking for that takes no request.
+        Ok(Action::requeue(Duration::from_mins(1)))
+    }
+
+    async fn class(&self, user: &Guarded<EtcdUser>) -> Result<String, RequestError> {
+        let etcd = user
+            .0
+            .as_ref()
+            .ok()
+            .and_then(|user| self.caches.etcds.get(&etcd_of(user)));
+        Ok(etcd
+            .as_deref()
+            .map_or_else(|| class_of(user), class_of)
+            .to_owned())
+    }
+}

@@ -1,0 +1,236 @@
+//! Client certificates for EtcdUsers, from wherever the Etcd has its own. A client gets none that the members would refuse.
+
+use api::{
+    conditions::{policy_met, user_ready},
+    names,
+    steward::tls,
+    v1alpha1::{Etcd, IssuerReference, TlsConfig},
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{ResourceExt as _, api::ObjectMeta};
+use operator::{Context, children};
+
+use super::status::Fault;
+use crate::{
+    certificates::{
+        cert_manager,
+        managed::CLIENT_AUTHORITY,
+        secrets::{certified_key, text},
+    },
+    model::error::CertificateError,
+    objects::{read::watches::access_state, requests::get},
+    pki::{CertificateSpec, CertifiedKey, ca_set::CaSet, check::Bundle},
+    validate::policy::allows_certificates,
+};
+
+/// The client port of an Etcd, as its members have it now.
+pub(super) struct ClientPort<'a> {
+    context: &'a Context,
+    etcd: &'a Etcd,
+    trust: Trust,
+    signer: Signer<'a>,
+}
+
+/// Whom the members trust.
+struct Trust {
+    /// The CAs in their Secret. Each etcd loads them when it starts.
+    cas: Bundle,
+    /// The stewards' certificate. All members accept it, also while a CA is replaced.
+    of_stewards: Bundle,
+    is_rotating: bool,
+}
+
+impl Trust {
+    /// The CAs of the stewards' certificate.
+    fn in_use(&self) -> Bundle {
+        self.cas.filter(|ca| self.of_stewards.accepted_by(ca).is_some())
+    }
+
+    /// Whether all members are known to have loaded the CA of a certificate.
+    fn covers(&self, certified: &CertifiedKey) -> bool {
+        let loaded = if self.is_rotating {
+            self.in_use()
+        } else {
+            self.cas.clone()
+        };
+        Bundle::new(certified.certificate.as_bytes())
+            .accepted_by(&loaded)
+            .is_some()
+    }
+}
+
+enum Signer<'a> {
+    Managed(CaSet),
+    Issuer(&'a IssuerReference),
+    /// The user has the key of the CA.
+    Nobody,
+}
+
+impl<'a> ClientPort<'a> {
+    pub(super) async fn read(
+        context: &'a Context,
+        etcd: &'a Etcd,
+        config: &'a TlsConfig,
+    ) -> Result<Self, Fault> {
+        let name = etcd.name_any();
+        let applied = required(context, etcd, &names::etcd_tls_secret(&name)).await?;
+        let signer = if let Some(issuer) = &config.issuer_ref {
+            if !allows_certificates(context, etcd) {
+                return Err(Fault::new(
+                    policy_met::REFUSED,
+                    "the policy refuses the certificates of the Etcd",
+                ));
+            }
+            Signer::Issuer(issuer)
+        } else if config.managed.is_some() {
+            let managed = required(context, etcd, &names::managed_tls_secret(&name)).await?;
+            let (certificate, key) = CLIENT_AUTHORITY;
+            let stored = CertifiedKey {
+                certificate: text(&managed, certificate).unwrap_or_default(),
+                key: text(&managed, key).unwrap_or_default(),
+            };
+            let cas = CaSet::load(stored, bundle(&managed, tls::CLIENT_CA));
+            Signer::Managed(cas.map_err(CertificateError::from)?)
+        } else {
+            Signer::Nobody
+        };
+        let (_, is_rotating) = access_state(etcd);
+        let trust = Trust {
+            cas: bundle(&applied, tls::CLIENT_CA),
+            of_stewards: bundle(&applied, tls::CLIENT_CERT),
+            is_rotating,
+        };
+        Ok(Self {
+            context,
+            etcd,
+            trust,
+            signer,
+        })
+    }
+
+    /// The CAs for clients to trust.
+    pub(super) fn cas(&self) -> String {
+        self.trust.cas.to_pem()
+    }
+
+    /// The certificate that a client is to have now. `None` if Druid can sign none. `issued` is for the Certificate of
+    /// cert-manager.
+    pub(super) async fn certificate(
+        &self,
+        issued: ObjectMeta,
+        spec: CertificateSpec,
+        existing: Option<CertifiedKey>,
+    ) -> Result<Option<CertifiedKey>, Fault> {
+        let now = Timestamp::now();
+        let is_usable = |certified: &CertifiedKey| {
+            let bundle = Bundle::new(certified.certificate.as_bytes());
+            let fits = bundle
+                .leaf()
+                .is_some_and(|leaf| leaf.has_names_of(&spec) && leaf.has_key(certified.key.as_bytes()));
+            fits && bundle
+                .accepted_by(&self.trust.cas)
+                .is_some_and(|valid| valid.contains(&now.as_second()))
+        };
+        let existing = existing.filter(is_usable);
+        let name = issued.name.clone().unwrap_or_default();
+        let newest = match &self.signer {
+            Signer::Nobody => return Ok(None),
+            Signer::Managed(cas) => {
+                let signed = cas.current_or_new(existing.clone(), &spec, now);
+                Some(signed.map_err(CertificateError::from)?)
+            }
+            Signer::Issuer(issuer) => self.request(issued, issuer, spec.clone()).await?,
+        };
+        let newest = match newest {
+            Some(newest) if !self.trust.covers(&newest) => Err(self.unknown_ca()),
+            newest => newest
+                .filter(is_usable)
+                .ok_or_else(|| CertificateError::Pending(name).into()),
+        };
+        newest.or_else(|fault| existing.ok_or(fault)).map(Some)
+    }
+
+    /// Why the members would refuse a new certificate. When the CA of an issuer changes, cert-manager doesn't issue theirs
+    /// again, so they may not learn of it for weeks.
+    fn unknown_ca(&self) -> Fault {
+        let etcd = self.etcd.name_any();
+        let cause = if matches!(self.signer, Signer::Issuer(_)) && !self.trust.is_rotating {
+            let (server, client) = (
+                names::issued_server_secret(&etcd),
+                names::issued_client_secret(&etcd),
+            );
+            format!(
+                "the issuer has a new CA, which the members trust once their own certificates are renewed: to have that \
+                 now, delete the Secrets {server} and {client}, and run `druidctl reconcile` for Etcd {etcd}"
+            )
+        } else {
+            "the members are yet to load a new CA".to_owned()
+        };
+        Fault::new(user_ready::ETCD_NOT_READY, cause)
+    }
+
+    /// What cert-manager has issued.
+    async fn request(
+        &self,
+        metadata: ObjectMeta,
+        issuer: &IssuerReference,
+        spec: CertificateSpec,
+    ) -> Result<Option<CertifiedKey>, Fault> {
+        let client = &self.context.client;
+        let mut request = cert_manager::certificate(metadata, issuer, spec);
+        if !cert_manager::request(self.context, &mut request, |_, _| {}).await? {
+            return Ok(None);
+        }
+        let Some(secret) = get::<Secret>(client, &request, &request.name_any()).await? else {
+            return Ok(None);
+        };
+        cert_manager::own_secret(client, &secret, &request).await?;
+        // cert-manager issues nothing when the CA changes, but does when the Secret is gone.
+        let issued = bundle(&secret, "tls.crt");
+        let (in_use, of_stewards) = (self.trust.in_use(), &self.trust.of_stewards);
+        let begin = |bundle: &Bundle| bundle.leaf().map(|leaf| leaf.validity().start);
+        if issued.accepted_by(&in_use).is_none() && begin(&issued) < begin(of_stewards) {
+            children::delete(client, &secret).await?;
+            return Err(CertificateError::Pending(request.name_any()).into());
+        }
+        Ok(certified_key(&secret))
+    }
+}
+
+async fn required(context: &Context, etcd: &Etcd, name: &str) -> Result<Secret, Fault> {
+    let secret = get(&context.client, etcd, name).await?;
+    secret.ok_or_else(|| Fault::new(user_ready::ETCD_NOT_READY, format!("Secret {name} is missing")))
+}
+
+fn bundle(secret: &Secret, key: &str) -> Bundle {
+    Bundle::new(text(secret, key).unwrap_or_default().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pki::Authority;
+
+    #[test]
+    fn a_new_ca_counts_once_all_members_have_loaded_it() {
+        let [old, new] = [(); 2].map(|()| Authority::create().unwrap());
+        let issue = |ca: &Authority| ca.issue(&CertificateSpec::controller("client")).unwrap();
+        let parse = |certified: &CertifiedKey| Bundle::new(certified.certificate.as_bytes());
+        let only_old = parse(old.certified_key());
+        let both = only_old.and(&parse(new.certified_key()));
+        for (step, cas, in_use, is_rotating, expected) in [
+            ("only the issuer has it", &only_old, &old, false, false),
+            ("the members restart", &both, &old, true, false),
+            ("they have restarted", &both, &old, false, true),
+            ("they get its certificates", &both, &new, true, true),
+        ] {
+            let trust = Trust {
+                cas: cas.clone(),
+                of_stewards: parse(&issue(in_use)),
+                is_rotating,
+            };
+            assert_eq!(trust.covers(&issue(&new)), expected, "{step}");
+        }
+    }
+}

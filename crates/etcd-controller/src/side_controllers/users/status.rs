@@ -1,0 +1,105 @@
+//! The status of an EtcdUser.
+
+use api::{
+    conditions::user_ready as condition,
+    names,
+    v1alpha1::{Condition, ConditionStatus, EtcdUser, EtcdUserStatus},
+};
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use operator::{Context, RequestError};
+use serde_json::json;
+use service::{Reason, error_chain};
+use steward_client::StewardError;
+
+use crate::model::error::{CertificateError, ChildError};
+
+/// Why the Secret of an EtcdUser isn't known to work. Unlike its cause it can be cloned, for all users that it concerns.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct Fault {
+    reason: &'static str,
+    message: String,
+}
+
+impl Fault {
+    pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { reason, message }
+    }
+}
+
+impl Reason for Fault {
+    fn reason(&self) -> &'static str {
+        self.reason
+    }
+}
+
+/// The errors that cause faults.
+trait Cause: Reason {}
+
+impl Cause for CertificateError {}
+impl Cause for ChildError {}
+impl Cause for RequestError {}
+impl Cause for StewardError {}
+
+impl<E: Cause> From<E> for Fault {
+    fn from(error: E) -> Self {
+        Self::new(error.reason(), error_chain(&error))
+    }
+}
+
+/// The Secret is written, and etcd has the user.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Access {
+    /// Whether etcd's authentication is on.
+    pub(super) is_enforced: bool,
+    /// Whether etcd asks for a client certificate that the Secret lacks.
+    pub(super) needs_certificate: bool,
+}
+
+pub(super) async fn report(
+    context: &Context,
+    user: &EtcdUser,
+    access: Result<Access, &Fault>,
+) -> Result<(), Fault> {
+    let (secret, etcd) = (names::user_secret(&user.name_any()), &user.spec.etcd_name);
+    let (is_ready, reason, message) = match access {
+        Err(fault) => (false, fault.reason, fault.message.clone()),
+        Ok(access) if !access.is_enforced => (
+            false,
+            condition::AUTHENTICATION_OFF,
+            format!(
+                "Secret {secret} is written, but Etcd {etcd} checks no permissions: set spec.etcd.authentication to true"
+            ),
+        ),
+        Ok(access) if access.needs_certificate => (
+            true,
+            condition::GRANTED,
+            format!("Secret {secret} gives access, together with a client certificate of your own CA"),
+        ),
+        Ok(_) => (true, condition::GRANTED, format!("Secret {secret} gives access")),
+    };
+    let is_ready = if is_ready {
+        ConditionStatus::True
+    } else {
+        ConditionStatus::False
+    };
+    let previous = user.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let ready = Condition::new(condition::TYPE, is_ready, reason, message);
+    let status = EtcdUserStatus {
+        conditions: vec![
+            ready
+                .observed(user.metadata.generation)
+                .since(previous, Timestamp::now()),
+        ],
+        observed_generation: user.metadata.generation,
+        secret_name: Some(secret),
+        username: Some(user.username()),
+    };
+    let owned = ["conditions", "observedGeneration", "secretName", "username"];
+    match context.applier.apply_status(user, &json!(status), &owned).await {
+        Err(error) if !error.is_not_found() => Err(ChildError::from(error).into()),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,89 @@
+//! Chooses the defaults of a new Etcd's pods, and finds those of an existing one. They are recorded, so that neither a
+//! change of the namespace nor an update of Druid gives running members another user, place or limit.
+
+use api::{AppliedState, conditions::member_fault::POD_NOT_CREATED, names, v1alpha1::Etcd};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::Resource;
+use operator::{
+    Context, RequestError,
+    children::{controller_of, is_controlled_by},
+};
+
+use crate::{
+    model::cluster::{PodDefaults, ValidatedCluster},
+    objects::read::{caches::Caches, stateful_set::replicas},
+};
+
+/// The limits of the restricted profile also reach Etcds from before it was chosen.
+pub(crate) async fn pod_defaults(
+    context: &Context,
+    caches: &Caches,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+) -> Result<PodDefaults, RequestError> {
+    let mut defaults = recorded_or_chosen(context, caches, etcd, cluster).await?;
+    let is_restricted = context.policy.is_restricted();
+    context
+        .platform
+        .set_bounds(
+            &context.client,
+            &cluster.namespace,
+            &mut defaults.admission,
+            is_restricted,
+        )
+        .await?;
+    Ok(defaults)
+}
+
+async fn recorded_or_chosen(
+    context: &Context,
+    caches: &Caches,
+    etcd: &Etcd,
+    cluster: &ValidatedCluster,
+) -> Result<PodDefaults, RequestError> {
+    let (namespace, name) = (&cluster.namespace, &cluster.name);
+    // Either object may be missing: the StatefulSet is created again for larger volumes.
+    let set = caches.stateful_sets.get(namespace, &names::stateful_set(name));
+    let config = caches.config_maps.get(namespace, &names::config_map(name));
+    let recorded = set
+        .and_then(|set| recorded_on(&*set, etcd))
+        .or_else(|| recorded_on(&*config?, etcd));
+
+    let lacks_pods = cluster.applied.as_ref().is_some_and(has_no_pods);
+    let may_choose = if cluster.is_forming {
+        recorded.is_none() || lacks_pods
+    } else {
+        // Pods are also missing for a moment when the cluster wakes up.
+        let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+        lacks_pods && errors.any(|error| error.code == POD_NOT_CREATED)
+    };
+    if !may_choose {
+        return Ok(recorded.unwrap_or_default());
+    }
+    let priority_class = cluster.pod.priority_class.as_deref();
+    let admission = context
+        .platform
+        .admission(&context.client, namespace, priority_class);
+    Ok(PodDefaults {
+        spread: cluster.is_forming || recorded.is_some_and(|recorded| recorded.spread),
+        admission: admission.await?,
+    })
+}
+
+/// `None` for an object of another Etcd. One without an owner is about to be adopted, and its pods may be running.
+fn recorded_on(object: &impl Resource, etcd: &Etcd) -> Option<PodDefaults> {
+    let is_own = controller_of(object).is_none() || is_controlled_by(object, etcd);
+    let recorded = AppliedState::of(object).pod_defaults;
+    is_own.then(|| {
+        recorded
+            .and_then(|defaults| serde_json::from_value(defaults).ok())
+            .unwrap_or_default()
+    })
+}
+
+/// Whether Kubernetes has tried to create pods, and there is none.
+fn has_no_pods(set: &StatefulSet) -> bool {
+    let status = set.status.as_ref();
+    replicas(set) > 0
+        && status.is_some_and(|status| status.observed_generation.is_some() && status.replicas == 0)
+}

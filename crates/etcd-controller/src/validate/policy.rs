@@ -1,0 +1,249 @@
+//! Reviews an Etcd by the installation's policy, and makes the condition `PolicyMet`. Pure.
+
+mod hosts;
+
+use std::path::Path;
+
+use api::{
+    conditions::policy_met,
+    steward::path::ETCD_TLS,
+    takeover::OPERATOR_LABEL,
+    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdConfig, EtcdSpec},
+};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{PodAffinityTerm, Volume},
+};
+use operator::{
+    Context,
+    additions::Additions,
+    policy::{Refusal, Review},
+};
+use service::clock;
+
+use self::hosts::review_address;
+use crate::config::Images;
+
+/// Fails if the profile refuses the spec, or that the cluster `is_moving` between the operators.
+pub(crate) fn check_spec(
+    context: &Context,
+    defaults: &Images,
+    etcd: &Etcd,
+    is_moving: bool,
+) -> Result<(), Refusal> {
+    review_spec(context, defaults, etcd, is_moving)
+        .verdict()
+        .map(drop)
+}
+
+/// Fails if the profile refuses the folder of a Local store, which only its Secret tells.
+pub(crate) fn check_volumes(context: &Context, etcd: &Etcd, volumes: &[Volume]) -> Result<(), Refusal> {
+    let mut review = new_review(context, etcd);
+    review.host_paths(volumes);
+    review.verdict().map(drop)
+}
+
+/// Whether the certificates of the spec may be issued, whatever else it wants.
+pub(crate) fn allows_certificates(context: &Context, etcd: &Etcd) -> bool {
+    let mut review = new_review(context, etcd);
+    hosts::review_certificates(&mut review, etcd, &context.platform.cluster_domain);
+    review.verdict().is_ok()
+}
+
+/// The condition `PolicyMet`, for an Etcd that has or had a violation outside the default profile. `error` has the code and the description with which
+/// the reconcile has ended.
+pub(crate) fn condition(
+    context: &Context,
+    defaults: &Images,
+    etcd: &Etcd,
+    applied: Option<&StatefulSet>,
+    error: Option<(&str, &str)>,
+) -> Option<Condition> {
+    let mut review = review_spec(context, defaults, etcd, etcd.is_of_etcd_druid());
+    let volumes = applied.and_then(|set| set.spec.as_ref()?.template.spec.as_ref()?.volumes.as_deref());
+    review.host_paths(volumes.unwrap_or_default());
+    let (status, reason, message) = match (error, review.verdict()) {
+        (Some((policy_met::REFUSED, message)), _) => {
+            (ConditionStatus::False, policy_met::REFUSED, message.to_owned())
+        }
+        (_, Err(refusal)) => (ConditionStatus::False, policy_met::REFUSED, refusal.to_string()),
+        (_, Ok(Some(violations))) => (
+            ConditionStatus::False,
+            policy_met::WOULD_REFUSE,
+            violations.warning(),
+        ),
+        (_, Ok(None)) => {
+            etcd.condition(policy_met::TYPE)?;
+            (
+                ConditionStatus::True,
+                policy_met::ALLOWED,
+                "the installation's profile allows this spec".to_owned(),
+            )
+        }
+    };
+    let previous = etcd.status.as_ref().map(|status| status.conditions.as_slice());
+    let condition =
+        Condition::new(policy_met::TYPE, status, reason, message).observed(etcd.metadata.generation);
+    Some(condition.since(previous.unwrap_or_default(), clock::now()))
+}
+
+fn new_review<'a>(context: &'a Context, etcd: &'a Etcd) -> Review<'a> {
+    Review::new(
+        &context.policy,
+        etcd.metadata.namespace.as_deref().unwrap_or_default(),
+    )
+}
+
+fn review_spec<'a>(context: &'a Context, defaults: &Images, etcd: &'a Etcd, is_moving: bool) -> Review<'a> {
+    let (mut review, cluster_domain) = (new_review(context, etcd), &context.platform.cluster_domain);
+    review_pods(&mut review, &etcd.spec, defaults);
+    review.additions(&Additions::of_members(&etcd.spec));
+    review_scheduling(&mut review, &etcd.spec);
+    review_metadata(&mut review, &etcd.spec);
+    review_options(&mut review, &etcd.spec.etcd, cluster_domain);
+    hosts::review_peers(&mut review, &etcd.spec.etcd, cluster_domain);
+    hosts::review_certificates(&mut review, etcd, cluster_domain);
+    if etcd
+        .spec
+        .backup
+        .tls
+        .as_ref()
+        .is_some_and(|tls| tls.allowed_client_names.is_empty())
+    {
+        review.refuse(
+            "spec.backup.tls.allowedClientNames",
+            "without names, each certificate of the CA may remove members",
+        );
+    }
+    if is_moving && !context.policy.takeovers {
+        review.refuse(
+            OPERATOR_LABEL,
+            "a move from or to etcd-druid needs policy.takeovers",
+        );
+    }
+    review
+}
+
+fn review_pods(review: &mut Review<'_>, spec: &EtcdSpec, defaults: &Images) {
+    review.root("spec.runAsRoot", spec.runs_as_root());
+    // Tenants choose their version of etcd, but not that of the steward: an earlier one lacks guards.
+    if let Some(image) = spec
+        .etcd_image()
+        .filter(|image| repository(image) != repository(&defaults.etcd))
+    {
+        review.image("spec.etcd.image", image);
+    }
+    if let Some(image) = spec.steward_image().filter(|image| *image != defaults.steward) {
+        review.image("spec.backup.image", image);
+    }
+    let of_data = spec.storage_class.as_deref().filter(|class| !class.is_empty());
+    review.storage_class("spec.storageClass", of_data);
+    if let Some(scratch) = &spec.backup.scratch_volume {
+        review.storage_class("spec.backup.scratchVolume", scratch.storage_class.as_deref());
+    }
+}
+
+/// An image without its tag and digest.
+fn repository(image: &str) -> &str {
+    let image = image.split_once('@').map_or(image, |(name, _)| name);
+    let tagged = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    tagged.map_or(image, |(name, _)| name)
+}
+
+fn review_scheduling(review: &mut Review<'_>, spec: &EtcdSpec) {
+    review.priority_class("spec.priorityClassName", spec.priority_class_name.as_deref());
+    let Some(constraints) = &spec.scheduling_constraints else {
+        return;
+    };
+    review.tolerations("spec.schedulingConstraints.tolerations", &constraints.tolerations);
+    let apart = constraints
+        .affinity
+        .as_ref()
+        .and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    let required = apart.and_then(|apart| apart.required_during_scheduling_ignored_during_execution.as_ref());
+    let selects_others = |term: &PodAffinityTerm| {
+        term.namespace_selector.is_some()
+            || term
+                .namespaces
+                .iter()
+                .flatten()
+                .any(|name| name != review.namespace)
+    };
+    if required.into_iter().flatten().any(selects_others) {
+        review.refuse(
+            "spec.schedulingConstraints.affinity",
+            "a required podAntiAffinity would keep pods of other namespaces away, so make it a preferred one",
+        );
+    }
+}
+
+fn review_metadata(review: &mut Review<'_>, spec: &EtcdSpec) {
+    review.labels("spec.labels", &spec.labels);
+    review.annotations("spec.annotations", &spec.annotations);
+    if let Some(jobs) = &spec.jobs {
+        review.labels("spec.jobs.labels", &jobs.labels);
+        review.annotations("spec.jobs.annotations", &jobs.annotations);
+    }
+    if let Some(service) = &spec.etcd.client_service {
+        if let Some(type_) = service.external_type() {
+            let allowed = &review.policy.service_types;
+            review.listed(
+                "spec.etcd.clientService.type",
+                type_.as_str(),
+                allowed,
+                "serviceTypes",
+            );
+        }
+        review.labels("spec.etcd.clientService.labels", &service.labels);
+        review.annotations("spec.etcd.clientService.annotations", &service.annotations);
+    }
+    if let Some(account) = &spec.service_account {
+        review.annotations("spec.serviceAccount.annotations", &account.annotations);
+    }
+}
+
+// FOLDED: Options of etcd that name files or hosts, or that would stop the backups.
+
+/// The largest change that a delta snapshot holds: `MAX_EVENT_SIZE` in the crate etcd-storage.
+const MAX_REQUEST_BYTES: u64 = 64 << 20;
+
+fn review_options(review: &mut Review<'_>, config: &EtcdConfig, cluster_domain: &str) {
+    for (name, value) in &config.extra_options {
+        let field = format!("spec.etcd.extraOptions.{name}");
+        match name.trim_start_matches("experimental-") {
+            "log-outputs" if !value.split(',').all(is_standard_stream) => {
+                review.refuse(&field, "only stdout and stderr are allowed");
+            }
+            "auth-token" if value.split(',').any(|setting| names_foreign_key(setting, config)) => {
+                review.refuse(
+                    &field,
+                    format!("only the keys in {ETCD_TLS} and in spec.etcd.volumeMounts are allowed"),
+                );
+            }
+            "max-request-bytes" if value.parse::<u64>().is_ok_and(|bytes| bytes > MAX_REQUEST_BYTES) => {
+                review.refuse(
+                    &field,
+                    format!("a delta snapshot holds no write of more than {MAX_REQUEST_BYTES} bytes"),
+                );
+            }
+            "distributed-tracing-address" => review_address(review, &field, value, cluster_domain),
+            _ => {}
+        }
+    }
+}
+
+fn is_standard_stream(output: &str) -> bool {
+    matches!(output.trim(), "default" | "stdout" | "stderr")
+}
+
+fn names_foreign_key(setting: &str, config: &EtcdConfig) -> bool {
+    match setting.split_once('=') {
+        Some(("priv-key" | "pub-key", file)) => {
+            let mounts = config.volume_mounts.iter().map(|mount| mount.mount_path.as_str());
+            let mut folders = mounts.chain([ETCD_TLS]).map(Path::new);
+            let path = Path::new(file);
+            !file.is_empty() && !folders.any(|folder| path == folder || path.parent() == Some(folder))
+        }
+        _ => false,
+    }
+}

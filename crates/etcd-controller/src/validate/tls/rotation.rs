@@ -1,0 +1,345 @@
+//! Replaces the certificates of a running cluster without an outage. etcd reads its certificate again for each connection,
+//! but the CAs that it trusts only when it starts. If a CA and the certificates that it has signed changed at once,
+//! members that have restarted and members that haven't would refuse each other. So the members first trust both CAs,
+//! then get the new certificates, and then drop the old CA.
+//!
+//! All state is in the Secret that was applied last, and in what the members report: a replacement continues after a
+//! crash between any two steps, and can be changed or taken back at any time.
+
+use std::ops::Range;
+
+use api::{
+    steward::{ClusterConfig, certificates_hash, custom_tls, tls},
+    v1alpha1::{Etcd, EtcdMemberStatus},
+};
+use k8s_openapi::{ByteString, api::core::v1::Secret};
+use operator::children::is_controlled_by;
+
+use super::condition;
+use crate::{
+    model::cluster::{PeerTls, Rotation, RotationStep, SecretData, Tls},
+    objects::read::dereference::{Referenced, serves_clients_with_tls},
+    pki::check::{Bundle, CertificateRole},
+};
+
+/// How long before the old certificates expire the new ones are applied although members may refuse them, in
+/// seconds.
+const LAST_MOMENT: i64 = 60 * 60;
+
+/// Keys of the applied Secret for one port of etcd.
+pub(super) struct PortKeys {
+    cas: &'static str,
+    /// The Secret's keys for each certificate and its private key, and the certificate's role.
+    certificates: &'static [(&'static str, &'static str, CertificateRole)],
+}
+
+pub(super) const CLIENT_PORT: PortKeys = PortKeys {
+    cas: tls::CLIENT_CA,
+    certificates: &[
+        (
+            tls::CLIENT_SERVER_CERT,
+            tls::CLIENT_SERVER_KEY,
+            CertificateRole::Server,
+        ),
+        (tls::CLIENT_CERT, tls::CLIENT_KEY, CertificateRole::Client),
+    ],
+};
+
+pub(super) const PEER_PORT: PortKeys = PortKeys {
+    cas: tls::PEER_CA,
+    certificates: &[(tls::PEER_CERT, tls::PEER_KEY, CertificateRole::Peer)],
+};
+
+const STEWARD_PORT: PortKeys = PortKeys {
+    cas: custom_tls::CA,
+    certificates: &[(custom_tls::CERT, custom_tls::KEY, CertificateRole::Server)],
+};
+
+/// Whether all members use what was applied last.
+#[derive(Debug, Clone, Copy)]
+struct MembersUpdated {
+    /// Every etcd has loaded the CAs.
+    cas: bool,
+    /// Every member uses the certificates.
+    certificates: bool,
+}
+
+/// Replaces the wanted certificates by those that the members can have now.
+pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
+    let is_own = |secret: &&Secret| referenced.has_formed(etcd) && is_controlled_by(*secret, etcd);
+    let applied = tls.applied.as_ref().filter(is_own);
+    let Some(applied) = applied.and_then(|secret| secret.data.as_ref()) else {
+        return;
+    };
+    let cluster = referenced.applied_cluster();
+    if cluster.as_ref().is_some_and(|cluster| cluster.members.is_empty()) {
+        // No etcd runs, and all will start with the same files.
+        return;
+    }
+    // Nobody uses what is left of a port without TLS.
+    let serves_clients = cluster.as_ref().is_none_or(|cluster| cluster.client_tls)
+        || referenced
+            .formed_members
+            .iter()
+            .any(|member| serves_clients_with_tls(member));
+    let serves_peers = cluster
+        .as_ref()
+        .is_none_or(|cluster| PeerTls::of(cluster) != PeerTls::Off);
+    // While the configuration is unknown, nobody is known to have updated.
+    let cluster = cluster.unwrap_or_default();
+    let members = Members::of(&cluster, referenced);
+    let loaded = cas_hash(applied, cluster.client_tls, PeerTls::of(&cluster));
+    let updated = MembersUpdated {
+        cas: members.all_have(loaded_cas, &loaded),
+        certificates: members.all_have(used_certificates, &used_hash(applied)),
+    };
+    let now = referenced.read_at.as_second();
+    let [clients, mut peers] = condition::hosts(etcd);
+    if tls.skip_peer_san_verification && !condition::is_skip_ignored(etcd) {
+        // One shows whether the name is right, and etcd doesn't compare the names with addresses.
+        peers.truncate(1);
+    }
+    let ports = [
+        (serves_clients, CLIENT_PORT, clients),
+        (serves_peers, PEER_PORT, peers),
+    ];
+    let ports = ports.into_iter().filter(|(is_used, ..)| *is_used);
+    let steps = ports.filter_map(|(_, port, hosts)| port.stage(applied, &mut tls.etcd, &hosts, updated, now));
+    let step = steps.min();
+
+    let loaded = cas_hash(&tls.etcd, tls.client, tls.peer);
+    let is_outdated = |status: &EtcdMemberStatus| loaded_cas(status).is_some_and(|hash| hash != loaded);
+    let step = step.or_else(|| members.any(is_outdated).then_some(RotationStep::Load));
+    tls.rotation = step.map(|step| Rotation {
+        step,
+        waits_for: match step {
+            RotationStep::Replace => members.without(used_certificates, &used_hash(&tls.etcd)),
+            _ => members.without(loaded_cas, &loaded),
+        },
+    });
+}
+
+/// The members of the configuration that was applied last, and what they report.
+struct Members<'a>(Vec<(&'a str, Option<&'a EtcdMemberStatus>)>);
+
+/// The hash of something that a member uses.
+type Report = fn(&EtcdMemberStatus) -> Option<&str>;
+
+impl<'a> Members<'a> {
+    fn of(cluster: &'a ClusterConfig, referenced: &'a Referenced) -> Self {
+        let names = cluster.members.iter().map(|member| member.name.as_str());
+        Self(names.map(|name| (name, referenced.status_of(name))).collect())
+    }
+
+    /// Names of the members that report another hash, or none.
+    fn without(&self, report: Report, hash: &str) -> Vec<String> {
+        let others = self.0.iter();
+        let others = others.filter(|(_, status)| status.and_then(report) != Some(hash));
+        others.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    fn all_have(&self, report: Report, hash: &str) -> bool {
+        !self.0.is_empty() && self.without(report, hash).is_empty()
+    }
+
+    fn any(&self, is: impl Fn(&EtcdMemberStatus) -> bool) -> bool {
+        self.0.iter().any(|(_, status)| status.is_some_and(&is))
+    }
+}
+
+/// When the certificates of each port are valid.
+pub(super) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
+    let ports = [
+        ("client", CLIENT_PORT, &tls.etcd),
+        ("peer", PEER_PORT, &tls.etcd),
+        ("steward", STEWARD_PORT, &tls.steward),
+    ];
+    let validity = |port, data| PortCertificates::read(&port, data)?.validity();
+    let each = ports
+        .into_iter()
+        .map(|(name, port, data)| Some((name, validity(port, data)?)));
+    each.flatten().collect()
+}
+
+/// The hash of the CAs that a member's etcd has loaded; `None` if it has never run.
+fn loaded_cas(status: &EtcdMemberStatus) -> Option<&str> {
+    status.observed_config_hash.as_ref()?;
+    Some(status.observed_tls_hash.as_deref().unwrap_or_default())
+}
+
+fn used_certificates(status: &EtcdMemberStatus) -> Option<&str> {
+    status.observed_certificates_hash.as_deref()
+}
+
+/// What members report that have loaded the CAs in `data`, as their configuration names them.
+fn cas_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
+    let client = client_tls.then_some(tls::CLIENT_CA);
+    let peer = (peer_tls != PeerTls::Off).then_some(tls::PEER_CA);
+    let keys = client.into_iter().chain(peer);
+    certificates_hash(keys.filter_map(|key| data.get(key)).map(|value| &value.0))
+}
+
+/// What members report that use the certificates in `data`.
+fn used_hash(data: &SecretData) -> String {
+    let values = tls::CERTIFICATES.iter().filter_map(|key| data.get(*key));
+    certificates_hash(values.map(|value| &value.0))
+}
+
+impl PortKeys {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let certificates = self.certificates.iter();
+        let certificates = certificates.flat_map(|(certificate, key, _)| [*certificate, *key]);
+        certificates.chain([self.cas])
+    }
+
+    /// Changes `wanted` to what the members can have now. `None` if that is all. `hosts` are those that servers need in
+    /// their certificates.
+    fn stage(
+        &self,
+        applied: &SecretData,
+        wanted: &mut SecretData,
+        hosts: &[String],
+        updated: MembersUpdated,
+        now: i64,
+    ) -> Option<RotationStep> {
+        let (old, mut new) = (
+            PortCertificates::read(self, applied)?,
+            PortCertificates::read(self, wanted)?,
+        );
+        new.hosts = hosts.iter().filter(|host| old.serve(host)).cloned().collect();
+        new.leads_to_hosts = hosts.len() > 1 && old.lead_to(hosts);
+        let next = next(&old, &new, updated, now);
+        let cas = new.cas.and(&next.old_cas);
+        let step = if next.replaces && next.old_cas.is_empty() {
+            None
+        } else if !new.fit(&new.cas, now) {
+            Some(RotationStep::Refused)
+        } else if next.replaces {
+            Some(RotationStep::Replace)
+        } else {
+            Some(RotationStep::Trust)
+        };
+        let has_same = cas.contains(&old.cas) && old.cas.contains(&cas);
+        if has_same && !cas.is_empty() {
+            // Another order or comment isn't worth a restart.
+            copy(applied, wanted, self.cas);
+        } else if !next.old_cas.is_empty() {
+            let pem = ByteString(cas.to_pem().into_bytes());
+            wanted.insert(self.cas.to_owned(), pem);
+        }
+        if !next.replaces {
+            for (certificate, key, _) in self.certificates {
+                copy(applied, wanted, certificate);
+                copy(applied, wanted, key);
+            }
+        }
+        step
+    }
+}
+
+fn copy(from: &SecretData, to: &mut SecretData, key: &str) {
+    if let Some(value) = from.get(key) {
+        to.insert(key.to_owned(), value.clone());
+    }
+}
+
+/// The certificates of a port, and whom its users trust.
+struct PortCertificates {
+    cas: Bundle,
+    /// The certificates, with their private keys and roles.
+    certificates: Vec<(Bundle, ByteString, CertificateRole)>,
+    /// The hosts that server certificates must be valid for.
+    hosts: Vec<String>,
+    /// Whether the names in peer certificates must also resolve to `hosts`.
+    leads_to_hosts: bool,
+}
+
+impl PortCertificates {
+    /// Reads the certificates of a port from a Secret's data; `None` if a key is missing.
+    fn read(port: &PortKeys, data: &SecretData) -> Option<Self> {
+        let certificates = port.certificates.iter().map(|(certificate, key, role)| {
+            let certificate = Bundle::new(&data.get(*certificate)?.0);
+            Some((certificate, data.get(*key)?.clone(), *role))
+        });
+        Some(Self {
+            cas: Bundle::new(&data.get(port.cas)?.0),
+            certificates: certificates.collect::<Option<_>>()?,
+            hosts: Vec::new(),
+            leads_to_hosts: false,
+        })
+    }
+
+    /// Whether someone who trusts `cas` accepts all certificates.
+    fn fit(&self, cas: &Bundle, now: i64) -> bool {
+        let are_accepted = self.certificates.iter().all(|(certificate, key, role)| {
+            let leaf = certificate.leaf();
+            let is_usable = leaf.is_some_and(|leaf| leaf.has_key(&key.0) && leaf.may_be(*role));
+            let accepted = certificate.accepted_by(cas);
+            is_usable && accepted.is_some_and(|accepted| accepted.contains(&now))
+        });
+        let are_found = !self.leads_to_hosts || self.lead_to(&self.hosts);
+        are_accepted && are_found && self.hosts.iter().all(|host| self.serve(host))
+    }
+
+    /// Whether peers accept the certificates from these hosts.
+    fn lead_to(&self, hosts: &[String]) -> bool {
+        self.certificates.iter().all(|(certificate, _, role)| {
+            *role != CertificateRole::Peer || certificate.leaf().is_some_and(|leaf| leaf.leads_to(hosts))
+        })
+    }
+
+    /// Whether the certificates of servers are valid for a host.
+    fn serve(&self, host: &str) -> bool {
+        self.certificates.iter().all(|(certificate, _, role)| {
+            *role == CertificateRole::Client || certificate.leaf().is_some_and(|leaf| leaf.is_valid_for(host))
+        })
+    }
+
+    /// The validity of the certificate that expires first, or whose CA does.
+    fn validity(&self) -> Option<Range<i64>> {
+        let validities = self.certificates.iter().filter_map(|(certificate, ..)| {
+            let accepted = certificate.accepted_by(&self.cas);
+            accepted.or_else(|| Some(certificate.leaf()?.validity()))
+        });
+        validities.min_by_key(|validity| validity.end)
+    }
+
+    /// Whether a certificate can't do without one of `cas`.
+    fn need(&self, cas: &Bundle, others: &Bundle) -> bool {
+        self.certificates.iter().any(|(certificate, ..)| {
+            certificate.accepted_by(cas).is_some() && certificate.accepted_by(others).is_none()
+        })
+    }
+}
+
+/// What the members can have now.
+struct Next {
+    /// Whether the members get the new certificates.
+    replaces: bool,
+    /// The old CAs that stay trusted beside the new ones.
+    old_cas: Bundle,
+}
+
+fn next(old: &PortCertificates, new: &PortCertificates, updated: MembersUpdated, now: i64) -> Next {
+    let trusted_by_all = if updated.cas {
+        old.cas.clone()
+    } else {
+        // A member that didn't trust these couldn't reach the others.
+        old.cas.filter(|ca| old.need(ca, &Bundle::default()))
+    };
+    let expires_soon = !old.fit(&old.cas, now + LAST_MOMENT) && new.fit(&new.cas, now);
+    let replaces = new.fit(&trusted_by_all, now) || expires_soon || !old.fit(&old.cas, now);
+    let old_cas = old.cas.filter(|ca| {
+        // Clients may have certificates of any of them, so an empty file must not drop one.
+        let is_needed = new.cas.is_empty()
+            || !updated.certificates
+            || old.need(ca, &new.cas)
+            || (replaces && new.need(ca, &new.cas));
+        let is_valid = ca.leaf().is_some_and(|ca| ca.validity().contains(&now));
+        is_needed && is_valid && !new.cas.contains(ca)
+    });
+    Next { replaces, old_cas }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,59 @@
+//! What counts of a file with keys for backups. Signatures and fingerprints of keys are stored, so this must not change.
+
+use std::fmt;
+
+use super::{decode, trim};
+
+/// The content of the file with a signing key.
+pub struct SigningKey {
+    /// The bytes of the file, as releases up to 0.2.0 take them.
+    pub verbatim: Vec<u8>,
+    /// The text of the file, which is the same however an editor has saved it. `None` for a binary key.
+    pub text: Option<String>,
+}
+
+impl SigningKey {
+    /// As many bytes as the hash has.
+    pub const MIN_SIZE: usize = 32;
+
+    /// `None` if the key is too short.
+    pub fn new(file: &[u8]) -> Option<Self> {
+        let text = decode(file).ok().map(|saved| {
+            let lines = saved
+                .split(['\r', '\n'])
+                .map(trim)
+                .filter(|line| !line.is_empty());
+            lines.collect::<Vec<_>>().join("\n")
+        });
+        let key = Self {
+            verbatim: verbatim(file).to_vec(),
+            text: text.filter(|text| text.len() >= Self::MIN_SIZE),
+        };
+        (key.verbatim.len() >= Self::MIN_SIZE).then_some(key)
+    }
+
+    /// Two files have the same key if they have the same secret.
+    pub fn secret(&self) -> &[u8] {
+        self.text.as_ref().map_or(&self.verbatim, String::as_bytes)
+    }
+}
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SigningKey").finish_non_exhaustive()
+    }
+}
+
+/// See [`SigningKey::verbatim`].
+pub fn verbatim(file: &[u8]) -> &[u8] {
+    file.strip_suffix(b"\n").unwrap_or(file)
+}
+
+/// The lines of a file of `age-keygen` that have to be secret keys, with their numbers.
+pub fn age_identities(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    // `age-keygen` prints "Public key:" to standard error, which people save along with the key.
+    let is_remark = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("Public key:");
+    (1..)
+        .zip(text.lines().map(trim))
+        .filter(move |(_, line)| !is_remark(line))
+}

@@ -1,0 +1,11 @@
+//! Durations and times as people type them, for the flags of druidctl and etcd-steward.
+//!
+//! Manifests are stricter, because programs in Go read them too: see [`crate::go_duration`].
+
+mod duration;
+mod point;
+mod time;
+
+pub use self::duration::{InvalidDuration, duration, seconds};
+pub use self::point::{InvalidPoint, Point, point};
+pub use self::time::{InvalidTime, time};

@@ -1,0 +1,110 @@
+//! A point in the history of an etcd: a time, a revision or a snapshot.
+
+use std::fmt;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::time::{InvalidTime, time};
+
+const REVISION_MARK: &str = "rev:";
+/// What the names of full and delta snapshots begin with.
+const SNAPSHOT_KINDS: [&str; 2] = ["Full-", "Incr-"];
+/// A number may be meant as Unix seconds if that time is so close to now. A restore raises revisions to the same magnitude.
+const PLAUSIBLE_AGE: SignedDuration = SignedDuration::from_hours(2 * 365 * 24);
+
+/// Displays in a form that [`point`] reads back, at any later time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Point {
+    Time(Timestamp),
+    Revision(i64),
+    Snapshot(String),
+}
+
+/// Why a text names no single point.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPoint {
+    #[error(
+        "expected a revision, the name of a snapshot, or a time like 2026-05-01T08:00:00Z or \"10m ago\""
+    )]
+    Malformed,
+    #[error("a revision is a number from 1 on")]
+    Revision,
+    #[error("this may be a revision or Unix seconds: write rev:{0} or @{0}")]
+    Ambiguous(i64),
+    #[error(transparent)]
+    Time(InvalidTime),
+}
+
+/// Reads a revision (`1234`, `rev:1234`), the name of a snapshot, or a [`time`].
+pub fn point(text: &str) -> Result<Point, InvalidPoint> {
+    let text = text.trim();
+    if SNAPSHOT_KINDS.iter().any(|kind| text.starts_with(kind)) {
+        return Ok(Point::Snapshot(text.to_owned()));
+    }
+    let marked = text.strip_prefix(REVISION_MARK);
+    match marked.unwrap_or(text).parse() {
+        Ok(number) if marked.is_none() && is_plausible_time(number) => Err(InvalidPoint::Ambiguous(number)),
+        Ok(revision @ 1..) => Ok(Point::Revision(revision)),
+        Err(_) if marked.is_none() => time(text).map(Point::Time).map_err(|error| match error {
+            InvalidTime::Malformed => InvalidPoint::Malformed,
+            error => InvalidPoint::Time(error),
+        }),
+        _ => Err(InvalidPoint::Revision),
+    }
+}
+
+fn is_plausible_time(seconds: i64) -> bool {
+    Timestamp::from_second(seconds)
+        .is_ok_and(|time| time.duration_until(Timestamp::now()).abs() < PLAUSIBLE_AGE)
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Time(time) => write!(f, "{time}"),
+            Self::Revision(revision) => write!(f, "{REVISION_MARK}{revision}"),
+            Self::Snapshot(name) => f.write_str(name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_each_kind_and_what_it_displays() {
+        let (now, full) = (
+            Timestamp::now().as_second(),
+            "Full-00000000-00000008-1700000000.gz",
+        );
+        for (text, expected) in [
+            ("7".to_owned(), Point::Revision(7)),
+            ("1000000500".to_owned(), Point::Revision(1_000_000_500)),
+            (format!("rev:{now}"), Point::Revision(now)),
+            (
+                format!("@{now}"),
+                Point::Time(Timestamp::from_second(now).unwrap()),
+            ),
+            (full.to_owned(), Point::Snapshot(full.to_owned())),
+        ] {
+            assert_eq!(point(&text).as_ref(), Ok(&expected));
+            assert_eq!(point(&expected.to_string()), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn refuses_with_the_cause() {
+        let now = Timestamp::now().as_second().to_string();
+        for (text, cause) in [
+            (now.as_str(), "write rev:"),
+            ("0", "from 1 on"),
+            ("rev:x", "from 1 on"),
+            ("10m", "expected a revision"),
+            ("2023-11-14 22:13:20", "has no zone"),
+        ] {
+            let error = point(text).unwrap_err().to_string();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+}
