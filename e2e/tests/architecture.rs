@@ -44,7 +44,11 @@ fn programs_are_listed_as_such() {
     let with_main = crates()
         .into_iter()
         .filter(|(_, folder)| folder.join("src/main.rs").exists());
-    let with_main: Vec<_> = with_main.map(|(name, _)| name).collect();
+    let for_tests = documented(CRATES, "only for tests");
+    let with_main: Vec<_> = with_main
+        .map(|(name, _)| name)
+        .filter(|name| !for_tests.contains_key(name))
+        .collect();
     assert_eq!(
         with_main,
         Vec::from_iter(documented(CRATES, "programs").into_keys())
