@@ -1,18 +1,35 @@
-//! The cluster's backups. The steward beside the etcd leader is the backup owner and takes them; the others stand
-//! by.
+//! Takes the cluster's backups. The steward beside the etcd leader is the *backup owner*, and takes them. The other
+//! stewards stand by.
 //!
 //! While this member leads, `owner` runs these tasks, which share a `BackupContext`:
 //!
 //! - `snapshotter` takes full snapshots and deltas, and `upload` stores them.
-//! - `auth` has a full snapshot taken when users or roles change.
+//! - `auth` requests a full snapshot when users or roles change.
 //! - `secrets` reports credentials and keys that can't be used.
-//! - `verification` reads the newest chain back, and looks for lost keys.
-//! - `retention` deletes old backups, as far as both found the newer ones good.
-//! - `prefix::watch` sees whether another cluster stores its backups in the same place.
-//! - `secondary` copies all backups to a second store.
+//! - `verification` reads the newest chain back, and its `key_counts` looks for keys that etcd has lost.
+//! - `retention` deletes old backups, once newer ones have passed both of those checks.
+//! - `prefix::watch` detects another cluster that stores its backups in the same place.
+//! - `secondary` copies the backups to a second store.
 //!
-//! The `fence` keeps a former leader from writing to the store. `chain` checks whose history stored snapshots
-//! belong to, and `findings` keeps what the tasks have learned about them.
+//! `findings` caches what these tasks have learned about the stored snapshots.
+//!
+//! # Invariants
+//!
+//! - The backup owner completes an upload to the first store, or deletes an object, only after it has confirmed that
+//!   its member leads (`fence`). Otherwise a leader that is cut off would write beside its successor.
+//! - A delta continues only a chain that provably is this cluster's (`chain`), and leaves no gap (`snapshotter`).
+//!   Otherwise a restore would mix the events of two clusters, or lack some.
+//! - Older chains are deleted only after a newer full snapshot was read back, and has a plausible number of keys
+//!   (`retention`). Otherwise the last chain that restores could be deleted.
+//!
+//! # Example
+//!
+//! `etcd-0` leads in Raft term 7, and has stored a full snapshot at revision 100 and deltas up to 140. It is cut off
+//! while it uploads the delta 141-150, so its fence fails, and the upload is canceled. `etcd-1` wins term 8, and its
+//! steward lists the store. The manifests name this cluster, and etcd has the event with which the last delta ends. So
+//! the steward continues the chain: it watches etcd from revision 141, and needs no new full snapshot.
+//!
+//! See docs/design/0001-backup-owner.md.
 
 mod auth;
 mod chain;

@@ -1,4 +1,4 @@
-//! What the rest of the steward sees of the backups: their state, and a way to have snapshots taken.
+//! The interface of the backups for the rest of the steward: their state, and requests for snapshots.
 
 mod error;
 mod failures;
@@ -21,26 +21,31 @@ pub use self::{
 /// How long a caller waits for a snapshot while storing it fails.
 const FAILING_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Whether a snapshot is to be the last one of its cluster.
+/// Whether a snapshot is to be final, which promises that no write follows it. If several requests share a snapshot,
+/// the greatest value counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finality {
+    /// The snapshot is an ordinary one.
     #[default]
     None,
-    /// If the cluster is written meanwhile, an ordinary snapshot is stored. Either way the request is recorded: see
-    /// [`snapstore::ending`].
+    /// If a client writes before the upload ends, an ordinary snapshot is stored instead. Either way, the manifests
+    /// record the request: see [`snapstore::ending`].
     Preferred,
-    /// If the cluster is written meanwhile, nothing is stored.
+    /// If a client writes before the upload ends, nothing is stored, and the request fails.
     Required,
-    /// As `Required`, and the request is recorded once the snapshot is stored. So a refused one ends the wait of no copy.
+    /// Like `Required`, but the manifests record the request once the snapshot is stored. A failed request isn't
+    /// recorded, so a copy that waits for the cluster's end doesn't act on it.
     RequiredAndRecorded,
 }
 
+/// The properties of a full snapshot that go into its name and manifest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotMarks {
     pub finality: Finality,
-    /// The snapshot may replace older ones, however few keys it has.
+    /// Retention may delete older chains because of this snapshot, however few keys it has.
     pub accepts_fewer_keys: bool,
-    /// The schedule has caused the snapshot, so retention counts it. A request can't claim this.
+    /// The schedule has caused the snapshot. Retention counts such snapshots apart from the others. The backup owner
+    /// ignores this field in a request.
     pub is_scheduled: bool,
 }
 
@@ -65,9 +70,9 @@ pub struct SnapshotRequest {
 #[derive(Debug, Clone)]
 pub struct BackupHandle {
     pub store: Arc<SnapshotStore>,
-    /// Up to date only while this steward owns the backups.
+    /// The state of the backups, which is up to date only while this steward owns them.
     pub state: watch::Receiver<BackupState>,
-    /// `Some` while this steward owns the backups.
+    /// The channel to the snapshotter. It is `Some` while this steward owns the backups.
     pub(crate) requests: watch::Receiver<Option<mpsc::Sender<SnapshotRequest>>>,
 }
 
@@ -77,8 +82,10 @@ impl BackupHandle {
         self.requests.borrow().is_some()
     }
 
-    /// Has a snapshot taken and waits until it is stored. Fails if that takes long and the store or etcd
-    /// fails, though the backup owner keeps trying.
+    /// Requests a snapshot, and waits until it is stored. Returns `None` for a delta that wasn't needed.
+    ///
+    /// A slow upload has no timeout. But if attempts still fail after `FAILING_SNAPSHOT_TIMEOUT`, the call returns
+    /// `NotYet`, while the backup owner keeps trying.
     pub async fn take(
         &self,
         kind: SnapshotKind,
@@ -103,7 +110,8 @@ impl BackupHandle {
         }
     }
 
-    /// Waits for [`FAILING_SNAPSHOT_TIMEOUT`], and then until snapshots of this kind fail.
+    /// Waits for [`FAILING_SNAPSHOT_TIMEOUT`], and then until there is a failure that affects snapshots of this kind,
+    /// and is newer than `start`.
     pub(crate) async fn failure(&self, kind: SnapshotKind, start: Instant) -> BackupError {
         sleep(FAILING_SNAPSHOT_TIMEOUT).await;
         let mut state = self.state.clone();

@@ -1,7 +1,25 @@
-//! Writes the keys that a prefix had at a point in the backups into the running cluster.
+//! Writes the keys that a prefix had at a point in the backups into the running cluster, while clients go on writing.
 //!
-//! Nothing is remembered between two attempts: what is left to write follows from the backups, the revision of the preview,
-//! and the cluster. See docs/design/0051-restoring-keys.md.
+//! A request without a consent is a *preview*: it reports what would happen to each key, and writes nothing. The user
+//! then passes that preview back as the *consent*.
+//!
+//! # Invariants
+//!
+//! - A consent is valid only for the cluster, the keys and the settings that its preview has shown.
+//! - A key is written only if no client has changed or deleted it since the preview. Each put is guarded by the key's
+//!   modification revision, as an optimistic lock, and `deletions` covers what that guard can't see.
+//! - Attempts are idempotent, and store no progress. What is left to write follows from the backups, the consent and
+//!   the cluster, so another steward can continue after a crash.
+//! - The restore deletes nothing, and isn't atomic: each batch is a transaction of its own.
+//!
+//! # Example
+//!
+//! The backups have `/app/a`, `/app/b` and `/app/c` at revision 500. The preview at revision 900 finds all three
+//! missing. Before the user consents, a client creates `/app/b` with a new value, and creates and deletes `/app/c`. The
+//! restore writes only `/app/a`, and reports the other two as changed. If it is run again, it finds `/app/a` with the
+//! stored value, counts it as created, and writes nothing.
+//!
+//! See docs/design/0051-restoring-keys.md.
 
 mod deletions;
 mod error;
@@ -32,10 +50,11 @@ use crate::{
     operations::ProgressReporter,
 };
 
-/// After each transaction, other clients have etcd to themselves for as long as it took, and at least for this long.
+/// The shortest pause after a transaction. The restore pauses for as long as the transaction took, to leave etcd to
+/// other clients at least half of the time.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
-/// A request, with what it takes to carry it out.
+/// A request to preview or restore keys, with its dependencies.
 #[derive(Debug)]
 pub struct KeyRestore {
     pub context: MemberContext,
@@ -43,15 +62,17 @@ pub struct KeyRestore {
     pub config: RunningConfig,
     pub prefix: Vec<u8>,
     pub point: RestorePoint,
+    /// Whether keys that exist with another value are overwritten.
     pub overwrite: bool,
-    /// Without it, nothing is written.
+    /// The preview to which the user has agreed. Without a consent, nothing is written.
     pub consent: Option<KeysPreview>,
     /// The cluster's revision before the first attempt with this consent.
     pub start_revision: i64,
 }
 
 impl KeyRestore {
-    /// Goes through the keys once to find all that stands in the way, and with a consent once more to write them.
+    /// Compares all keys with the cluster, and checks the consent and the limits. With a consent, a second pass then
+    /// writes the keys. So an obstacle that can be foreseen stops the restore before its first write.
     pub async fn run(&self, progress: &ProgressReporter) -> Result<RestoreKeysResult, KeyRestoreError> {
         let limits = Limits::of(&self.config);
         let live = LiveKeys::connect(&self.context, self.consent.as_ref()).await?;
@@ -60,6 +81,7 @@ impl KeyRestore {
             Source::read(&self.context, &self.backups, &self.prefix, self.point(), progress).await?;
         let (revision, started) = match &self.consent {
             Some(consent) => (consent.revision, self.start_revision.max(consent.revision)),
+            // A preview has no earlier attempt, so no write may be attributed to one.
             None => (live.revision().await?, i64::MAX),
         };
         let mut pass = Pass {
@@ -95,7 +117,8 @@ impl KeyRestore {
         Ok(report.into_result(preview, &source.warnings))
     }
 
-    /// The preview has found out which revision a time means. What was stored since can't change that.
+    /// The point to read from the backups. With a consent, a time is replaced by the revision to which the preview has
+    /// resolved it, so that snapshots stored since then can't change the keys.
     fn point(&self) -> RestorePoint {
         match (&self.point, &self.consent) {
             (RestorePoint::Time(_), Some(consent)) => RestorePoint::Revision(consent.source_revision),
@@ -114,6 +137,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
+    /// Decides about each key, and writes nothing. Fails if a key that is to be written is too large for etcd.
     async fn compare(&mut self, source: &mut Source) -> Result<Report, KeyRestoreError> {
         let mut report = Report::default();
         while let Some(batch) = source.next_batch(self.limits).await? {
@@ -142,7 +166,10 @@ impl Pass<'_> {
         Ok(report)
     }
 
-    /// A transaction fails only if a client has changed one of its keys. The next round leaves that key alone, so the rounds end.
+    /// Writes the keys of one batch that need it, in one transaction.
+    ///
+    /// If a client wins the race for one of the keys, the transaction's guard fails, and the batch is decided again.
+    /// That key is then left alone, so each retry has fewer keys to write, and the loop ends.
     async fn write_batch(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
         loop {
             // Other clients fill the database too.
@@ -165,6 +192,8 @@ impl Pass<'_> {
         }
     }
 
+    /// Reads the batch's keys from the cluster, and decides about each. Deletions are brought up to the revision of
+    /// that read, so that a missing key can be told from one that was deleted after the preview.
     async fn judge(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
         let (found, revision) = self.live.read(batch).await?;
         self.deletions.catch_up(revision).await?;

@@ -1,5 +1,17 @@
-//! Has a full snapshot taken when users, roles or passwords change, or authentication is switched. Deltas don't have
-//! these changes. A burst of them takes one snapshot.
+//! Decides when a change of users, roles or passwords needs a full snapshot, and likewise when authentication is
+//! switched on or off. Such changes make no watch event, so deltas lack them.
+//!
+//! # Invariants
+//!
+//! - Each change is followed by a full snapshot. Otherwise a restore would bring back a deleted user or an old
+//!   password.
+//! - Changes are debounced, so that a script that adds many roles doesn't upload the database for each.
+//!
+//! # Example
+//!
+//! A script adds a role each second from second 0 to second 40. One snapshot is taken at second 55, after
+//! `QUIET_PERIOD`. If the script went on, a snapshot would be taken at second 300, after `MAX_DELAY`. If it enabled
+//! authentication at second 3, the snapshot would be taken at once.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -11,7 +23,8 @@ use tracing::info;
 
 use super::context::BackupContext;
 
-/// etcd has no watch for these changes. A check reads a few pages of the local database.
+/// The state of authentication is polled, because etcd has no watch for it. A check reads a few pages of the local
+/// database.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A burst of changes is over after this time without one.
 const QUIET_PERIOD: Duration = Duration::from_secs(15);
@@ -21,14 +34,17 @@ const MAX_RETRY: Duration = Duration::from_mins(2);
 
 /// Changes that no full snapshot has yet.
 struct Burst {
+    /// The state in the newest full snapshot.
     stored: AuthState,
+    /// The state that etcd had at the last check.
     latest: AuthState,
     first_change: Instant,
     last_change: Instant,
 }
 
 impl Burst {
-    /// Follows the state in the store and that in etcd. A full snapshot of any cause ends a burst.
+    /// Updates the burst with the state in the store and that in etcd. Returns `None` if the two agree. A new full
+    /// snapshot ends a burst, whatever has caused the snapshot.
     fn observe(before: Option<Self>, stored: AuthState, latest: AuthState, now: Instant) -> Option<Self> {
         match before.filter(|burst| burst.stored == stored) {
             _ if stored == latest => None,
@@ -47,7 +63,8 @@ impl Burst {
         }
     }
 
-    /// A switch of authentication doesn't wait: until it is stored, a restore would open the data, and is refused.
+    /// Whether to take the snapshot. Switching authentication on or off isn't debounced: a backup from before it was
+    /// enabled would leave the data unprotected, so restores are refused until the switch is stored.
     fn is_due(&self, now: Instant) -> bool {
         self.stored.enabled != self.latest.enabled
             || now >= self.last_change + QUIET_PERIOD
@@ -83,8 +100,9 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
     }
 }
 
-/// What the newest full snapshot is proven to have. `None` while one is due anyway, or the store fails. `known` keeps the
-/// result, so that each manifest is read once.
+/// The state of authentication in the newest full snapshot, or [`AuthState::INITIAL`] if no manifest tells. Returns
+/// `None` while a full snapshot is due anyway, or if the store fails. `known` caches the result, so that each manifest
+/// is read once.
 async fn stored(context: &BackupContext, known: &mut Option<(SnapshotName, AuthState)>) -> Option<AuthState> {
     let state = context.state();
     let full = state.chain.full.filter(|_| !state.awaits_full)?;

@@ -1,4 +1,4 @@
-//! Checks whether snapshots in the store still exist, and belong to this cluster's history.
+//! Checks whether the snapshots of a chain are still in the store, and whether they were taken of this cluster.
 
 pub(super) mod alterations;
 pub(super) mod continuity;

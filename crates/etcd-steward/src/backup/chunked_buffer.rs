@@ -15,7 +15,7 @@ use snapstore::Body;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Clones share the chunks.
+/// An append-only buffer. Clones share the completed chunks, and the counter of the length.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ChunkedBuffer {
     full: Vec<Bytes>,

@@ -1,4 +1,4 @@
-//! What all parts of the backups share.
+//! The settings, connections and state that the backup tasks share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ pub struct SecondaryStore {
     pub interval: Duration,
 }
 
-/// What the steward gives to the backup owner.
+/// What the rest of the steward provides to the backup owner.
 #[derive(Debug, Clone)]
 pub struct BackupDependencies {
     pub store: Arc<SnapshotStore>,
@@ -45,12 +45,12 @@ pub struct BackupDependencies {
     pub connector: Connector,
     /// Status of this member.
     pub status: Status,
-    /// For Events. `None` outside Kubernetes.
+    /// Publishes Events. `None` outside Kubernetes.
     pub kubernetes: Option<Kubernetes>,
     pub metrics: Metrics,
 }
 
-/// Clones share everything.
+/// The context of all backup tasks. It outlives a change of the leader, and clones share its state and caches.
 #[derive(Debug, Clone)]
 pub(super) struct BackupContext {
     pub(super) store: Arc<SnapshotStore>,
@@ -64,6 +64,7 @@ pub(super) struct BackupContext {
     pub(super) origins: Origins,
     pub(super) manifests: ManifestCache,
     pub(super) plausible_fulls: PlausibleFulls,
+    /// The failures and warnings that were already logged and published as Events.
     pub(super) reported: EventDeduplicator,
     state: Arc<watch::Sender<BackupState>>,
     requests: Arc<watch::Sender<Option<mpsc::Sender<SnapshotRequest>>>>,
@@ -114,8 +115,8 @@ impl BackupContext {
         self.requests.send_replace(requests);
     }
 
-    /// Has a full snapshot taken, which begins a new chain, and waits until it is stored. Does nothing if
-    /// this steward isn't the backup owner any more.
+    /// Requests a full snapshot, which begins a new chain, and waits until it is stored or has failed. Does nothing
+    /// unless this steward is the backup owner.
     pub(super) async fn begin_new_chain(&self) {
         let requests = self.requests.borrow().clone();
         let (done, result) = oneshot::channel();
@@ -133,14 +134,14 @@ impl BackupContext {
         }
     }
 
-    /// The authentication that etcd has now; `None` if its database can't be read.
+    /// The current state of authentication in etcd's database; `None` if the database can't be read.
     pub(super) fn auth_state(&self) -> Option<AuthState> {
         AuthState::of_data_dir(self.settings.data_dir.as_ref()?)
             .inspect_err(|error| debug!(%error, "the state of authentication isn't known"))
             .ok()
     }
 
-    /// What manifests say about the cluster.
+    /// The description of the cluster for the manifest of a new snapshot.
     pub(super) fn metadata(&self) -> SnapshotMetadata {
         let auth_state = self.auth_state();
         let final_requested_at = self.state.borrow().final_requested_at;
@@ -167,7 +168,7 @@ impl BackupContext {
         self.status.read(|status| status.snapshots.chain.clone())
     }
 
-    /// `None` until etcd has answered.
+    /// The ID of this member's cluster. `None` until etcd has answered.
     pub(super) fn cluster_id(&self) -> Option<String> {
         self.status.read(|status| status.cluster_id.clone())
     }

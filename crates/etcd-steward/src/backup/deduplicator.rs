@@ -5,17 +5,17 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The reasons that were reported since the last recovery. Clones share them.
+/// The reasons that were reported since the last success. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct EventDeduplicator(Arc<Mutex<BTreeSet<&'static str>>>);
 
 impl EventDeduplicator {
-    /// Returns whether the failure has to be reported.
+    /// Records a failure. Returns true if its reason is new since the last success, and so has to be reported.
     pub(super) fn is_new_failure(&self, reason: &'static str) -> bool {
         self.lock().insert(reason)
     }
 
-    /// Returns whether the recovery has to be reported.
+    /// Records a success. Returns true if anything was reported since the last one.
     pub(super) fn is_recovery(&self) -> bool {
         !std::mem::take(&mut *self.lock()).is_empty()
     }

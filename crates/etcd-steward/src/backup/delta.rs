@@ -1,4 +1,4 @@
-//! A delta on its way into the store: its content is in memory, or in the folder for temporary files.
+//! A delta that is complete, and waits for its upload in memory or in a temporary file.
 
 use std::{
     fs::File,
@@ -23,10 +23,11 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct Delta {
     /// The compressed object.
     pub(super) content: DeltaContent,
-    /// First revision that the delta covers: the one after the snapshot before.
+    /// The first revision that the delta covers, which follows the last revision of the previous snapshot.
     pub(super) start: i64,
     pub(super) summary: DeltaSummary,
-    /// All events that were written before are in this delta, or in earlier snapshots.
+    /// Every event that was written before this time is in this delta or in an earlier snapshot. The time goes into the
+    /// delta's name, by which a point-in-time recovery chooses deltas.
     pub(super) closed_at: Timestamp,
 }
 

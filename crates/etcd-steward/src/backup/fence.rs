@@ -1,6 +1,19 @@
-//! The fence around the backups: an upload completes, and an object is deleted, only if this member leads the
-//! cluster at that moment, in the Raft term in which the work began. A linearizable read proves the quorum,
-//! and the member's status has leader and term. Nothing is written into the user's keyspace.
+//! Fencing for the store: decides whether this steward may complete an upload or delete an object. The fencing token is
+//! the Raft term, so no lock has to be written into the user's keyspace.
+//!
+//! # Invariants
+//!
+//! - A check passes only if this member leads, with a quorum, in the term in which the fence was created. A leader that
+//!   is cut off still reports itself as the leader for a while, so a linearizable read has to prove the quorum.
+//! - A leader that was elected again fails its old fence, because another owner may have written in between.
+//! - The store doesn't know the term, so one request can race with a change of the leader after its check. An upload
+//!   that wins this race is harmless: it is an intact snapshot of committed revisions, and overwrites nothing.
+//!
+//! # Example
+//!
+//! `etcd-0` creates a fence in term 7, and begins a long upload. `etcd-1` leads in term 8, and `etcd-0` again in term
+//! 9. When all bytes are sent, the check finds term 9 instead of 7. The upload is canceled before the object becomes
+//! visible.
 
 use std::sync::Arc;
 
@@ -12,17 +25,17 @@ use crate::{
     etcd::{CALL_TIMEOUT, Connector, call, revision, session::Session},
 };
 
-/// What has to stay true for a write to the store.
+/// The condition that must still hold when a write to the store takes effect.
 #[derive(Clone)]
 pub(super) enum Fence {
     /// This member leads in this Raft term.
     Term {
         session: Session,
         term: u64,
-        /// For a final snapshot: the cluster is still at its revision.
+        /// Set for a final snapshot: the cluster must not have gone beyond this revision.
         final_revision: Option<i64>,
     },
-    /// etcd has stopped, and the lock of its database keeps it from starting.
+    /// etcd has stopped, and can't start while this value holds the lock of its database. This fence always passes.
     Stopped(Arc<StoredDatabase>),
 }
 
@@ -70,11 +83,12 @@ impl Fence {
     }
 }
 
-/// Returns the term and the cluster's revision if this member leads.
+/// Confirms with a linearizable read that there is a quorum, and then that this member leads it.
 async fn read_term(session: &Session) -> Result<(u64, i64), BackupError> {
     let read = session.request(|mut client| async move {
         let revision = revision(&mut client).await?;
-        // Read after the revision: in an old term, that read wouldn't have got a quorum.
+        // The order matters: a status from before the read could show a term that was already over when the quorum
+        // answered.
         let status = call("status of etcd", CALL_TIMEOUT, client.status()).await?;
         Ok((revision, status))
     });

@@ -1,4 +1,5 @@
-//! The store for retention: deletes only while this member leads.
+//! A view of a store for retention, which checks the [`Fence`] before each deletion. After one failed check it refuses
+//! all further deletions. Other calls, including `put`, pass through unchecked.
 
 use std::{
     ops::Range,

@@ -1,5 +1,9 @@
-//! Keeps the request for a final snapshot of the running cluster standing, from one backup owner to the next.
-//! [`snapstore::ending`] says what readers conclude from it.
+//! Records that a final snapshot of the running cluster was requested, and passes that request from one backup owner to
+//! the next through the manifests.
+//!
+//! Any later write voids a final snapshot, but the request stays. While it stands, each write is stored within seconds,
+//! so a copy of the backups can conclude from a silent store that it has all writes. See [`snapstore::ending`] and
+//! docs/design/0047-requested-ends.md.
 
 use jiff::Timestamp;
 use snapstore::{
@@ -10,16 +14,18 @@ use snapstore::{
 use super::context::BackupContext;
 use crate::{backup_handle::BackupError, member::whole_seconds};
 
-/// The time of a request that is made now, as manifests have it.
+/// The current time, in the whole seconds that manifests have.
 pub(super) fn now() -> Timestamp {
     whole_seconds(Timestamp::now())
 }
 
+/// Records a request at the current time. All later manifests carry it, until [`note_write`] withdraws it.
 pub(super) fn record(context: &BackupContext) {
     context.update_state(|state| state.final_requested_at = Some(now()));
 }
 
-/// Takes over the request in the newest snapshots of this Etcd. Those of the Etcd that it was moved from don't count.
+/// Reads a standing request from the newest snapshots of this Etcd. Snapshots of other Etcds are ignored: after a
+/// control plane migration, the store has the request that ended the source, which doesn't apply here.
 pub(super) async fn resume(context: &BackupContext, mut listing: Listing) -> Result<(), BackupError> {
     listing.snapshots.retain(|stored| {
         let origin = context.origins.get(&stored.name);
@@ -30,7 +36,8 @@ pub(super) async fn resume(context: &BackupContext, mut listing: Listing) -> Res
     Ok(())
 }
 
-/// What the listed snapshots say about the end of their cluster. Nothing if the credentials don't allow reading.
+/// What the listed snapshots say about the end of their cluster. A permanent error, as with write-only credentials,
+/// counts as no final snapshot and no request.
 pub(super) async fn ending(context: &BackupContext, listing: &Listing) -> Result<Ending, BackupError> {
     match Box::pin(Ending::read(&context.store, listing)).await {
         Err(error) if error.is_retryable() => Err(context.store_error(error)),
@@ -38,7 +45,10 @@ pub(super) async fn ending(context: &BackupContext, listing: &Listing) -> Result
     }
 }
 
-/// Withdraws a request that the cluster has outlived. Returns whether one stood: then the write has to be stored soon.
+/// Handles a write to etcd. Returns true if a request stood, in which case the write has to be stored soon.
+///
+/// A write more than [`GRACE_PERIOD`] after the request also withdraws it, because the cluster is evidently still in
+/// use.
 pub(super) fn note_write(context: &BackupContext) -> bool {
     let Some(requested_at) = context.watch_state().borrow().final_requested_at else {
         return false;

@@ -1,5 +1,5 @@
-//! What the backup tasks have found out about the snapshots in the store: which cluster each is from, which cluster
-//! has precedence, and which snapshots are intact and plausible. The tasks share this through their context.
+//! What the backup tasks have found out about the stored snapshots: which cluster each was taken of, which cluster may
+//! use the prefix, and which snapshots are intact and plausible. The tasks share the findings through their context.
 
 pub(super) mod manifests;
 pub(super) mod origins;

@@ -1,5 +1,5 @@
-//! Reports whether backups work: in the state, in the member's conditions and in metrics always, in the log
-//! and by an Event once for each reason.
+//! Reports whether backups work. The backup state, the member's conditions and the metrics are updated at each failure.
+//! The log and Events get each reason only once, so that retries don't flood them.
 
 use api::{
     conditions::{backup_ready, member as condition},
@@ -26,7 +26,7 @@ impl BackupContext {
 
     async fn report(&self, kind: Option<SnapshotKind>, error: &BackupError) {
         let (reason, message) = (error.reason(), error_chain(error));
-        // First, for callers that wait for a snapshot: publishing an Event may take long.
+        // The state is updated first, because callers wait on it, and publishing an Event may take long.
         let failure = BackupFailure {
             reason,
             message: message.clone(),
@@ -38,7 +38,8 @@ impl BackupContext {
         if self.reported.is_new_failure(reason) {
             warn!(reason, message, "backups don't work, trying again and again");
             match &self.kubernetes {
-                // Each restart of etcd ends the watch. The custodian warns if the restart wasn't announced, or this lasts.
+                // Each restart of etcd ends the watch, so this is no warning. The custodian warns if the restart wasn't
+                // announced, or if the failure lasts.
                 Some(kubernetes) if reason == "EtcdUnreachable" => {
                     kubernetes.normal_event("Backup", reason, &message).await;
                 }
@@ -48,7 +49,8 @@ impl BackupContext {
         }
     }
 
-    /// Reports what is wrong with the mounted Secrets, if that has changed. Stored snapshots don't clear it.
+    /// Reports a fault of the mounted Secrets, or its end, if that has changed. A stored snapshot doesn't clear the
+    /// fault, because it may have used the earlier credentials.
     pub(super) async fn report_secrets(&self, fault: Option<BackupError>) {
         let failure = fault.map(|error| BackupFailure {
             reason: error.reason(),
@@ -66,8 +68,8 @@ impl BackupContext {
         }
     }
 
-    /// Reports something that doesn't keep backups from working, in the log and by an Event. The same reason
-    /// is reported again only after a failure and a recovery.
+    /// Reports a problem that doesn't stop the backups, in the log and by an Event. The reason isn't reported again
+    /// until the condition `BackupReady` is next set to true.
     pub(super) async fn report_warning(&self, reason: &'static str, note: &str) {
         if !self.reported.is_new_failure(reason) {
             return;
@@ -78,7 +80,7 @@ impl BackupContext {
         }
     }
 
-    /// Like [`Self::report_warning`], for what a procedure causes that goes well.
+    /// Like [`Self::report_warning`], but with a normal Event, for an expected effect of a procedure such as a rewind.
     pub(super) async fn report_expected(&self, reason: &'static str, note: &str) {
         if !self.reported.is_new_failure(reason) {
             return;
@@ -96,7 +98,8 @@ impl BackupContext {
         self.report_remaining().await;
     }
 
-    /// Tells the custodian whether snapshots of the other type are still stored.
+    /// Records in the member's status if only one type of snapshots fails. The custodian learns from it that the other
+    /// type is still stored.
     fn report_failing_type(&self) {
         let state = self.state();
         let failing =
@@ -109,7 +112,7 @@ impl BackupContext {
             .update(|status| status.snapshots.failing_type = failing);
     }
 
-    /// Reports the newest failure that is left, or that there is none.
+    /// Sets the condition `BackupReady` from the newest remaining failure, or to true if there is none.
     async fn report_remaining(&self) {
         self.report_failing_type();
         if let Some(failure) = self.state().failures.newest() {

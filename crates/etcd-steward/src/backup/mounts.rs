@@ -12,7 +12,7 @@ use api::{
     v1alpha1::{BackupSecrets, BackupSpec, ChainIdentity},
 };
 
-/// Each call reads the files again, which are few and small.
+/// The Secrets that are mounted into this pod. Each method reads the files again, which are few and small.
 #[derive(Debug, Clone, Default)]
 pub struct Mounts {
     /// `spec.backup`, in which the stores have the names of the pod's Secrets.
@@ -36,7 +36,8 @@ impl Mounts {
         BackupAccess::secondary(&self.spec, Some(&self.secrets()))
     }
 
-    /// Runs an upload, and returns the identity of its snapshot too. If the keys change meanwhile, it may need either.
+    /// Runs an upload, and also returns the store and the keys that its snapshot needs. If the keys change during the
+    /// upload, either set may have been used, so the identity lists both.
     pub(super) async fn identify<T, E>(
         &self,
         upload: impl Future<Output = Result<T, E>>,
@@ -50,7 +51,7 @@ impl Mounts {
     }
 }
 
-/// The files of a folder, or a single file. Those that can't be read are left out: the store reports them.
+/// Reads the files of a folder, or a single file. Unreadable files are left out, because the store reports them.
 fn read(path: &Path) -> SecretData {
     let files = match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),

@@ -1,4 +1,7 @@
-//! Makes this steward the backup owner for as long as its member leads the cluster.
+//! Runs the backup tasks for as long as this member leads the cluster, and restarts them with a backoff after an error.
+//!
+//! The member's status only says when to start and to stop, and may be stale. Safety rests on the [`super::fence`].
+//! Each start reads from the store where the chain ends, so a restart is the remedy for most errors.
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
@@ -29,9 +32,9 @@ use crate::{
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(2);
-/// After this time an error counts as a new one, which is retried soon.
+/// An error after a run of this length resets the backoff.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_mins(5);
-/// Requests for snapshots that may wait.
+/// The capacity of the channel for snapshot requests.
 const MAX_QUEUED_REQUESTS: usize = 8;
 
 /// Takes the cluster's backups while this member leads.
@@ -49,7 +52,7 @@ impl BackupOwner {
         (Self { context }, handle)
     }
 
-    /// What takes snapshots after the etcd of `member` has stopped.
+    /// Returns the means to take snapshots after the etcd of `member` has stopped.
     pub fn offline_snapshots(&self, member: MemberContext) -> OfflineSnapshots {
         OfflineSnapshots::new(self.context.clone(), member)
     }
@@ -95,7 +98,7 @@ impl BackupOwner {
         }
     }
 
-    /// Removes what only the backup owner reports: another member leads, or none.
+    /// Removes the metrics and conditions that only the leader's steward reports, which would go stale on a follower.
     fn forget_state(&self) {
         self.context.metrics.reset_backups();
         self.context.status.update(|status| {
@@ -115,7 +118,7 @@ impl BackupOwner {
         }
     }
 
-    /// Owns the backups until an error.
+    /// Runs all backup tasks until one of them fails. Dropping the future cancels them.
     async fn own_backups(&self) -> BackupError {
         let context = &self.context;
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
@@ -129,7 +132,7 @@ impl BackupOwner {
         context.status.update(|status| status.backup_owner = Some(true));
         context.accept_requests(Some(sender));
         let fence = snapshotter.fence().clone();
-        // Boxed: together the futures are too large for the stack of a thread.
+        // The futures are boxed, because together they are too large for the stack of a thread.
         tokio::select! {
             ended = Box::pin(snapshotter.run(requests, external_snapshots)) => match ended {
                 Ok(never) => match never {},
@@ -155,13 +158,14 @@ impl BackupOwner {
     }
 }
 
-/// A lock-out counts as the loss of the leadership, so that backups go on without a backoff when it ends.
+/// Whether this steward should own the backups. A steward whose login etcd refuses doesn't count as the leader, so that
+/// backups resume without a backoff when the lock-out ends.
 fn is_leader(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Leader) && !is_locked_out(status)
 }
 
-/// Whether the error needn't be reported: another member leads, or this one has led only for a moment and its
-/// status has no cluster ID yet. `failures`: how many came before.
+/// Whether the error is a normal part of an election, and needn't be reported: another member leads, or this one has
+/// led only for a moment and its status has no cluster ID yet. `failures` is the number of failures before this one.
 fn is_transient(error: &BackupError, failures: u32) -> bool {
     match error {
         BackupError::NotLeader => true,

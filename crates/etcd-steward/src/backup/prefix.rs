@@ -1,5 +1,6 @@
-//! The clusters that store their backups below the store's prefix: this one, and others. See
-//! [`super::findings::precedence`] for which of them has to leave.
+//! Finds the clusters that store their backups below the store's prefix, and fails if this cluster has to stop.
+//! [`super::findings::precedence`] has the rules. This module applies them to a listing, and extends them to
+//! *unattributed* snapshots, whose cluster no manifest names.
 
 pub(super) mod watch;
 
@@ -19,9 +20,10 @@ use crate::backup_handle::BackupError;
 
 /// The store is listed at least this often.
 pub(super) const MAX_LISTING_INTERVAL: Duration = Duration::from_mins(1);
-/// How messages call a cluster that no manifest names.
+/// The words that messages use for the cluster of unattributed snapshots.
 pub(super) const UNNAMED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
 
+/// The clusters that have snapshots in one listing.
 #[derive(Debug)]
 pub(super) struct PrefixClusters {
     /// The origin of this cluster's snapshots.
@@ -32,7 +34,7 @@ pub(super) struct PrefixClusters {
 }
 
 impl PrefixClusters {
-    /// Reads the manifests that are needed to tell the clusters apart.
+    /// Reads the manifests that are needed to tell the clusters apart, and sets this cluster's start time.
     pub(super) async fn read(context: &BackupContext, listing: &Listing) -> Result<Self, BackupError> {
         let cluster = context.cluster_id().ok_or(BackupError::ClusterIdUnknown)?;
         let read = context.origins.read_listing(&context.store, listing, &cluster);
@@ -40,6 +42,7 @@ impl PrefixClusters {
         let all = context.origins.clusters(listing).into_iter();
         let (own, mut others): (Vec<_>, Vec<_>) = all.partition(|backups| backups.origin.cluster == cluster);
         let own = own.into_iter().next();
+        // The end of another cluster matters only before this cluster's first snapshot.
         if own.is_none() {
             for other in &mut others {
                 let snapshots = context
@@ -54,7 +57,7 @@ impl PrefixClusters {
         Ok(Self { origin, own, others })
     }
 
-    /// Fails if this cluster has to leave the prefix to another one.
+    /// Fails with `PrefixInUse` if another cluster has precedence.
     pub(super) fn check_precedence(&self, context: &BackupContext) -> Result<(), BackupError> {
         let (own, now) = (self.own.as_ref(), Timestamp::now());
         match must_yield_to(
@@ -74,8 +77,12 @@ impl PrefixClusters {
         }
     }
 
-    /// Fails if a delta without a manifest is of another cluster that stored backups here before this one.
-    /// Returns true if it is of a cluster that came later.
+    /// Finds out by its last event whether an unattributed delta is of another cluster.
+    ///
+    /// - Returns false if this cluster has that event, or if there is no way to tell.
+    /// - Returns true if the delta is of another cluster that came later than this one.
+    /// - Fails with `PrefixInUse` if it is of another cluster that came first: this cluster has no snapshots yet, or an
+    ///   unattributed snapshot is older than its first.
     pub(super) async fn check_unnamed(
         &self,
         context: &BackupContext,
@@ -120,7 +127,8 @@ impl PrefixClusters {
         }
     }
 
-    /// The listing without the snapshots of other clusters, if this cluster has any.
+    /// Removes the snapshots of other clusters from the listing. If this cluster has no snapshots yet, the listing is
+    /// returned whole.
     pub(super) fn own_snapshots(&self, context: &BackupContext, listing: Listing) -> Listing {
         if self.own.is_none() {
             return listing;

@@ -1,5 +1,17 @@
-//! Deletes old backups by the Etcd's policy while this steward is the backup owner: whole chains, and never
-//! the newest one that was verified.
+//! Deletes old backups from the first store while this steward is the backup owner. [`plan`] applies the Etcd's policy.
+//! This module tells it which full snapshots can be relied on, and carries the result out.
+//!
+//! # Invariants
+//!
+//! - A full snapshot lets older chains go only if it was read back intact, and its number of keys is plausible.
+//!   Otherwise a damaged or nearly empty snapshot could displace the last good one.
+//! - Each deletion checks the fence, so a former leader stops in the middle of a run.
+//!
+//! # Example
+//!
+//! The policy keeps one full snapshot, and the schedule has taken two, at revisions 100 and 200. The chain of revision
+//! 100 is retained until the snapshot at 200 has passed both checks. If that snapshot is damaged, the older chain stays
+//! until a later full snapshot passes.
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
@@ -35,8 +47,8 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         if let Ok(collected) = &collected {
             report_deleted(context, collected);
         }
-        // Either another member leads, and this loop ends soon, or etcd didn't answer, and the next run comes
-        // sooner.
+        // A failed fence is no fault of retention, and isn't reported. Either another member leads, and this task is
+        // canceled soon, or etcd didn't answer, and the run is repeated early.
         if store.is_closed() {
             delay = period.min(MAX_FIRST_DELAY);
             continue;

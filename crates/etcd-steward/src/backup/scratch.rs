@@ -1,5 +1,5 @@
-//! Keeps full snapshots within the scratch space that the pod may use. An `emptyDir` refuses no write: the kubelet evicts
-//! the pod afterwards.
+//! Keeps full snapshots within the scratch space that the pod may use. The steward has to enforce the limit itself: an
+//! `emptyDir` accepts writes beyond it, and the kubelet then evicts the pod.
 
 use std::{fs, path::Path};
 

@@ -1,5 +1,20 @@
-//! Copies the backups to a second store while this steward is the backup owner, and deletes old ones there by
-//! the same policy. Failures of the second store don't affect the first.
+//! Copies the backups to a second store while this steward is the backup owner, and deletes old ones there by the same
+//! policy.
+//!
+//! # Invariants
+//!
+//! - A failure of the second store has its own condition, and never affects the backups in the first.
+//! - Old chains in the second store are deleted only after a newer, plausible full snapshot was read back from that
+//!   store. An intact original proves nothing about its copy.
+//! - Deletions check the fence. Copies don't: they overwrite nothing, and only repeat what the first store has.
+//!
+//! # Example
+//!
+//! Both stores have the chain of revision 100, and the first also has a new full snapshot at revision 200. The next run
+//! copies that snapshot, and reads it back from the second store. If the copy is intact, retention may delete the older
+//! chain there. If it is damaged, nothing is deleted there, and `SecondaryBackupReady` becomes false.
+//!
+//! See docs/design/0009-second-store.md.
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
@@ -66,7 +81,8 @@ fn identity_of_copy(context: &BackupContext) -> Option<ChainIdentity> {
     })
 }
 
-/// Waits until the pod's Secrets no longer open the `copied` chain, and would open a new copy.
+/// Waits until a change of the Secrets calls for an early copy: they don't open the `copied` chain, but would open a
+/// copy of the newest chain.
 async fn superseded(context: &BackupContext, copied: Option<&ChainIdentity>) {
     loop {
         sleep(secrets::CHECK_INTERVAL).await;
@@ -96,7 +112,7 @@ pub(super) async fn copy_before_hibernation(context: &BackupContext) {
     context.report_warning("SecondaryBackupBehind", &note).await;
 }
 
-/// What is reported of a failure.
+/// The reason and message of a failure, for the condition and the Event.
 struct SyncFailure {
     reason: &'static str,
     message: String,
@@ -122,6 +138,7 @@ struct SecondarySync {
 }
 
 impl SecondarySync {
+    /// Copies what the second store lacks, and then applies retention to it.
     async fn run(
         &self,
         context: &BackupContext,
@@ -154,7 +171,8 @@ impl SecondarySync {
         }
     }
 
-    /// The newest full snapshot that may replace older ones. An intact original says nothing about what the store has kept.
+    /// Reads the newest plausible full snapshot back from the second store, unless that was done before, and returns
+    /// its name. Only this snapshot lets retention delete older chains there. Fails unless it is intact.
     async fn verify_base<'a>(
         &self,
         context: &BackupContext,
@@ -164,7 +182,7 @@ impl SecondarySync {
         self.verified.retain_listed(listing);
         let is_plausible = |full: &&StoredSnapshot| context.plausible_fulls.contains(&full.name);
         let plausible = listing.snapshots.iter().filter(is_plausible);
-        // Not by revision: a restored cluster may have begun at a lower one.
+        // The newest is chosen by time, because a restored cluster may have begun at a lower revision.
         let Some(full) = plausible.max_by_key(|full| full.taken_at()) else {
             return Ok(None);
         };
@@ -194,8 +212,8 @@ impl SecondarySync {
         let options = CopyOptions {
             retention: Some((context.retention_rules().map_err(uncopied)?, manifests)),
             unverified: context.plausible_fulls.implausible(),
-            // Comparing content at every run would cost too much: snapshots with manifests are compared by
-            // these, once.
+            // Comparing the content at every run would cost too much. Snapshots that have manifests are compared by
+            // their manifests, and the result is cached.
             comparison: Comparison::ManifestOrSize,
             compared: self.compared.clone(),
             ..CopyOptions::default()

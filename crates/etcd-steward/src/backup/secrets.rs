@@ -1,5 +1,6 @@
-//! Reports a bad edit of the store's Secret or of the keys at once. Backups go on with the earlier credentials,
-//! but only until the steward restarts, and a restore couldn't use them.
+//! Polls the mounted Secrets, and reports a bad edit of the store's credentials or of the keys at once. Such an edit
+//! would otherwise stay hidden: backups go on with the earlier credentials until the steward restarts, but a restore
+//! couldn't use them.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -30,7 +31,8 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
     }
 }
 
-/// Retention must not delete a chain because a newer one was verified with keys that are gone.
+/// Discards the results of verification if a change of the Secrets may have made stored snapshots unreadable. Retention
+/// must not delete a chain because a newer one was verified with keys that are gone.
 fn verify_again(context: &BackupContext, before: &BackupAccess, now: &BackupAccess) {
     if now.opens(&before.any_chain()).is_err() {
         for name in context.verified.names() {

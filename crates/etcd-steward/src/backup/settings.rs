@@ -28,7 +28,7 @@ pub struct BackupSettings {
     pub retention_period: Option<Duration>,
     /// Folder for temporary files.
     pub temp: PathBuf,
-    /// Bytes at which the kubelet evicts the pod, if the temporary files count.
+    /// The pod's limit of ephemeral storage in bytes, if the temporary files count towards it.
     pub ephemeral_storage_limit: Option<u64>,
     /// etcd's data directory. Without it, changes of users and roles aren't noticed.
     pub data_dir: Option<PathBuf>,

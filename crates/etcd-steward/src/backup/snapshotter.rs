@@ -1,5 +1,24 @@
-//! Takes the snapshots while this steward is the backup owner. The events of etcd's watch are collected into
-//! deltas; full snapshots and deltas are stored when they are due or requested.
+//! Decides which snapshot is stored when, while this steward is the backup owner. One loop collects the events of
+//! etcd's watch into deltas, and starts uploads when they are due or requested. Full snapshots and deltas are uploaded
+//! independently, so that a slow full snapshot doesn't leave new writes without a backup.
+//!
+//! # Invariants
+//!
+//! - Deltas are stored one at a time, in the order of their revisions. If an upload is given up, the snapshotter ends,
+//!   and the next one watches from where the store ends. Skipping the delta would leave a gap.
+//! - After a gap, no later delta is stored until a full snapshot covers the missing revisions, because no restore could
+//!   apply it.
+//! - A request for a delta succeeds only when the store has every write from before the request.
+//! - Memory is bounded by backpressure: when the buffers are full, the watch isn't read.
+//!
+//! # Example
+//!
+//! The deltas end at revision 100, and the store is down for so long that etcd compacts revision 120 before the watch
+//! has read it. The cluster is at revision 130, so `gap` becomes 130, and a new watch begins at 131. Its events are
+//! collected, but wait. A full snapshot at revision 135 closes the gap. The delta 131-140 is then stored whole, and a
+//! restore skips the revisions up to 135.
+//!
+//! See docs/design/0014-two-lanes.md.
 
 mod backlog;
 mod collector;
@@ -43,7 +62,8 @@ use crate::{
     etcd::EtcdError,
 };
 
-/// A watch that is behind the cluster's revision and brings nothing for this time is opened again.
+/// A watch that is behind the cluster's revision, and delivers nothing for this time, counts as stuck. The backup owner
+/// then starts again.
 const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
 /// A delta of so many compressed bytes is stored before it is due.
 const MAX_DELTA_BYTES: u64 = 16 << 20;
@@ -59,13 +79,13 @@ pub(super) struct Snapshotter {
     jobs: Jobs,
     schedule: Schedule,
     status: SnapshotStatus,
-    /// Set while no snapshot has the revisions before this one, after which events are collected. Later
-    /// deltas are stored only after a full snapshot of at least this revision.
+    /// `Some(revision)` while the watch has started after `revision`, but the stored chain doesn't reach it. Later
+    /// deltas are stored only after a full snapshot of at least that revision.
     gap: Option<i64>,
-    /// Whether the backups end with a final snapshot. The next write is stored at once then, so that no copy takes that
-    /// snapshot for the cluster's last state.
+    /// Whether the newest snapshot is a final one. If so, the next write is stored at once, so that no copy of the
+    /// backups mistakes that snapshot for the cluster's last state.
     ends_with_final: bool,
-    /// Since when the watch is behind the cluster's revision and has brought nothing.
+    /// The time since which the watch has been behind the cluster's revision without delivering anything.
     watch_behind_since: Option<Instant>,
     /// [`OwnChain::unnamed_fulls`] at the start.
     unnamed_fulls: Arc<[SnapshotName]>,
@@ -91,6 +111,7 @@ impl Snapshotter {
             store = context.store.location(),
             "this steward is the backup owner"
         );
+        // Without a chain there is nothing to continue. A restored cluster has a new ID, and needs a chain of its own.
         let gap = (full.is_none() || stored.is_restored).then_some(current);
         let base = gap.unwrap_or(stored.last_revision);
         let since = stored.chain.newest().filter(|_| gap.is_none());
@@ -120,7 +141,8 @@ impl Snapshotter {
             watch_behind_since: None,
             unnamed_fulls: stored.unnamed_fulls,
         };
-        // The full snapshot that closes a gap may leave nothing for a delta, whose failure would then stay.
+        // A failure from before this start is cleared only by a stored snapshot of its kind, so it is dropped unless
+        // one is sure to come. After a gap, the full snapshot may leave nothing for a delta.
         context.update_state(|state| state.failures.retain(is_full_due, is_delta_due && gap.is_none()));
         if !is_full_due && !is_delta_due {
             // No snapshot will be stored soon that could show that backups work.
@@ -159,7 +181,7 @@ impl Snapshotter {
         }
     }
 
-    /// Has a new chain begun if the Secrets no longer open the newest one.
+    /// Makes a full snapshot due if the mounted keys don't open the newest chain, but would open a new one.
     fn follow_secrets(&mut self) {
         if !self.jobs.fulls.is_running() && self.status.needs_new_chain() {
             self.jobs.fulls.set_due();
@@ -172,7 +194,8 @@ impl Snapshotter {
             && self.collector.delta.compressed_len() < MAX_DELTA_BYTES
     }
 
-    /// Also collects the responses that have arrived meanwhile. A turn of the loop for each would cost more than its event.
+    /// Collects `first`, and the responses that have already arrived after it. A turn of the main loop for each
+    /// response would cost more than handling its events.
     async fn collect_batch(&mut self, first: Result<WatchResponse, BackupError>) -> Result<(), BackupError> {
         self.collect(first).await?;
         for _ in 1..MAX_BATCH {
@@ -199,8 +222,11 @@ impl Snapshotter {
         }
     }
 
-    /// Watches again after etcd has compacted revisions that weren't collected yet. Those that were are still
-    /// stored.
+    /// Starts a new watch after etcd has compacted revisions that the old one hadn't read. The events that were already
+    /// collected are still stored.
+    ///
+    /// If the newest full snapshot covers the lost revisions, the watch continues after it. Otherwise there is a gap,
+    /// and the watch continues after the cluster's current revision.
     async fn watch_after_compaction(&mut self, compacted: i64) -> Result<(), BackupError> {
         if let Some(delta) = self.collector.finish_delta()? {
             self.backlog.push(delta, self.gap).await;
@@ -257,6 +283,7 @@ impl Snapshotter {
                 .needs(self.collector.delta.base(), self.collector.delta.last());
         let is_idle = !self.jobs.deltas.is_running() && self.backlog.is_idle();
         let is_large = !self.has_room();
+        // A delta that is merely due stays open until it can be uploaded, so a slow store gets fewer, larger deltas.
         if (is_large && self.backlog.has_room()) || (is_idle && self.gap.is_none() && is_needed) {
             self.jobs.deltas.set_due(false);
             if let Some(delta) = self.collector.finish_delta()? {
@@ -273,16 +300,17 @@ impl Snapshotter {
         Ok(())
     }
 
+    /// Queues a request for a snapshot. Fails only if this member has lost the leadership.
     async fn accept(&mut self, request: SnapshotRequest) -> Result<(), BackupError> {
         if request.marks.finality == Finality::Preferred {
             final_request::record(&self.context);
         }
-        // A delta is of no use after snapshots that can't be opened.
+        // A request for a delta gets a full snapshot too if the keys don't open the chain that it would continue.
         if request.kind == SnapshotKind::Full || self.status.needs_new_chain() {
             self.jobs.fulls.request(request);
             return Ok(());
         }
-        // The delta must have everything that was written before the request.
+        // The fence's read is linearizable, so its revision includes every write from before the request.
         match self.fence.check().await {
             Ok(revision) => self.jobs.deltas.request(revision, request.done),
             Err(BackupError::NotLeader) => return Err(BackupError::NotLeader),
@@ -329,7 +357,8 @@ impl Snapshotter {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
                 self.ends_with_final = uploaded.snapshot.name.is_final;
-                // A request that is recorded only now has missed the writes since its snapshot.
+                // With `RequiredAndRecorded`, the request is recorded only after the upload. Writes that were collected
+                // before that haven't scheduled their early delta yet.
                 let is_written = self.collector.delta.last() > uploaded.snapshot.name.last_revision;
                 if self.ends_with_final && is_written && final_request::note_write(&self.context) {
                     self.schedule.delta_within(WRITE_DELAY);
@@ -339,7 +368,7 @@ impl Snapshotter {
                 self.check_revision().await
             }
             Err(BackupError::NotLeader) => Err(BackupError::NotLeader),
-            // Only the request has failed: the backups work.
+            // A final snapshot was refused because clients still write. Backups work, so only the caller is told.
             Err(error @ BackupError::StillWritten { .. }) => {
                 self.jobs.fulls.failed(error);
                 Ok(())
@@ -362,6 +391,7 @@ impl Snapshotter {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
                 let revision = uploaded.snapshot.name.last_revision;
+                // A late delta of the previous chain leaves the final snapshot as the newest one.
                 self.ends_with_final &= self.context.state().chain.deltas.is_empty();
                 self.jobs.deltas.succeeded(revision, Some(&uploaded.snapshot));
                 self.check_revision().await
@@ -371,15 +401,18 @@ impl Snapshotter {
                 self.context
                     .report_snapshot_failure(SnapshotKind::Delta, &error)
                     .await;
+                // The snapshotter must end, because the next delta would leave a gap. If a waiter has taken the error,
+                // `NotLeader` stands in for it, which the owner doesn't report again.
                 let unclaimed = self.jobs.deltas.failed(error);
                 Err(unclaimed.unwrap_or(BackupError::NotLeader))
             }
         }
     }
 
-    /// After a full snapshot was stored, deltas can continue it. Deltas with earlier revisions are stored as
-    /// well, for the chain before: the full snapshot isn't verified yet, and a restore skips revisions that
-    /// it has.
+    /// Releases the deltas that have waited for a full snapshot, after one at revision `full` was stored.
+    ///
+    /// Deltas from before a gap are still stored, even if the full snapshot covers them: they complete the previous
+    /// chain, which is needed until the new snapshot is verified.
     fn close_gap(&mut self, full: i64) {
         self.backlog.full_stored(full);
         if self.gap.is_some_and(|base| base <= full) {
@@ -389,8 +422,8 @@ impl Snapshotter {
         }
     }
 
-    /// Continues a newer full snapshot of this cluster that something else has stored. If a full snapshot is
-    /// being stored, that will be newer still.
+    /// Makes a newer full snapshot that something else has stored the start of the chain. The snapshot is ignored while
+    /// the owner takes or needs one of its own, which will be newer still.
     fn adopt(&mut self, full: &StoredSnapshot) {
         let newest = self.context.state().chain.full;
         let is_newer = newest.is_some_and(|newest| newest.name < full.name);
@@ -426,12 +459,12 @@ impl Snapshotter {
     }
 }
 
-/// A time before which nothing was written that the snapshot doesn't have.
+/// A time such that the snapshot has everything that was written before it.
 fn written_after(snapshot: &StoredSnapshot, settings: &BackupSettings) -> Timestamp {
     let taken = snapshot.name.created_on;
     match snapshot.name.kind {
         SnapshotKind::Delta => taken,
-        // It gets its name when etcd has sent it.
+        // A full snapshot is named when etcd has finished sending it, up to `timeout` after its content was fixed.
         SnapshotKind::Full => taken.checked_sub(settings.timeout).unwrap_or(Timestamp::MIN),
     }
 }

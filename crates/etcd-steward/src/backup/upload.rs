@@ -1,4 +1,20 @@
-//! Stores snapshots, and doesn't give up while this member leads.
+//! Uploads snapshots, and decides when one counts as stored. Most failures of the store are retried with a backoff for
+//! as long as the fence holds.
+//!
+//! # Invariants
+//!
+//! - The fence is checked after the last byte is sent, and before the object becomes visible. A check at the start
+//!   wouldn't do, because an upload may take hours.
+//! - The store's acknowledgment isn't trusted: the object is read back and compared. The exceptions are large full
+//!   snapshots that nobody waits for, and credentials that allow no reading.
+//! - Retries are idempotent, and overwrite nothing. An object of the same name counts as stored if it has the same
+//!   content. Otherwise the snapshot gets another name.
+//!
+//! # Example
+//!
+//! The store receives the delta 141-150, but its response is lost. The retry is refused with `AlreadyExists`. The owner
+//! reads the existing object, finds the digest that it has sent, and counts the delta as stored. If the object were
+//! truncated, the owner would upload the delta again, with a time in its name that is one second later.
 
 mod last_event;
 mod read_back;
@@ -33,9 +49,9 @@ const MAX_READ_BACK_BYTES: u64 = 64 << 20;
 /// Whether an object is read back before it counts as stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadBack {
-    /// Whoever requests a snapshot may stop the cluster as soon as it is stored.
+    /// Read back at any size. The caller that has requested a snapshot may stop the cluster as soon as it is stored.
     Always,
-    /// Up to [`MAX_READ_BACK_BYTES`]. Larger ones are read only once, by the verification that follows.
+    /// Read back up to [`MAX_READ_BACK_BYTES`]. A larger object is read only once, by the verification that follows.
     IfSmall,
 }
 
@@ -49,7 +65,7 @@ impl ReadBack {
 pub(super) struct Upload {
     pub(super) name: SnapshotName,
     pub(super) metadata: SnapshotMetadata,
-    /// For the digest: what is sent may be throttled.
+    /// The content, from which the digest is computed. Each try sends a body of its own, which may be throttled.
     pub(super) content: Body,
     pub(super) read_back: ReadBack,
 }
@@ -66,8 +82,8 @@ pub(super) struct Uploaded {
     pub(super) as_of: Timestamp,
 }
 
-/// Takes a full snapshot and stores it. `current_delta`: the number of the delta that is being stored, which
-/// goes first.
+/// Takes a full snapshot and stores it. `current_delta` has the number of the delta that is being uploaded, which has
+/// priority.
 #[instrument(name = "full snapshot", skip_all)]
 pub(super) async fn take_full(
     context: BackupContext,
@@ -78,7 +94,8 @@ pub(super) async fn take_full(
 ) -> UploadResult {
     let as_of = Timestamp::now();
     let settings = &context.settings;
-    // Read first: the manifest must not promise a change that came during the snapshot.
+    // The state of authentication is read before the snapshot, so that the manifest never claims a change that the
+    // snapshot lacks.
     let auth_state = context.auth_state();
     let fetched = async {
         let _reading = ReadingDatabase::new(&context);
@@ -126,7 +143,8 @@ pub(super) async fn take_full(
     };
     let (snapshot, identity) = match store(name.clone()).await {
         Err(BackupError::StillWritten { .. }) if marks.finality == Finality::Preferred => {
-            // The first try may have left its manifest.
+            // Clients still write, so the same data is stored as an ordinary snapshot. It gets a new time, because the
+            // first try may have left its manifest.
             let time = next_time(name.created_on);
             store(SnapshotName::full(revision, time, settings.compression)).await?
         }
@@ -185,14 +203,15 @@ impl Drop for ReadingDatabase<'_> {
     }
 }
 
-/// A time that no full snapshot has in its name yet. Users and roles change without a new revision, and names
-/// have whole seconds: without a new time, the snapshot would be taken for the one that is there.
+/// A time for the name of a new full snapshot, later than that of the newest one. Users and roles change without a new
+/// revision, so two different snapshots within one second would otherwise get the same name.
 fn new_full_time(context: &BackupContext) -> Timestamp {
     let newest = context.state().chain.full.map(|full| full.name.created_on);
     newest.map_or_else(Timestamp::now, next_time)
 }
 
-/// The number of keys in the snapshot. During a compaction the snapshot doesn't show it, and etcd is asked.
+/// The number of keys in the snapshot. If etcd was compacting its history, the snapshot doesn't show the number, and
+/// etcd is asked for it.
 async fn count_keys(context: &BackupContext, summary: &FullSummary) -> Option<i64> {
     if summary.keys.is_some() {
         return summary.keys;
@@ -204,6 +223,7 @@ async fn count_keys(context: &BackupContext, summary: &FullSummary) -> Option<i6
         .ok()
 }
 
+/// Stores a delta. Fails with `SnapshotMissing` if the store has lost the full snapshot that the delta continues.
 #[instrument(name = "delta snapshot", skip_all, fields(start = delta.start, last = delta.summary.last_revision))]
 pub(super) async fn store_delta(
     context: BackupContext,
@@ -226,6 +246,7 @@ pub(super) async fn store_delta(
     let begin = Instant::now();
     let uploading = Box::pin(upload(&context, &fence, object, body));
     let (snapshot, identity) = context.settings.mounts.identify(uploading).await?;
+    // After a slow upload, the check for the full snapshot is stale, and is repeated.
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
         Box::pin(remove_if_orphaned(&context, &fence, &snapshot, &unnamed_fulls)).await?;
     }
@@ -237,8 +258,9 @@ pub(super) async fn store_delta(
     })
 }
 
-/// Fails if the store has lost the full snapshot during the upload of a delta. The delta is deleted if no restore of this
-/// cluster can use it. `unnamed_fulls`: the full snapshots without a manifest that the owner found at its start.
+/// Fails if the store has lost the full snapshot during the upload of a delta. The delta is then deleted, unless a
+/// restore of this cluster can still use it. `unattributed_fulls` are the full snapshots of no known cluster that the
+/// owner found at its start.
 async fn remove_if_orphaned(
     context: &BackupContext,
     fence: &Fence,
@@ -262,8 +284,11 @@ async fn remove_if_orphaned(
     Err(missing)
 }
 
-/// Uploads until the store has what was sent, or until this member doesn't lead any more. `body` is called before each
-/// try. Its errors end the upload, except those of the store.
+/// Uploads `object`, and retries until the store has what was sent. Gives up if this member has lost the leadership, if
+/// a write has voided a final snapshot, or if the store doesn't support the request.
+///
+/// `body` is called before each try. If it fails with an error of the store, that is retried too. Any other error of it
+/// ends the upload.
 #[instrument(skip_all, fields(name = %object.name))]
 pub(super) async fn upload<F, Fut>(
     context: &BackupContext,
@@ -293,14 +318,15 @@ where
             Ok(stored) => return Ok(stored),
             Err(error) => error,
         };
-        // Other errors of the fence don't matter here: this member may still lead, though etcd doesn't
-        // answer.
+        // Only a definite refusal of the fence ends the retries. If etcd merely doesn't answer, this member may still
+        // lead.
         if let Err(ended @ (BackupError::NotLeader | BackupError::StillWritten { .. })) = fence.check().await
         {
             return Err(ended);
         }
         if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::AlreadyExists) {
-            // Something else may be left under this name.
+            // An object with other content may remain under this name. The retry avoids the name, and verification
+            // checks whether that object has damaged the chain.
             name.created_on = next_name_time(&name);
             context.verified.request_recheck();
         }
@@ -314,7 +340,7 @@ where
     }
 }
 
-/// One try. `sent`: the digest of `body`.
+/// Makes one attempt to store `body`, whose digest is `sent`.
 async fn put(
     context: &BackupContext,
     fence: &Fence,
@@ -333,7 +359,8 @@ async fn put(
     }
 }
 
-/// Makes the upload complete only if the fence still holds then, with `metadata` in the manifest.
+/// Attaches `metadata` for the manifest to `body`, and a guard that cancels the upload unless the fence holds after the
+/// last byte.
 fn guarded(body: Body, fence: &Fence, metadata: &SnapshotMetadata) -> Body {
     let (fence, metadata) = (fence.clone(), metadata.clone());
     body.with_metadata(move || metadata).with_guard(async move {
@@ -342,8 +369,8 @@ fn guarded(body: Body, fence: &Fence, metadata: &SnapshotMetadata) -> Body {
     })
 }
 
-/// The time in the next name of a snapshot whose name is taken. That of a delta stays as close as possible to
-/// the time at which the delta was closed: restores of a point in time choose deltas by it.
+/// The time for the next name of a snapshot whose name is taken. A delta's time stays as close as possible to when the
+/// delta was closed, because a point-in-time recovery chooses deltas by it.
 fn next_name_time(name: &SnapshotName) -> Timestamp {
     let created_on = name.created_on;
     match name.kind {

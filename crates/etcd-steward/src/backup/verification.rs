@@ -1,5 +1,20 @@
-//! Reads the newest chain back, each snapshot once. Retention relies on it, and a damaged chain is followed
-//! by a new full snapshot.
+//! Decides whether the newest chain could be restored, by reading it back, and reports that as the condition
+//! `BackupVerified`.
+//!
+//! # Invariants
+//!
+//! - The check uses the planner of a real restore, but accepts no detour around a damaged snapshot. A check of its own
+//!   could pass a chain that a restore refuses.
+//! - A full snapshot counts as verified only after its content was read from the store. Retention deletes older chains
+//!   on that basis.
+//! - A chain that is damaged, doesn't open with the present settings, or lacks the required encryption is replaced by a
+//!   new full snapshot. A store that can't be read proves nothing, and causes only a retry.
+//!
+//! # Example
+//!
+//! The chain has a full snapshot at revision 100, and the deltas 101-120 and 121-140. A new backup owner reads all
+//! three, and finds the first delta truncated. `BackupVerified` becomes false, and a full snapshot at revision 150
+//! begins a new chain. That snapshot is verified at once, and the condition becomes true again.
 
 pub(super) mod key_counts;
 
@@ -34,18 +49,19 @@ const FIRST_RETRY: Duration = Duration::from_mins(1);
 /// While the store can't be read, the last result is reported for this time.
 const UNREADABLE_AFTER: Duration = Duration::from_hours(1);
 
-/// What is known of the newest chain. The texts say why.
+/// The result of one verification of the newest chain. The strings give the cause.
 enum ChainVerdict {
     NoChain,
-    /// Intact up to this revision.
+    /// The chain is intact up to this revision.
     Intact(i64),
     Damaged(String),
-    /// It can't be restored with the present keys or size limit.
+    /// The chain can't be restored with the present keys or size limit.
     NeedsSetting(ErrorKind, String),
-    /// It has snapshots from before encryption was switched on.
+    /// The chain has snapshots from before encryption was switched on.
     Unencrypted,
-    /// It is intact, and a restore would refuse its authentication. A new chain would have the same.
+    /// The chain is intact, but a restore would be refused because of its authentication. A new chain wouldn't help.
     Refused(Refusal),
+    /// The check couldn't be completed, as when the store is down.
     Unknown(String),
 }
 
@@ -81,7 +97,8 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             context.begin_new_chain().await;
         }
         if is_unfit && was_unfit {
-            // The new chain is no better: it isn't replaced at once, and later less and less often.
+            // The replacement is unfit too. Without a backoff, a store that damages every upload would cause full
+            // snapshots without end.
             sleep(backoff.next_wait()).await;
         } else {
             backoff.reset();
@@ -92,7 +109,8 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             let newest = state.chain.full.as_ref();
             newest.map(|full| &full.name) != full.as_ref()
         });
-        // Other credentials may begin or end a refusal, and cause no snapshot.
+        // New credentials for etcd can change whether a restore is refused, but cause no snapshot that would wake this
+        // loop.
         let new_login = async {
             while (context.connector.login(), context.connector.next_logins()) == login {
                 sleep(secrets::CHECK_INTERVAL).await;
@@ -130,7 +148,8 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
     })
 }
 
-/// Manifests are checked each time: the keys for their signatures may have changed.
+/// Checks the encryption, the content and the authentication of the newest chain in `listing`. The content of each
+/// snapshot is read only once, but manifests are checked each time, because the signing keys may have changed.
 async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict, Refusal> {
     let rules = Rules {
         on_damage: OnDamage::Refuse,
@@ -141,7 +160,8 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
         return Ok(ChainVerdict::Unencrypted);
     }
     let plan = verify_once(context, backups).await?;
-    // This comes last, since retention needs the snapshots verified either way.
+    // Authentication is checked last, because retention needs the snapshots verified even if a restore would be
+    // refused.
     let destination = Destination {
         credentials: Some(context.connector.login()),
         logins: Some(context.connector.next_logins().of_spec().cloned().collect()),
@@ -160,11 +180,14 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
         .unwrap_or_else(|error| ChainVerdict::Unknown(error.to_string())))
 }
 
-/// Decides as a restore would, without one. The running database has `accounts`, which are those of the full snapshot if the
-/// revisions of their authentication are equal. Otherwise a new full snapshot is due, and only the kind of the logins is checked.
+/// Checks whether a restore would accept the authentication in the backups, without restoring them.
+///
+/// `accounts` are the users and roles of the running database. They stand in for those of the full snapshot if both
+/// have the same state of authentication. Otherwise a new full snapshot is due anyway, and only the kind of the
+/// credentials is checked.
 fn admit(mut destination: Destination, plan: &Plan, accounts: Option<Accounts>) -> Result<(), Refusal> {
     match accounts.filter(|accounts| Some(accounts.state) == plan.auth()) {
-        // The restore would make the stewards' user.
+        // A restore creates the stewards' own user, so its login can't fail.
         _ if destination.credentials == Some(Credentials::Own) => {}
         Some(accounts) => destination.check_logins(&accounts)?,
         None => destination.logins = None,
@@ -172,7 +195,8 @@ fn admit(mut destination: Destination, plan: &Plan, accounts: Option<Accounts>) 
     destination.admit(plan)
 }
 
-/// Of the snapshots without a manifest, only the full one is looked at.
+/// Whether all snapshots of the plan are encrypted, according to their manifests. A full snapshot without a manifest is
+/// inspected in the store. Deltas without one aren't checked.
 async fn is_encrypted(context: &BackupContext, plan: &Plan) -> snapstore::Result<bool> {
     if plan.snapshots().any(|snapshot| {
         snapshot
@@ -212,6 +236,8 @@ async fn verify_once(context: &BackupContext, mut backups: Backups) -> Result<Pl
     check.await.map_err(broke_off)?
 }
 
+/// Sets the condition `BackupVerified`, and publishes an Event when it changes between true and not true.
+/// `unreadable_for` is how long the verdict has been `Unknown`.
 async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: Duration) {
     let (status, reason, message) = match verdict {
         ChainVerdict::NoChain | ChainVerdict::Unencrypted => return,

@@ -35,12 +35,14 @@ pub enum BackupError {
         "no final snapshot was stored, because the cluster went on from revision {snapshot} to {cluster} meanwhile: \
          stop its clients first, or hibernate the Etcd"
     )]
+    /// A client has written after the revision of a snapshot that was to be final.
     StillWritten { snapshot: i64, cluster: i64 },
     #[error("a fault in the steward itself interrupted the backups: see its log")]
     Panicked,
     /// The events can't be written as a delta.
     #[error(transparent)]
     Delta(#[from] delta::EncodeError),
+    /// The newest chain ends at a higher revision than the cluster has.
     #[error(transparent)]
     StoreAhead(#[from] StoreAhead),
     /// Another cluster, which has precedence, stores its backups below the same prefix.
@@ -59,7 +61,7 @@ pub enum BackupError {
     },
     #[error("{0}, the newest snapshot that was stored, isn't in the store any more: it is looked at anew")]
     SnapshotMissing(String),
-    /// Without it, snapshots can't be marked as this cluster's.
+    /// Without the cluster ID, a manifest can't attribute its snapshot to this cluster.
     #[error("the ID of the cluster isn't known: etcd hasn't answered since it leads")]
     ClusterIdUnknown,
     #[error("this member doesn't lead the cluster any more")]

@@ -24,7 +24,8 @@ pub struct BackupFailures {
 }
 
 impl BackupFailures {
-    /// A fault of the Secrets stands for the failures that it causes, because its message has the remedy.
+    /// The newest failure of any kind. If the Secrets have a fault with the same reason, that fault is returned
+    /// instead, because its message has the remedy.
     pub fn newest(&self) -> Option<&BackupFailure> {
         let all = [&self.common, &self.full, &self.delta, &self.secrets];
         let newest = all.into_iter().flatten().max_by_key(|failure| failure.at)?;
@@ -45,7 +46,7 @@ impl BackupFailures {
         both.into_iter().flatten().max_by_key(|failure| failure.at)
     }
 
-    /// `kind`: `None` if the failure affects both kinds.
+    /// Records a failure. `kind` is `None` if the failure affects both kinds.
     pub(crate) fn add(&mut self, kind: Option<SnapshotKind>, failure: BackupFailure) {
         *match kind {
             Some(SnapshotKind::Full) => &mut self.full,
@@ -54,7 +55,7 @@ impl BackupFailures {
         } = Some(failure);
     }
 
-    /// A snapshot of this kind was stored.
+    /// Clears the failures that a stored snapshot of this kind disproves: that of its kind, and the common one.
     pub(crate) fn clear(&mut self, kind: SnapshotKind) {
         self.common = None;
         *match kind {
@@ -63,7 +64,8 @@ impl BackupFailures {
         } = None;
     }
 
-    /// Drops the failures of a kind of which no snapshot has to be stored.
+    /// Keeps the failure of each kind only if its flag is set. A kind of which no snapshot is due would otherwise never
+    /// have its failure cleared.
     pub(crate) fn retain(&mut self, full: bool, delta: bool) {
         self.full = self.full.take().filter(|_| full);
         self.delta = self.delta.take().filter(|_| delta);

@@ -10,7 +10,7 @@ pub struct BackupState {
     /// Whether this steward is the backup owner.
     pub is_owner: bool,
     pub chain: NewestChain,
-    /// Up to this revision the store has all.
+    /// The revision up to which the cluster's data is stored.
     pub last_stored_revision: i64,
     /// Last known revision of the cluster.
     pub current_revision: i64,
@@ -23,14 +23,15 @@ pub struct BackupState {
     pub final_requested_at: Option<jiff::Timestamp>,
     /// Whether etcd is sending a full snapshot.
     pub reads_database: bool,
-    /// The last full snapshot that this steward has stored, and the authentication in it. The credentials may not allow
-    /// reading its manifest.
+    /// The last full snapshot that this steward has stored, and the state of authentication in it. It is kept here
+    /// because write-only credentials don't allow reading it from the manifest.
     pub own_full_auth: Option<(SnapshotName, AuthState)>,
 }
 
 impl BackupState {
     /// The newest failure that keeps snapshots of this kind from being stored.
     pub fn newest_failure_of(&self, kind: SnapshotKind) -> Option<&BackupFailure> {
+        // Deltas wait for a full snapshot, so its failure blocks them too.
         if self.awaits_full && kind == SnapshotKind::Delta {
             self.failures.newest()
         } else {
@@ -50,7 +51,7 @@ impl BackupState {
 #[derive(Debug, Clone, Default)]
 pub struct NewestChain {
     pub full: Option<StoredSnapshot>,
-    /// Ascending.
+    /// The deltas, in ascending order.
     pub deltas: Vec<StoredSnapshot>,
 }
 
@@ -73,7 +74,7 @@ impl NewestChain {
         self.deltas.last().or(self.full.as_ref())
     }
 
-    /// 0 if there are no snapshots.
+    /// The revision at which the chain ends, or 0 if it has no snapshots.
     pub fn last_revision(&self) -> i64 {
         self.newest().map_or(0, |newest| newest.name.last_revision)
     }

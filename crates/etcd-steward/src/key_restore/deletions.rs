@@ -1,5 +1,8 @@
-//! The keys under the prefix that clients have deleted after the preview. No read shows them, and no transaction can guard
-//! against them.
+//! Tracks the keys below the prefix that clients have deleted after the preview, so that the restore doesn't bring them
+//! back. To a read and to a transaction's guard, such a key looks like one that has been missing all along.
+//!
+//! Deletions come from a watch, and from the deltas in the store where etcd has compacted its history. If neither has
+//! them, the restore fails, because an unknown deletion must not be taken for none.
 
 use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
@@ -25,12 +28,12 @@ use crate::{
     operations::ProgressReporter,
 };
 
-/// etcd drops a request for the progress of a watch that is behind.
+/// How often a progress notification is requested again. etcd drops the request while the watch is behind.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(2);
 const CALL: &str = "watch for deletions";
 
-/// Stands for a key, so that long ones take no more memory.
+/// The SHA-256 of a key, which bounds the memory that a long key takes.
 type KeyHash = [u8; 32];
 
 pub(super) struct Deletions<'a> {
@@ -82,7 +85,8 @@ impl<'a> Deletions<'a> {
     async fn watch_until(&mut self, revision: i64) -> Result<Watched, KeyRestoreError> {
         let watch = match &mut self.watch {
             Some(watch) => watch,
-            // It begins with a revision that is known, because some releases of etcd lose a deletion at the compact revision.
+            // The watch starts at `known_until`, not after it, because some releases of etcd lose a deletion at the
+            // compact revision. This way, only a deletion that is already known can be lost.
             None => self
                 .watch
                 .insert(watch_deletions(&self.context.connector, self.prefix, self.known_until).await?),
@@ -107,7 +111,8 @@ impl<'a> Deletions<'a> {
                 let deleted = response.events().iter().filter_map(etcd_client::Event::kv);
                 let unknown = deleted.filter(|deleted| deleted.mod_revision() > self.known_until);
                 self.keys.extend(unknown.map(|deleted| hash(deleted.key())));
-                // A response has whole revisions. Only in a notice of progress does the header say how far the watch is.
+                // A response has whole revisions, so its last event shows how far the watch is. The header shows that
+                // only in a progress notification.
                 let reached = match response.events().last().and_then(etcd_client::Event::kv) {
                     Some(last) => last.mod_revision(),
                     None => response.header().map_or(0, ResponseHeader::revision),
@@ -118,7 +123,8 @@ impl<'a> Deletions<'a> {
         Ok(Watched::CaughtUp)
     }
 
-    /// Learns the deletions up to the end of the backups, which has to be later than what is known.
+    /// Reads the deletions after `known_until` from the deltas, after etcd has compacted them. Fails unless the backups
+    /// continue from there without a gap.
     async fn read_backups(&mut self) -> Result<(), KeyRestoreError> {
         let (store, since) = (Arc::clone(&self.backups.store), self.known_until);
         let rules = rules_for_keys(self.context, RestorePoint::default())
@@ -146,6 +152,8 @@ impl<'a> Deletions<'a> {
             read.map(|()| logged).map_err(source::of_reader)
         });
         let logged = read.await.map_err(io::Error::from)??;
+        // A gap is permanent. So are missing revisions at the end, if this steward has just stored all that it can. If
+        // another steward owns the backups, they may still catch up, and the error is retried.
         if logged.has_gap || (is_owner && logged.end <= since) {
             return Err(KeyRestoreError::PreviewExpired(since));
         } else if logged.end <= since {
@@ -157,7 +165,8 @@ impl<'a> Deletions<'a> {
     }
 }
 
-/// Returns when etcd has confirmed the watch: until then, a notice of progress could overtake its first events.
+/// Opens a watch for deletions, and waits until etcd has confirmed it. Before that, a progress notification could
+/// overtake the first events.
 async fn watch_deletions(
     connector: &Connector,
     prefix: &[u8],
@@ -168,7 +177,8 @@ async fn watch_deletions(
         .with_start_revision(start)
         .with_filters([WatchFilterType::NoPut]);
     let client = Box::pin(connector.local()).await?;
-    // Deletions have no values. `etcd::Watch` would begin anew after a large response, perhaps at the compact revision.
+    // Responses may have any size, since deletions carry no values. `etcd::Watch` isn't used, because it reopens the
+    // watch after a large response, perhaps at the compact revision.
     let mut watches = client.watch_client().max_decoding_message_size(usize::MAX);
     let mut watch = call(CALL, CALL_TIMEOUT, watches.watch(prefix, Some(options))).await?;
     match call(CALL, CALL_TIMEOUT, watch.message()).await? {
@@ -179,17 +189,18 @@ async fn watch_deletions(
 
 enum Watched {
     CaughtUp,
-    /// etcd no longer has the revisions that follow the known ones.
+    /// etcd has compacted the revisions that follow the known ones.
     Compacted,
 }
 
-/// What the log of the backups says about the running cluster.
+/// The deletions that the backups have for the running cluster. The log is read from the newest change to the oldest.
 #[derive(Default)]
 struct Logged {
     deleted: HashSet<KeyHash>,
+    /// The last revision in the backups.
     end: i64,
     has_gap: bool,
-    /// The log has come to a cluster that the running one has replaced.
+    /// Whether the log has reached the timeline of a replaced cluster, whose changes are ignored.
     is_complete: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Why keys aren't restored. No message has a value.
+//! Why keys aren't restored. No message contains the value of a key, which may be a secret.
 
 use std::io;
 
@@ -19,7 +19,7 @@ pub enum KeyRestoreError {
     Flush(#[from] BackupError),
     #[error("etcd has compacted revisions that the backup owner hasn't stored yet")]
     BackupsBehind,
-    /// The members' records, or a temporary file.
+    /// The members' records or a temporary file can't be read.
     #[error("read the backups: {0}")]
     Unreadable(#[from] io::Error),
     #[error("no key had this prefix at revision {0}: check the prefix, or choose an earlier point")]

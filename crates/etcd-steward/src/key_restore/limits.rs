@@ -6,7 +6,7 @@ use crate::etcd_config::running::RunningConfig;
 const DEFAULT_MAX_TXN_OPS: usize = 128;
 const DEFAULT_MAX_REQUEST_BYTES: usize = 1536 << 10;
 
-/// Other clients wait while etcd applies a transaction, so these hold however much it would accept.
+/// Other clients wait while etcd applies a transaction, so these limits apply even if etcd would accept more.
 const MAX_BATCH_KEYS: usize = 64;
 const MAX_BATCH_BYTES: usize = 512 << 10;
 
@@ -35,7 +35,7 @@ impl Limits {
         }
     }
 
-    /// Whether one transaction is to write so many keys, which add so many bytes to it.
+    /// Whether a batch of `keys` keys, which add `bytes` to the request, is small enough for one transaction.
     pub(super) fn allow_batch(self, keys: usize, bytes: usize) -> bool {
         keys <= self.max_txn_ops.min(MAX_BATCH_KEYS) && bytes <= MAX_BATCH_BYTES && self.allow_request(bytes)
     }
@@ -46,8 +46,9 @@ impl Limits {
     }
 }
 
-/// What a key and value of so many bytes add to the database, among others of their size. etcd fills a leaf to nine tenths,
-/// but with at least two records, and a leaf takes whole pages. So a record may need twice its size.
+/// Estimates how many bytes a key and its value add to the database, among other records of the same size. etcd fills a
+/// bbolt leaf to nine tenths, but with at least two records, and a leaf takes whole pages. So a record may need twice
+/// its size.
 pub(super) fn database_bytes(key_and_value: usize) -> u64 {
     let record = key_and_value as u64 + RECORD_OVERHEAD;
     let per_leaf = ((PAGE_BYTES * 9 / 10 - PAGE_HEADER_BYTES) / record).max(2);

@@ -19,12 +19,13 @@ use crate::{
     volume,
 };
 
-/// Longer than etcd's own timeout, after which it says what is wrong.
+/// This is longer than etcd's own timeout, so that etcd's more specific error arrives first.
 const TXN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Keys that were small at the point may be large now. A larger answer is refused unread, unless it has a single key.
+/// The limit for the response to a batched read. Batches are sized by the values in the backups, and the live values
+/// may be much larger. Beyond this limit, the keys are read one at a time.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
-/// One cluster, through this steward's member.
+/// A connection to the running cluster through this steward's member. Reads fail if the cluster ID changes.
 pub(super) struct LiveKeys {
     session: Session,
     cluster_id: u64,
@@ -32,7 +33,8 @@ pub(super) struct LiveKeys {
 }
 
 impl LiveKeys {
-    /// Fails unless the cluster still has the history that a `consent` has seen.
+    /// Connects to the local member. Fails if `consent` is for another cluster, or for a revision that this cluster
+    /// hasn't reached.
     pub(super) async fn connect(
         context: &MemberContext,
         consent: Option<&KeysPreview>,
@@ -114,7 +116,7 @@ impl LiveKeys {
             call("read the keys", TXN_TIMEOUT, kv.txn(Txn::new().and_then(gets))).await
         });
         let answer = read.await?;
-        // The client connects again by itself, also to an etcd that has been restored.
+        // The client reconnects by itself, even to a cluster that a restore has replaced meanwhile.
         let header = answer
             .header()
             .filter(|header| header.cluster_id() == self.cluster_id);
@@ -133,7 +135,8 @@ impl LiveKeys {
         Ok((found.collect(), revision))
     }
 
-    /// Writes all of the keys if each still has the modification revision beside it, and else none.
+    /// Writes all keys in one transaction, if each still has the modification revision that is paired with it.
+    /// Otherwise writes none, and returns false.
     pub(super) async fn put_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
         let write = self.session.request(|mut client| async move {
             let (guards, puts): (Vec<_>, Vec<_>) = writes

@@ -1,4 +1,5 @@
-//! Counts the keys by their verdict, in a size that doesn't depend on their number. Pure.
+//! Counts the keys by their verdict, and computes the digest for the consent. A report names only the first few keys of
+//! each group, so its size is bounded. This module does no I/O.
 
 use api::v1alpha1 as status;
 use etcd_backup::keys::Printable;
@@ -19,7 +20,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// The keys have to come in ascending order.
+    /// Adds a key. Keys must be added in ascending order, because the digest depends on the order.
     pub(super) fn add(&mut self, entry: &Entry, verdict: Verdict) {
         let key = &entry.key;
         let group = match verdict {
@@ -39,7 +40,8 @@ impl Report {
         if verdict.expected_revision().is_some() {
             self.growth += database_bytes(key.len() + entry.value.len());
         }
-        // The revision stands for the value. With a hash of that, whoever reads the task could guess a short secret.
+        // The digest covers the revision instead of the value. With a hash of the value, whoever can read the task
+        // could guess a short secret.
         hash(&mut self.hasher, key, entry.mod_revision);
     }
 
@@ -77,7 +79,7 @@ fn hash(hasher: &mut Sha256, bytes: &[u8], number: i64) {
     hasher.update(number.to_be_bytes());
 }
 
-/// A key as a status may have it.
+/// Escapes and shortens a key, so that it fits into a status.
 pub(super) fn name(key: &[u8]) -> String {
     cut(&Printable(key).to_string(), status::KeyGroup::MAX_NAME_LENGTH)
 }

@@ -1,4 +1,4 @@
-//! The keys that the backups have under the prefix.
+//! Reads the keys that the backups have below the prefix, in batches.
 
 use std::{io, ops::ControlFlow, sync::Arc};
 
@@ -16,11 +16,11 @@ use crate::{
 };
 
 pub(super) struct Source {
-    /// `None` while a thread reads them.
+    /// The reader of the keys. It is `None` while a blocking thread has it.
     keys: Option<Keys>,
     /// The key that didn't fit into the last batch.
     next: Option<Entry>,
-    /// The revision that the point has turned out to be.
+    /// The revision to which the restore point was resolved.
     pub(super) revision: i64,
     pub(super) warnings: Vec<String>,
 }
@@ -95,8 +95,8 @@ impl Source {
     }
 }
 
-/// A query that ends when the guard is dropped. Its files are on the data volume, which is sized for a second database, while
-/// the scratch space is sized for a compressed one.
+/// Builds a query that is canceled when the guard is dropped. Its temporary files go to the data volume, which is sized
+/// for a second database, while the scratch space is sized only for a compressed one.
 pub(super) fn query(
     context: &MemberContext,
     prefix: &[u8],
@@ -121,7 +121,7 @@ pub(super) fn query(
     (query, stop_on_drop)
 }
 
-/// Tells a full volume from the other errors of a [`query`], because trying again doesn't help.
+/// Converts an error of a [`query`]. A full volume gets an error of its own, because a retry doesn't help.
 pub(super) fn of_reader(refusal: Refusal) -> KeyRestoreError {
     if volume::is_full(&refusal) {
         return Refusal::VolumeTooSmall("a copy of the backups beside the database".to_owned()).into();

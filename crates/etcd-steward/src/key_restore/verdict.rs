@@ -1,6 +1,6 @@
-//! What becomes of one key of the backups. Pure.
+//! Decides what happens to one key of the backups, given its state in the cluster. This module does no I/O.
 
-/// The tags, lengths and revision of a comparison and a put.
+/// The bytes of protobuf tags, lengths and the revision in one comparison and one put.
 const OPERATION_OVERHEAD: usize = 40;
 
 /// A key as the backups have it. It isn't `Debug`, so that its value can't get into a log.
@@ -12,25 +12,27 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// What it adds to a transaction, which names the key twice.
+    /// The bytes that the entry adds to a transaction, which has the key twice: in the guard and in the put.
     pub(super) fn request_bytes(&self) -> usize {
         2 * self.key.len() + self.value.len() + OPERATION_OVERHEAD
     }
 }
 
-/// What the user has asked for, and when.
+/// What the user has asked for, and the revisions by which later writes are recognized.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Terms {
     pub(super) overwrite: bool,
     /// The cluster's revision at the preview.
     pub(super) previewed: i64,
-    /// Its revision before the first attempt to write.
+    /// The cluster's revision before the first attempt to write. A key that has received the stored value after this
+    /// revision counts as written by the restore.
     pub(super) started: i64,
 }
 
 /// A key as the cluster has it now.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Found {
+    /// Whether the key has the same value as in the backups.
     pub(super) has_stored_value: bool,
     pub(super) has_lease: bool,
     pub(super) create_revision: i64,
@@ -39,7 +41,9 @@ pub(super) struct Found {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// The key is missing, and is to be created.
     Create,
+    /// The key has another value, and is to be overwritten if it still has this modification revision.
     Overwrite {
         mod_revision: i64,
     },
@@ -47,14 +51,19 @@ pub(super) enum Verdict {
     Created,
     /// An earlier attempt has overwritten the key.
     Overwritten,
+    /// The key already has the stored value.
     Identical,
+    /// The key has another value, and the user hasn't asked to overwrite it.
     Different,
+    /// The key has a lease in the backups or in the cluster, and is left alone.
     Leased,
+    /// A client has written or deleted the key since the preview, so it is left alone.
     Changed,
 }
 
 impl Verdict {
-    /// For a key that is to be written: the modification revision that it must still have. etcd gives a missing key 0.
+    /// The modification revision that the key must still have when it is written, or `None` if it isn't to be written.
+    /// etcd compares a missing key as revision 0.
     pub(super) fn expected_revision(self) -> Option<i64> {
         match self {
             Self::Create => Some(0),
@@ -65,9 +74,11 @@ impl Verdict {
 }
 
 impl Terms {
-    /// `had_lease`: at the point. `was_deleted`: after the preview.
+    /// Decides about one key. `had_lease` says whether it has a lease in the backups, `found` is its state in the
+    /// cluster, and `was_deleted` says whether a client has deleted it since the preview.
     pub(super) fn judge(self, had_lease: bool, found: Option<Found>, was_deleted: bool) -> Verdict {
-        // Without its lease the key would stay for ever, and with it, it would speak for an owner that may be gone.
+        // A leased key can't be restored. Without its lease it would never expire, and with the lease it would claim
+        // that an owner is alive that may be gone.
         if had_lease {
             return Verdict::Leased;
         }
@@ -80,6 +91,7 @@ impl Terms {
         };
         let is_restored = found.has_stored_value && !found.has_lease;
         let is_recent = found.mod_revision > self.started;
+        // The first two cases recognize the writes of an earlier attempt, so that a retry reports the same counts.
         if is_restored && is_recent && found.create_revision == found.mod_revision {
             Verdict::Created
         } else if is_restored && is_recent && self.overwrite && found.create_revision <= self.previewed {

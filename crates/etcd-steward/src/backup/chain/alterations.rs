@@ -1,5 +1,5 @@
-//! Notices in a listing that somebody has removed, cut or overwritten a snapshot of the newest chain. The next regular
-//! verification may be an hour away, and reads no snapshot twice.
+//! Detects in a listing that a snapshot of the newest chain was removed, or has changed its size. Verification alone
+//! would miss a changed snapshot, because it reads each one only once, and its next run may be an hour away.
 
 use std::collections::HashMap;
 
@@ -8,15 +8,16 @@ use tracing::warn;
 
 use crate::{backup::findings::verified::VerifiedSnapshots, backup_handle::NewestChain};
 
-/// One listing may be older than a snapshot.
+/// A difference counts only in so many listings in a row, because a single listing may predate the snapshot.
 const LISTINGS_TO_CONFIRM: u32 = 2;
 
-/// For each snapshot that differs from what was stored: in how many listings in a row.
+/// Counts for each snapshot the consecutive listings in which it was missing or had another size.
 #[derive(Debug, Default)]
 pub(in crate::backup) struct Alterations(HashMap<SnapshotName, u32>);
 
 impl Alterations {
-    /// Has the chain verified again, once for each snapshot that differs.
+    /// Compares the chain with the listing. When a difference is confirmed, the snapshot loses its status as verified,
+    /// and a verification is requested. That happens once for each snapshot.
     pub(in crate::backup) fn check(
         &mut self,
         chain: &NewestChain,

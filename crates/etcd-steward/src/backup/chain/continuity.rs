@@ -1,8 +1,20 @@
-//! Whether snapshots in the store belong to this cluster's history.
+//! Decides whether a chain in the store has the same events as this cluster's history, so that deltas may continue it.
 //!
-//! Their revisions don't show it: another cluster, or this one after its data went back, reaches the same
-//! revisions after a while, and its deltas don't continue the stored ones. So a chain is continued only if
-//! its manifests name this cluster, and if its last event happened here.
+//! # Invariants
+//!
+//! - Revisions are never taken as proof. Another cluster reaches the same revisions with other events, and so does this
+//!   cluster after its volumes were reset to an older copy. A restore of such a mixed chain would yield a state that
+//!   never existed.
+//! - A chain is [`Continuity::Own`] only if its manifests name this cluster, and etcd has the event with which it ends.
+//!   A full snapshot at the very beginning of the cluster's history has no such event, and needs none.
+//! - Missing evidence gives [`Continuity::Unproven`]. The caller then begins a new chain, which costs one upload and is
+//!   always correct.
+//!
+//! # Example
+//!
+//! The newest delta ends at revision 140 with a put of `/a`. The volumes are reset to a copy from revision 120, and
+//! clients write on to revision 150. The cluster ID is the same, but a read of `/a` at revision 140 doesn't return that
+//! put, so the result is `Other`. If etcd had compacted revision 140, the result would be `Unproven`.
 
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::{
@@ -26,19 +38,21 @@ use crate::{
     etcd::{CALL_TIMEOUT, Connector, EtcdError, call, watch::has_deletion},
 };
 
-/// Whose history a chain belongs to. The texts give the evidence.
+/// Whether a chain matches this cluster's history. The strings give the evidence, for messages to users.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::backup) enum Continuity {
+    /// The chain was taken of this cluster, and may be continued.
     Own,
+    /// The chain is of another cluster, or its content differs from this cluster's history.
     Other(String),
-    /// Nothing shows that the history is this cluster's.
+    /// There is no evidence either way.
     Unproven(String),
 }
 
 /// Why a snapshot wasn't read.
 #[derive(Debug)]
 pub(in crate::backup) enum ReadError {
-    /// The snapshot can't be used, now or later. Says which one, and why.
+    /// The snapshot can't be used, and a retry won't help. The string names the snapshot and the cause.
     Unusable(String),
     /// Another try may succeed.
     Failed(BackupError),
@@ -69,7 +83,7 @@ pub(in crate::backup) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<
     }
 }
 
-/// Whose history the chain belongs to that begins with `full` and ends with `newest`.
+/// Checks the chain that begins with `full` and ends with `newest`. Fails only if the store or etcd fails.
 pub(in crate::backup) async fn check(
     context: &BackupContext,
     full: &StoredSnapshot,
@@ -109,8 +123,8 @@ async fn compare(
                     "{name} is of cluster {cluster}, this is {own}"
                 )));
             }
-            // A delta has no manifest if its owner lost the leadership before it wrote one. Then its last
-            // event decides.
+            // A delta has no manifest if the backup owner lost the leadership between the two uploads. The delta's last
+            // event decides then.
             None if name.kind == SnapshotKind::Delta => {}
             None => {
                 return Ok(Continuity::Unproven(format!(
@@ -141,6 +155,8 @@ async fn read_metadata(
         })
 }
 
+/// Compares a full snapshot with this cluster at the snapshot's revision, without downloading it: the manifest has the
+/// number of keys and the last event.
 async fn compare_full(
     context: &BackupContext,
     full: &StoredSnapshot,
@@ -148,7 +164,7 @@ async fn compare_full(
 ) -> Result<Continuity, ReadError> {
     let (name, revision) = (&full.name, full.name.last_revision);
     if revision <= 1 {
-        // Nothing was written yet: all histories of a cluster begin like this.
+        // Every cluster is empty at revision 1, so there is nothing to compare.
         return Ok(Continuity::Own);
     }
     if let Some(expected) = metadata.keys
@@ -166,7 +182,7 @@ async fn compare_full(
         let why = format!("the manifest of {name} names no event");
         return Ok(Continuity::Unproven(why));
     };
-    // etcd refuses to read an empty key, however often it is asked.
+    // etcd rejects a read of the empty key. As an error, that would be retried for ever.
     let key = BASE64.decode_to_vec(&event.key).ok();
     let Some(key) = key.filter(|key| !key.is_empty()) else {
         return Ok(Continuity::Unproven(format!(
@@ -177,8 +193,8 @@ async fn compare_full(
     Ok(by_last_event(happened, name))
 }
 
-/// Whether the history of a restored cluster begins at this revision. A restore raises the revision without an event, and compacts
-/// all before it.
+/// Whether this cluster was restored, and its history begins at `revision`. A restore raises the revision without an
+/// event, and compacts all earlier ones, so a full snapshot at that revision has no last event to compare.
 async fn begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdError> {
     let connector = &context.connector;
     Ok(revision > MIN_REVISION_BUMP
@@ -186,6 +202,7 @@ async fn begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdE
         && unless_compacted(connector.count_keys(revision).await)?.is_some())
 }
 
+/// `happened` is whether etcd has the snapshot's last event, or `None` if etcd has compacted that revision.
 fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Continuity {
     let revision = name.last_revision;
     match happened {
@@ -218,8 +235,8 @@ async fn read_last_event(context: &BackupContext, delta: &StoredSnapshot) -> Res
     }
 }
 
-/// Whether a full snapshot ends with the same event as another snapshot of that revision. If the other one is
-/// this cluster's, so is the full one, even after etcd has compacted the revision.
+/// Whether `full` ends with the same event as `other`, a snapshot that ends at the same revision. If `other` is known
+/// to be this cluster's, this proves the same of `full`, even after etcd has compacted the revision.
 pub(in crate::backup) async fn ends_like(
     context: &BackupContext,
     full: &StoredSnapshot,
@@ -244,6 +261,8 @@ async fn last_event_of_full(
     Ok(metadata.and_then(|metadata| metadata.last_event))
 }
 
+/// Whether etcd's history has the event `expected` for `key` at `revision`. A put must match in revision, version and
+/// value. For a deletion, the key must be absent at `revision`, and present at the revision before.
 async fn event_happened(
     connector: &Connector,
     key: Vec<u8>,
@@ -262,7 +281,8 @@ async fn event_happened(
             && kv.version() == expected.version
             && hex::encode(Sha256::digest(kv.value())) == expected.value_sha256),
         (true, None) => match get(revision - 1).await {
-            // A full database gets its space back by a compaction at the deletion itself.
+            // To free space in a full database, the steward compacts at the very revision of a deletion. The revision
+            // before is gone then, and only a watch can still show the deletion.
             Err(error) if error.is_compacted() => Box::pin(has_deletion(connector, key, revision))
                 .await?
                 .then_some(true)

@@ -1,6 +1,5 @@
-//! Finds full snapshots of this cluster that the backup owner hasn't stored itself: those of compaction Jobs,
-//! or of a person with the command line. The newest one replaces the owner's, if it is shown to belong to the
-//! cluster's history.
+//! Finds full snapshots of this cluster that the backup owner hasn't stored itself, but a compaction Job or a person
+//! with the command line. The newest one that passes the [`continuity`] check becomes the start of the owner's chain.
 
 use std::collections::HashSet;
 
@@ -20,7 +19,8 @@ pub(in crate::backup) struct ExternalSnapshots {
 }
 
 impl ExternalSnapshots {
-    /// A full snapshot that is newer than the owner's. The manifests of the listing must have been read.
+    /// Returns the newest full snapshot that is newer than the owner's, and provably of this cluster. The caller must
+    /// have read the listing's manifests into `context.origins`.
     pub(in crate::backup) async fn newest(
         &mut self,
         context: &BackupContext,
@@ -53,8 +53,8 @@ impl ExternalSnapshots {
     }
 }
 
-/// Full snapshots of this cluster that are newer than the owner's, the newest first. Those beyond the
-/// cluster's revision can't be of its history.
+/// The full snapshots of this cluster that are newer than the owner's, the newest first. Snapshots beyond the cluster's
+/// current revision are left out, because they can't match its history.
 fn newer_fulls<'a>(
     state: &BackupState,
     listing: &'a Listing,
@@ -71,6 +71,8 @@ fn newer_fulls<'a>(
     })
 }
 
+/// Checks `full` against etcd. If that proves nothing, as when etcd has compacted the revision, `full` is compared with
+/// the snapshot of the owner's chain that ends at the same revision.
 async fn check_continuity(
     context: &BackupContext,
     state: &BackupState,

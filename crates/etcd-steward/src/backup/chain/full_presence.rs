@@ -1,6 +1,20 @@
-//! Asks the store whether it still has the full snapshot that deltas continue. It may have been deleted, or the
-//! credentials or the mount may lead to another place. A delta would be of no use there, and a restore could apply it to
-//! another cluster's snapshot that has no manifest. See docs/design/0015-one-prefix-one-cluster.md.
+//! Decides whether the store still has the full snapshot that the next delta would continue. The snapshot may have been
+//! deleted, or new credentials or another mount may lead to another place.
+//!
+//! # Invariants
+//!
+//! - No delta is uploaded while its full snapshot is known to be missing. The delta would be useless, and a restore
+//!   could apply it to another cluster's full snapshot that has no manifest.
+//! - Only a confirmed "not found" counts as missing. An outage of the store must not end a chain, and a read that is
+//!   slow or denied must not stop the deltas.
+//!
+//! # Example
+//!
+//! Before it uploads the delta 141-150, the owner reads the first byte of the full snapshot at revision 100, and gets a
+//! 404. If the listing that follows fails too, the store is down, and the delta waits. If the listing succeeds, and a
+//! second read gets a 404 again, the owner starts over and begins a new chain.
+//!
+//! See docs/design/0015-one-prefix-one-cluster.md.
 
 use std::time::Duration;
 
@@ -13,7 +27,8 @@ use crate::{backup::context::BackupContext, backup_handle::BackupError};
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the store has to answer, and how long its answer counts. A delta may wait for two answers.
+/// The timeout of one read, and also the time for which its result is trusted. It is a quarter of the delta period,
+/// within limits, because a delta may have to wait for two reads.
 pub(in crate::backup) fn answer_timeout(context: &BackupContext) -> Duration {
     let period = context.settings.delta_period;
     period.map_or(MAX_TIMEOUT, |period| (period / 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
@@ -32,8 +47,10 @@ pub(in crate::backup) async fn check_newest(context: &BackupContext) -> Result<(
     Ok(())
 }
 
-/// Whether the store says twice that it has no such object: a replica may be behind. Fails if it can't be listed in
-/// between: a proxy says 404 to everything while the store is away.
+/// Whether two reads both say that the object doesn't exist. One could be a stale read from a replica.
+///
+/// Fails if the store can't be listed between the reads, because a proxy answers 404 to everything while the store
+/// behind it is down.
 pub(in crate::backup) async fn is_missing(
     context: &BackupContext,
     full: &StoredSnapshot,
@@ -46,8 +63,8 @@ pub(in crate::backup) async fn is_missing(
     Ok(is_not_found(context, full).await)
 }
 
-/// Whether the store lists a full snapshot that a restore may continue with this cluster's deltas: one that
-/// names this cluster, or one of `unnamed`, the full snapshots of no known cluster that were there when the
+/// Whether the store lists a full snapshot to which a restore may apply this cluster's deltas. Its manifest must name
+/// this cluster, or it must be among `unattributed`: the full snapshots of no known cluster that were there when the
 /// owner started.
 pub(in crate::backup) async fn lists_usable_full(
     context: &BackupContext,

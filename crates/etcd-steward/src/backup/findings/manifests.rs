@@ -1,4 +1,4 @@
-//! What retention has read from the manifests of one store.
+//! Caches what retention needs from the manifests of one store.
 
 use std::sync::Arc;
 

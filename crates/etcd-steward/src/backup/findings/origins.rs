@@ -13,7 +13,7 @@ use super::precedence::{ClusterBackups, stored_at};
 use crate::member::whole_seconds;
 
 const MAX_CONCURRENT_READS: usize = 16;
-/// A manifest is written within this time after its snapshot, or never.
+/// A snapshot that still has no manifest at this age is assumed never to get one.
 const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// A cache of each snapshot's origin, so that the process reads each manifest once. Clones share the cache.
@@ -21,8 +21,8 @@ const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 pub(in crate::backup) struct Origins {
     /// The origin of each snapshot that was looked up. `None` if no manifest names its cluster.
     by_name: Arc<Mutex<HashMap<SnapshotName, Option<Origin>>>>,
-    /// Since when this member's cluster stores backups here. Keyed by cluster ID, which a restore changes
-    /// while the process runs.
+    /// The time since which this member's cluster stores backups here. The key is the cluster ID, because a restore
+    /// changes that ID while the process runs.
     since: Arc<Mutex<HashMap<String, Timestamp>>>,
 }
 
@@ -31,13 +31,15 @@ impl Origins {
         self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Since when a cluster stores its backups here. `None` before its [`Origins::claim`].
+    /// The time since which `cluster` stores its backups here. `None` before [`Origins::claim`] was called for it.
     pub(in crate::backup) fn since(&self, cluster: &str) -> Option<Timestamp> {
         let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
         since.get(cluster).copied()
     }
 
-    /// Sets since when this cluster stores its backups here: as its manifests say, or now.
+    /// Sets the time since which this cluster stores its backups here. That time decides which of two clusters keeps
+    /// the prefix, so it must survive a change of the owner: the cluster's own manifests count first, then an earlier
+    /// claim of this process, and only then the clock.
     pub(in crate::backup) fn claim(
         &self,
         cluster: &str,
@@ -66,7 +68,8 @@ impl Origins {
         self.lock().get(name).cloned().flatten()
     }
 
-    /// Whether the snapshot has no manifest that names its cluster. False if that wasn't looked up yet.
+    /// Whether the snapshot is *unattributed*: no manifest names its cluster, as with snapshots of etcd-backup-restore.
+    /// False if the snapshot wasn't looked up yet.
     pub(in crate::backup) fn is_unnamed(&self, name: &SnapshotName) -> bool {
         matches!(self.lock().get(name), Some(None))
     }
@@ -98,7 +101,7 @@ impl Origins {
         for (stored, metadata) in read {
             let is_young = now.duration_since(stored_at(&stored)) < MANIFEST_TIMEOUT;
             if stored.manifest.is_none() && is_young {
-                // The manifest may still be written.
+                // The manifest may still be on its way, so its absence isn't cached.
                 continue;
             }
             let origin = metadata.and_then(|metadata| metadata.origin(&stored.name));
@@ -107,8 +110,8 @@ impl Origins {
         Ok(())
     }
 
-    /// Reads as many manifests as needed to tell this cluster's snapshots from others: those of the full
-    /// snapshots, and those of deltas only if there are several clusters.
+    /// Reads as many manifests as are needed to tell this cluster's snapshots from others. The manifests of deltas are
+    /// read only if the listing has a snapshot of another or an unknown cluster.
     pub(in crate::backup) async fn read_listing(
         &self,
         store: &Arc<SnapshotStore>,
@@ -138,7 +141,7 @@ impl Origins {
         self.lock().retain(|name, _| listed.contains(name));
     }
 
-    /// The clusters that the listed snapshots are of.
+    /// Groups the listed snapshots by cluster. Snapshots of unknown origin are left out.
     pub(in crate::backup) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
         let mut clusters = Vec::<ClusterBackups>::new();
         for stored in &listing.snapshots {
@@ -156,7 +159,7 @@ impl Origins {
         clusters
     }
 
-    /// Removes the snapshots of other clusters from a listing.
+    /// Removes the snapshots of other clusters from a listing. Snapshots of unknown origin stay.
     pub(in crate::backup) fn without_others(&self, listing: Listing, own_cluster: &str) -> Listing {
         let is_kept = |stored: &StoredSnapshot| {
             let origin = self.get(&stored.name);
@@ -169,8 +172,9 @@ impl Origins {
     }
 }
 
-/// Since when a cluster without snapshots stores its backups here: from now on, but later than all earlier
-/// clusters of its Etcd, whatever the clocks of their nodes said. Manifests have whole seconds.
+/// The start time for a cluster that has no snapshots here yet. It is `now`, but at least a second after the start of
+/// each earlier cluster of the same Etcd, because manifests have whole seconds. Otherwise clock skew could make a
+/// restored cluster look older than the one that it has replaced.
 fn new_since(others: &[ClusterBackups], etcd_uid: Option<&str>, now: Timestamp) -> Timestamp {
     let of_same_etcd = others
         .iter()

@@ -11,7 +11,7 @@ use snapstore::SnapshotName;
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct PlausibleFulls(Arc<Mutex<Plausibility>>);
 
-/// The names of the compared full snapshots, without `.final`, by their verdict.
+/// The compared full snapshots, by their verdict. The names lack the suffix `.final`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct Plausibility {
     pub(in crate::backup) plausible: BTreeSet<SnapshotName>,
@@ -24,7 +24,7 @@ impl PlausibleFulls {
         self.lock().plausible.contains(&full.clone().with_final(false))
     }
 
-    /// Full snapshots that don't replace older ones.
+    /// The full snapshots that were compared, and don't allow retention to delete older chains.
     pub(in crate::backup) fn implausible(&self) -> BTreeSet<SnapshotName> {
         self.lock().implausible.clone()
     }

@@ -1,6 +1,23 @@
-//! Decides which of several clusters that store their backups below one prefix continues. Manifests name the
-//! cluster of a snapshot, its Etcd, and since when the cluster stores backups there. By that two clusters
-//! notice each other, and exactly one of them stops.
+//! Decides which cluster has to stop its backups when several use the same prefix. There is no lock in the store. Each
+//! cluster decides alone from the manifests, which name a snapshot's cluster, its Etcd, and the time since which the
+//! cluster stores backups there.
+//!
+//! # Invariants
+//!
+//! - Of two active clusters exactly one stops, because both compute the same order. If both went on, their chains would
+//!   interleave. If both stopped, neither would have backups.
+//! - Between clusters of one Etcd, the replacement wins. Between clusters of different Etcds, the earlier one wins.
+//! - An earlier cluster of another Etcd wins only while it shows signs of life. Otherwise the backups of a deleted Etcd
+//!   would block the prefix for ever.
+//!
+//! # Example
+//!
+//! Cluster A has used the prefix since 10:00, and has been idle since 11:00. At 12:00, another Etcd restores A's
+//! backups as cluster B, and keeps the prefix. B sees no recent snapshot of A, and stores a full snapshot. A lists the
+//! store, sees that B can't know of it ([`find_unaware`]), and takes a full snapshot as a sign of life. That snapshot
+//! is newer than B's first one, so B stops with `PrefixInUse` ([`must_yield_to`]).
+//!
+//! See docs/design/0015-one-prefix-one-cluster.md.
 
 use std::time::Duration;
 
@@ -14,7 +31,7 @@ use snapstore::{
 /// A cluster without a new snapshot for this long may be gone for good, however long its delta period is.
 const MAX_RECENT_AGE: Duration = Duration::from_mins(10);
 
-/// What another cluster is to this one.
+/// How another cluster relates to this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::backup) enum Relation {
     /// An earlier cluster of the same Etcd, from which this one was restored.
@@ -27,8 +44,10 @@ pub(in crate::backup) enum Relation {
     Later,
 }
 
-/// What `other` is to the running cluster `own`. For `other`, the answer is the opposite. A cluster of another Etcd may run too,
-/// even if this one was restored from it.
+/// How `other` relates to the running cluster `own`. With the arguments swapped, the result is the opposite.
+///
+/// Only a cluster of the same Etcd can be a predecessor. A cluster of another Etcd may still run, even if `own` was
+/// restored from its backups.
 pub(in crate::backup) fn relation(own: &Origin, other: &Origin) -> Relation {
     match own.is_of_same_etcd(other) {
         true if own.replaces(other) => Relation::Predecessor,
@@ -46,7 +65,8 @@ pub(in crate::backup) struct ClusterBackups {
     pub(in crate::backup) first_stored: Timestamp,
     pub(in crate::backup) newest_stored: Timestamp,
     pub(in crate::backup) newest_name: String,
-    /// Read only by a cluster that has stored nothing yet.
+    /// Whether the cluster has announced its end. This is filled in only while this member's cluster has no snapshots
+    /// here, and is the default otherwise.
     pub(in crate::backup) ending: Ending,
 }
 
@@ -61,7 +81,8 @@ impl ClusterBackups {
         }
     }
 
-    /// Whether the cluster must be assumed to run. One that does is noticed later in any case, by its next snapshot.
+    /// Whether the cluster must be assumed to run: it has no final snapshot, none of `all` has replaced it, and its
+    /// newest snapshot is recent. A wrong "no" is corrected when the cluster stores its next snapshot.
     fn seems_alive(&self, all: &[Self], delta_period: Duration, now: Timestamp) -> bool {
         // After a request for a final snapshot, a cluster stores its writes sooner than its period says.
         let period = match self.ending.requested_at {
@@ -84,12 +105,13 @@ impl ClusterBackups {
     }
 }
 
-/// When the store got a snapshot: by its own clock if it reports that.
+/// When the store received a snapshot. The store's clock is preferred, because all clusters share it.
 pub(in crate::backup) fn stored_at(stored: &StoredSnapshot) -> Timestamp {
     stored.object.last_modified.unwrap_or(stored.name.created_on)
 }
 
-/// The cluster that this one has to leave the prefix to. `own`: this cluster's snapshots there.
+/// The cluster for which this one has to stop its backups, if any. `origin` describes this cluster, and `own` its
+/// snapshots below the prefix.
 pub(in crate::backup) fn must_yield_to<'a>(
     origin: &Origin,
     own: Option<&ClusterBackups>,
@@ -98,7 +120,8 @@ pub(in crate::backup) fn must_yield_to<'a>(
     now: Timestamp,
 ) -> Option<&'a ClusterBackups> {
     let is_alive = |other: &ClusterBackups| match own {
-        // A copy stores snapshots long after they were taken.
+        // The other cluster must have stored a snapshot after this one's first, and have taken one since this one
+        // began. The time of storing alone would mislead, because a copy stores snapshots long after they were taken.
         Some(own) => other.newest_stored > own.first_stored && other.origin.until >= origin.since,
         None => other.seems_alive(others, delta_period, now),
     };
@@ -115,7 +138,8 @@ pub(in crate::backup) fn is_recent(taken: Timestamp, delta_period: Duration, now
     now.duration_since(taken) < SignedDuration::try_from(max_age).unwrap_or(SignedDuration::MAX)
 }
 
-/// A later cluster of another Etcd that can't know that this one exists: this one has stored nothing since.
+/// Finds a later cluster of another Etcd that can't tell that this one is alive, because this one has stored nothing
+/// since the other's first snapshot.
 pub(in crate::backup) fn find_unaware<'a>(
     origin: &Origin,
     own: Option<&ClusterBackups>,
@@ -174,8 +198,8 @@ mod tests {
         assert_eq!(relation(&without_uid, &origin("a", "", 4)), Relation::Earlier);
     }
 
-    /// Seconds of the own first snapshot, of the newest one of an earlier cluster, and now; whether this
-    /// cluster stops.
+    /// The columns: the second of this cluster's first snapshot, that of the earlier cluster's newest one, the current
+    /// second, and whether this cluster stops.
     #[test]
     fn a_cluster_yields_to_an_earlier_one_that_still_exists() {
         let (own, other) = (origin("b", "u2", 100), origin("a", "u1", 1));

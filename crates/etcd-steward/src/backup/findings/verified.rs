@@ -8,7 +8,7 @@ use std::{
 use snapstore::{Listing, SnapshotName};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-/// The snapshots that were found intact. Kept for the life of the process, so that a steward that becomes the
+/// The snapshots that were found intact. The set outlives a loss of the leadership, so that a steward that becomes the
 /// backup owner again doesn't read them again. Clones share the set.
 #[derive(Debug, Clone, Default)]
 pub(in crate::backup) struct VerifiedSnapshots {
@@ -40,8 +40,7 @@ impl VerifiedSnapshots {
         self.lock().retain(|name| listed.contains(name));
     }
 
-    /// Requests an early verification of the newest chain, because an object in the store isn't what was
-    /// sent.
+    /// Requests an early verification of the newest chain, because a stored object or the keys may have changed.
     pub(in crate::backup) fn request_recheck(&self) {
         self.recheck.notify_one();
     }
@@ -50,7 +49,7 @@ impl VerifiedSnapshots {
         self.recheck.notified().await;
     }
 
-    /// Waits for the right to read a snapshot: one is read at a time.
+    /// Takes the lock that lets only one verification read snapshots at a time.
     pub(in crate::backup) async fn lock_reading(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.reading).lock_owned().await
     }

@@ -1,6 +1,8 @@
-//! Lists the store again and again, to see whether the newest snapshots are still there, whether other
-//! clusters store their backups below the same prefix, and whether there is a full snapshot that the backup
-//! owner hasn't stored itself.
+//! Lists the store periodically, to detect three things that others may do to it:
+//!
+//! - A snapshot of the newest chain was removed or altered.
+//! - Another cluster stores its backups below the same prefix.
+//! - Something else, such as a compaction Job, has stored a newer full snapshot of this cluster.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -21,18 +23,17 @@ use crate::{
     backup_handle::{BackupError, NewestChain},
 };
 
-/// Another cluster stores its backups below the same prefix, and has to leave.
+/// The reason of the Event that a later cluster uses the same prefix. That cluster has to stop, and this one goes on.
 const PREFIX_SHARED: &str = "PrefixShared";
-/// How long the watch waits for a full snapshot, which is stored even if that takes longer.
+/// How long the watch waits for a full snapshot that it has requested. The upload goes on after the timeout.
 const FULL_SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
-/// A snapshot counts as missing after so many listings without it: one listing may be older than the
-/// snapshot.
+/// A snapshot counts as missing after so many listings without it, because a single listing may predate the snapshot.
 const MAX_LISTINGS_WITHOUT: u32 = 2;
 /// A page of a listing has 1000 objects, and each snapshot has a manifest.
 const SNAPSHOTS_PER_PAGE: usize = 500;
 
-/// Watches until the backup owner has to start again, and returns why. `found` gets newer full snapshots of
-/// this cluster.
+/// Runs until the backup owner has to start again, and returns the cause. Newer full snapshots of this cluster that
+/// something else has stored are sent to `found`.
 pub(in crate::backup) async fn run(
     context: &BackupContext,
     found: mpsc::Sender<StoredSnapshot>,
@@ -49,7 +50,8 @@ pub(in crate::backup) async fn run(
     }
 }
 
-/// One delta period for each page: stores charge by the page, and a day of deltas fills many.
+/// The time between two listings: one delta period for each page of the listing, up to [`MAX_LISTING_INTERVAL`]. Stores
+/// charge by the page, and a day of deltas fills many.
 fn listing_interval(period: Duration, snapshots: usize) -> Duration {
     let pages = u32::try_from(snapshots / SNAPSHOTS_PER_PAGE + 1).unwrap_or(u32::MAX);
     period.saturating_mul(pages).min(MAX_LISTING_INTERVAL)
@@ -73,6 +75,7 @@ impl PrefixWatch {
         context: &BackupContext,
         found: &mpsc::Sender<StoredSnapshot>,
     ) -> Result<(), BackupError> {
+        // The chain is read before the listing, so that it has no snapshot that was stored after the listing.
         let chain = context.state().chain;
         let store_error = |source| context.store_error(source);
         let listing = context.store.list().await.map_err(store_error)?;
@@ -80,7 +83,8 @@ impl PrefixWatch {
         self.check_presence(&chain, &listing)?;
         self.alterations.check(&chain, &listing, &context.verified);
         if let Some(origin) = context.origin() {
-            // A restored cluster goes on from a chain of its predecessor, which isn't its own.
+            // The manifests of the owner's chain needn't be read. But a restored cluster starts with the chain of its
+            // predecessor, whose older snapshots must not be attributed to it.
             let own = |stored: &&StoredSnapshot| stored.name.created_on >= origin.since;
             for stored in chain.snapshots().filter(own) {
                 context.origins.insert_own(&stored.name, &origin);
@@ -140,8 +144,8 @@ impl PrefixWatch {
         deltas().filter(is_new).cloned().collect()
     }
 
-    /// Checks new deltas without a manifest, such as those of etcd-backup-restore. They may be of this very
-    /// cluster.
+    /// Checks the newest of the new unattributed deltas. It needn't be of another cluster: during a takeover,
+    /// etcd-backup-restore may store deltas of this one.
     async fn check_unnamed(
         &mut self,
         context: &BackupContext,
@@ -167,8 +171,8 @@ impl PrefixWatch {
     }
 }
 
-/// Shows a later cluster that this one exists, by a new full snapshot: when the other one sees it, it has to
-/// leave.
+/// Takes a full snapshot as a sign of life if a later cluster can't tell that this one still runs. The other cluster
+/// stops its backups when it sees the snapshot.
 async fn notify_unaware(context: &BackupContext, clusters: &PrefixClusters) {
     let Some(other) = find_unaware(&clusters.origin, clusters.own.as_ref(), &clusters.others) else {
         return;

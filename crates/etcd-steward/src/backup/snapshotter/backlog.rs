@@ -1,7 +1,7 @@
-//! Deltas that are complete and not stored yet, in the order of their revisions.
+//! The queue of deltas that are complete but not stored yet, in the order of their revisions.
 //!
-//! While the store is slow, etcd may compact the history that they have. They wait in memory up to one limit
-//! and on disk up to another. Beyond both, the watch isn't read, and etcd holds the events back.
+//! The queue lets the watch go on while the store is slow. Otherwise etcd might compact the events before they are
+//! read. Deltas wait in memory up to one limit, and on disk up to another. Beyond both, the watch isn't read.
 
 use std::{
     collections::VecDeque,
@@ -12,9 +12,9 @@ use tracing::warn;
 
 use crate::backup::delta::{Delta, DeltaContent, SpilledFile};
 
-/// Compressed bytes, including the delta that is being stored.
+/// The limit of compressed bytes in memory, including the delta that is being stored.
 const MAX_MEMORY_BYTES: u64 = 16 << 20;
-/// Compressed bytes.
+/// The limit of compressed bytes in temporary files.
 const MAX_DISK_BYTES: u64 = 512 << 20;
 const MAX_DELTAS: usize = 1000;
 
@@ -47,8 +47,8 @@ impl Backlog {
         }
     }
 
-    /// Adds the next delta. `after_full`: the revision before the delta, if no earlier snapshot or delta ends
-    /// there.
+    /// Adds the next delta. If there is a gap before it, `after_full` is the revision that a full snapshot has to reach
+    /// before the delta may be stored.
     pub(super) async fn push(&mut self, mut delta: Delta, after_full: Option<i64>) {
         if let DeltaContent::Memory(buffer) = &delta.content
             && self.memory_len() + buffer.len() > MAX_MEMORY_BYTES
@@ -82,7 +82,7 @@ impl Backlog {
         next.is_none_or(|next| next.after_full.is_some())
     }
 
-    /// Takes out the next delta that may be stored. The one before must have been stored.
+    /// Takes out the next delta, unless it waits for a full snapshot. The previous delta must have been stored.
     pub(super) fn pop(&mut self) -> Option<Delta> {
         self.in_flight = 0;
         if self.is_idle() {
@@ -94,8 +94,8 @@ impl Backlog {
         Some(next)
     }
 
-    /// Releases the deltas that have waited for a full snapshot of this revision, and drops those whose
-    /// revisions it has.
+    /// Releases the deltas that have waited for a full snapshot of at most `revision`. Those among them that the
+    /// snapshot covers completely are dropped.
     pub(super) fn full_stored(&mut self, revision: i64) {
         let is_released = |next: &PendingDelta| next.after_full.is_some_and(|after| after <= revision);
         self.pending

@@ -1,6 +1,8 @@
-//! Reads the events of etcd's watch into the next delta.
+//! Reads the events of etcd's watch into the next delta, and gives each its time.
 //!
-//! When there are too many, the caller stops reading, and etcd holds them back.
+//! etcd doesn't record when an event was written, so an event gets the time at which it is read. That is too late while
+//! the watch catches up. Such events also get a lower bound, so that a point-in-time recovery can tell that their time
+//! is uncertain.
 
 use std::collections::HashMap;
 
@@ -23,27 +25,27 @@ use crate::{
     },
 };
 
-/// Leases whose TTL is remembered. Lease IDs are random: those of past deltas would only use memory.
+/// The size at which the cache of lease TTLs is cleared. Lease IDs don't recur, so old entries only use memory.
 const MAX_CACHED_LEASES: usize = 10_000;
 
-/// Events that are read later than they were written.
+/// Describes the events that the watch reads late, because they were written before it started or while it was paused.
 #[derive(Debug, Clone, Copy)]
 struct Delay {
-    /// The events were written after this time.
+    /// The late events were written after this time.
     since: Timestamp,
-    /// The last of them. `None` until the next response is read.
+    /// The revision of the last late event. While it is `None`, all events count as late.
     until: Option<i64>,
 }
 
 impl Delay {
-    /// The time after which the event was written if it is one of them.
+    /// The earliest time at which the event at `revision` can have been written, or `None` if it isn't late.
     fn not_before(self, revision: i64) -> Option<Timestamp> {
         self.until
             .is_none_or(|until| revision <= until)
             .then_some(self.since)
     }
 
-    /// All events that were written before this time are read if those up to revision `last` are.
+    /// The time up to which all writes have been read, given that the watch has reached revision `last`.
     fn read_until(self, last: i64) -> Timestamp {
         self.not_before(last + 1).unwrap_or_else(Timestamp::now)
     }
@@ -98,7 +100,8 @@ impl Collector {
         }
     }
 
-    /// Tells that no events are read for a while.
+    /// Notes that the watch won't be read for a while, so the next events will be late. If the watch hasn't caught up
+    /// from an earlier pause, the earlier lower bound stays.
     pub(super) fn pause(&mut self) {
         if self
             .delay
@@ -116,7 +119,7 @@ impl Collector {
         self.delta.finish(closed_at)
     }
 
-    /// What is written from now on is read at once.
+    /// Takes the cluster's current revision as the last late one. Later events are read as they are written.
     async fn end_delay(&mut self) {
         let read = self
             .session
@@ -174,7 +177,7 @@ impl Collector {
         let ttl = match request.await {
             Ok(response) => Some(response.granted_ttl()).filter(|ttl| *ttl > 0),
             Err(error) => {
-                // Not remembered: the next key of this lease asks again.
+                // The failure isn't cached, so the next key of this lease asks again.
                 debug!(lease, %error, "a lease's time to live isn't known");
                 return None;
             }

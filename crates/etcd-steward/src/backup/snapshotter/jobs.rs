@@ -76,7 +76,8 @@ async fn finished(job: &mut Option<Job>) -> (UploadResult, Duration) {
     (result, took)
 }
 
-/// Gives the error to the first waiter, and a reference to it to the others. Returns it if there are none.
+/// Fails all waiters. The error can't be cloned, so the first waiter gets it, and the others get `Abandoned`. Returns
+/// the error if nobody waits.
 fn fail_waiters(waiters: impl IntoIterator<Item = Waiter>, error: BackupError) -> Option<BackupError> {
     let mut error = Some(error);
     for waiter in waiters {
@@ -95,18 +96,19 @@ enum Cause {
     Schedule,
 }
 
-/// Full snapshots, when they are due or requested.
+/// Tracks the running upload of a full snapshot, and the causes and requests for the next one.
 #[derive(Debug)]
 pub(super) struct FullJobs {
     job: Option<Job>,
     /// Why the running job was due, unless it was only requested.
     job_cause: Option<Cause>,
-    /// Who waits for the running job.
+    /// The callers that wait for the running job.
     waiters: Vec<Waiter>,
     /// The span of the first waiter, until the job starts.
     span: Option<Span>,
     due: Option<Cause>,
-    /// Requests for the next snapshot. The running one may not have what was written just before the request.
+    /// The requests for the next snapshot. They can't share the running one, which may lack writes from just before the
+    /// request.
     requests: Vec<SnapshotRequest>,
     /// When the next try may begin after a failure. Requests don't wait for it.
     retry_at: Option<Instant>,
@@ -127,7 +129,7 @@ impl FullJobs {
         }
     }
 
-    /// Has a new chain begun outside the schedule.
+    /// Makes a full snapshot due outside the schedule.
     pub(super) fn set_due(&mut self) {
         self.due.get_or_insert(Cause::NoChain);
     }
@@ -144,15 +146,16 @@ impl FullJobs {
         self.requests.push(request);
     }
 
-    /// Returns the marks of the next snapshot if it has to be taken now. `is_needed`: no delta can be stored
-    /// before.
+    /// Returns the marks of the next snapshot if it has to start now, and makes the requests that it serves its
+    /// waiters. `has_gap` says that no delta can be stored before a full snapshot.
     pub(super) fn next(&mut self, is_needed: bool) -> Option<SnapshotMarks> {
         let is_due = (self.due.is_some() || is_needed) && self.retry_at.is_none();
         if self.job.is_some() || (!is_due && self.requests.is_empty()) {
             return None;
         }
         self.job_cause = self.due.take();
-        // If clients write, one request wants a snapshot and the other an error: the second waits for the next one.
+        // `Preferred` and `Required` can't share a snapshot: if clients write meanwhile, the first wants an ordinary
+        // snapshot, and the second an error. So requests that require finality wait for the next one.
         let is_preferred = self
             .requests
             .iter()
@@ -177,7 +180,7 @@ impl FullJobs {
         Some(marks)
     }
 
-    /// How the snapshot that [`Self::next`] has returned is confirmed.
+    /// Whether to read back the snapshot that [`Self::next`] has just announced.
     pub(super) fn read_back(&self) -> ReadBack {
         if self.waiters.is_empty() {
             ReadBack::IfSmall
@@ -213,6 +216,7 @@ impl FullJobs {
         }
     }
 
+    /// Fails the waiters, and starts the backoff. A snapshot that was due stays due, but requests aren't retried.
     pub(super) fn failed(&mut self, error: BackupError) {
         self.due = self.due.max(self.job_cause);
         drop(fail_waiters(self.waiters.drain(..), error));
@@ -220,14 +224,14 @@ impl FullJobs {
     }
 }
 
-/// Deltas, in the order of their revisions.
+/// Tracks the running upload of a delta, and the callers that wait for a revision to be stored.
 #[derive(Debug)]
 pub(super) struct DeltaJobs {
     job: Option<Job>,
-    /// Up to this revision the store has all.
+    /// The store has all revisions up to this one.
     end: i64,
     is_due: bool,
-    /// Who waits until a revision is stored.
+    /// The waiting callers, each with the revision that the store has to reach.
     waiters: Vec<(i64, Waiter)>,
     /// Number of the delta that is being stored; 0 if there is none.
     current: watch::Sender<u64>,
@@ -235,7 +239,7 @@ pub(super) struct DeltaJobs {
 }
 
 impl DeltaJobs {
-    /// `end`: up to this revision the store has all.
+    /// The store has all revisions up to `stored_until`.
     pub(super) fn new(end: i64) -> Self {
         Self {
             job: None,
@@ -285,14 +289,15 @@ impl DeltaJobs {
         finished
     }
 
-    /// Everything up to `revision` is stored; the last part of it by `snapshot`.
+    /// Records that the store has all revisions up to `revision`, and answers the callers that waited for them.
+    /// `snapshot` is the delta that has achieved this, if any.
     pub(super) fn succeeded(&mut self, revision: i64, snapshot: Option<&StoredSnapshot>) {
         self.end = self.end.max(revision);
         self.answer(snapshot);
     }
 
-    /// The snapshotter has to end: its successor watches again from where the store ends. Returns the error
-    /// if nobody waits.
+    /// Fails all waiters, and returns the error if there are none. The snapshotter has to end afterwards, so that the
+    /// next one watches again from where the store ends.
     pub(super) fn failed(&mut self, error: BackupError) -> Option<BackupError> {
         fail_waiters(self.waiters.drain(..).map(|(_, waiter)| waiter), error)
     }

@@ -1,4 +1,7 @@
-//! The delta that is being collected. Its events are compressed at once.
+//! The delta that is being collected. Its events are compressed as they arrive.
+//!
+//! A delta has only whole revisions, and no hole between them. Otherwise a restore would apply half of a transaction,
+//! or skip one.
 
 use std::sync::{
     Arc,
@@ -54,7 +57,7 @@ impl NextDelta {
         }
     }
 
-    /// Adds an event when its revision is complete: with the first event of the next one.
+    /// Buffers an event. The first event of a revision shows that the previous revision is complete, and closes it.
     pub(super) fn add(&mut self, event: Event) -> Result<(), BackupError> {
         let is_next_revision = |pending: &Event| pending.mod_revision != event.mod_revision;
         if self.pending_events.last().is_some_and(is_next_revision) {
@@ -70,12 +73,12 @@ impl NextDelta {
         let Some(revision) = events.first().map(|event| event.mod_revision) else {
             return Ok(());
         };
-        // A full snapshot has it, see `drop_covered`.
+        // A full snapshot already covers this revision, see `drop_covered`.
         if revision <= self.base {
             return Ok(());
         }
-        // etcd makes no revision without an event. Releases before 3.5.18 leave out the first one if the history is
-        // compacted there just before.
+        // Each revision has an event, so a hole means that the watch has lost some. etcd before 3.5.18 silently leaves
+        // out the first revision of a watch if the history was just compacted at that revision.
         if revision > self.last + 1 {
             return Err(BackupError::Compacted(revision));
         }
@@ -117,7 +120,8 @@ impl NextDelta {
         self.last
     }
 
-    /// Completes the next delta. `None` if it has no events. `closed_at`: all later events were written after it.
+    /// Completes the next delta, or returns `None` if it has no events. All later events must have been written after
+    /// `closed_at`.
     pub(super) fn finish(&mut self, closed_at: Timestamp) -> Result<Option<Delta>, BackupError> {
         let Some(encoder) = self.encoder.take() else {
             return Ok(None);
@@ -134,7 +138,8 @@ impl NextDelta {
         }))
     }
 
-    /// Drops the next delta if a full snapshot of this revision has all of it. A part of it can't be dropped.
+    /// Drops the collected events if a full snapshot at `revision` covers all of them. They are already compressed, so
+    /// a part of them can't be dropped.
     pub(super) fn drop_covered(&mut self, revision: i64) {
         if self.last <= revision {
             self.encoder = None;
@@ -157,7 +162,7 @@ mod tests {
         }
     }
 
-    /// Otherwise a restore would fail, or lack a deletion.
+    /// A delta with a hole would make a restore fail, or miss a deletion.
     #[test]
     fn a_hole_between_revisions_ends_the_delta_before_it() {
         let mut delta = NextDelta::new(5, Compression::None);

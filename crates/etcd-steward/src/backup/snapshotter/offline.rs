@@ -1,5 +1,21 @@
-//! Snapshots from the database of an etcd that has stopped. As long as etcd runs, a client with an open connection can
-//! write after any snapshot.
+//! Takes snapshots from the database file of an etcd that has stopped: before a hibernation or a rewind, and when the
+//! last pod ends. Only then can a snapshot be sure to have the last write, because a client with an open connection can
+//! write for as long as etcd runs.
+//!
+//! # Invariants
+//!
+//! - The database must have been closed cleanly, and be of this cluster. After a crash, acknowledged writes may be only
+//!   in the WAL.
+//! - There is no leader to confirm, so the lock of the database is the fence. It keeps this member's etcd from starting
+//!   during an upload.
+//! - A delta is added only to a chain whose full snapshot names this cluster. If the chain's last event is known, the
+//!   database must have it too.
+//!
+//! # Example
+//!
+//! The pod of a single member is deleted at revision 150, while the deltas end at 140. The kubelet stops etcd first.
+//! The steward finds the last delta's event at revision 140 in the database, and stores the delta 141-150. If users
+//! have changed since the last full snapshot, it stores a full snapshot too.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -41,7 +57,7 @@ use crate::{
     member::{MemberContext, rewind, whole_seconds},
 };
 
-/// A store that doesn't answer delays the next pod by this time.
+/// The timeout for storing the last writes. A store that doesn't answer delays the next pod by this time.
 const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Takes snapshots without a running etcd, whether this member has led or not.
@@ -79,7 +95,8 @@ impl OfflineSnapshots {
             _ = released => Err(BackupError::Abandoned("etcd starts again")),
         }?;
         if !marks.is_final() {
-            // Clients wait for the rewind, and the next backup owner makes the copies.
+            // This is the snapshot before a rewind. Clients are waiting, so the copy to the second store is left to the
+            // next backup owner.
             return Ok(stored);
         }
         tokio::select! {
@@ -95,8 +112,8 @@ impl OfflineSnapshots {
         Ok(stored)
     }
 
-    /// Stores what the backups lack when the pod ends, unless another member still runs. The kubelet stops the steward
-    /// after etcd.
+    /// Stores the writes that the backups lack when the pod ends. This is possible because the kubelet stops the
+    /// steward after etcd. Does nothing while another member still runs.
     pub async fn store_last_writes(&self) {
         let Ok(database) = self.database() else { return };
         let urls = self.member.other_members().flat_map(|other| &other.client_urls);
@@ -113,6 +130,7 @@ impl OfflineSnapshots {
         }
     }
 
+    /// Opens and locks the database. Fails unless etcd has closed it cleanly, and it is of this cluster.
     fn database(&self) -> Result<Arc<StoredDatabase>, BackupError> {
         let database = self.member.closed_database().map_err(FullError::Database)?;
         let database = database.ok_or(BackupError::Abandoned("etcd hasn't closed its database cleanly"))?;
@@ -122,7 +140,7 @@ impl OfflineSnapshots {
         Ok(Arc::new(database))
     }
 
-    /// Fails if the prefix is another cluster's.
+    /// Reads the newest chain from the store. Fails if another cluster has precedence below the prefix.
     async fn newest_chain(&self) -> Result<NewestChain, BackupError> {
         let context = &self.context;
         let listing = context
@@ -137,6 +155,8 @@ impl OfflineSnapshots {
         Ok(without_unrestorable(NewestChain::new(&own)))
     }
 
+    /// Stores a delta with the revisions that the chain lacks, and a full snapshot if it lacks a change of users or
+    /// roles.
     async fn continue_chain(&self, database: Arc<StoredDatabase>) -> Result<(), BackupError> {
         const NO_CHAIN: &str = "the store has no full snapshot of this cluster";
         let context = &self.context;
@@ -247,6 +267,7 @@ impl OfflineSnapshots {
     }
 }
 
+/// An event of the database's last revision, for the manifest.
 fn last_event_in(database: &StoredDatabase) -> io::Result<Option<LastEvent>> {
     let mut last = None;
     database.for_each_event(database.revision, |event| {
@@ -259,8 +280,9 @@ fn last_event_in(database: &StoredDatabase) -> io::Result<Option<LastEvent>> {
     Ok(last.as_ref().map(manifest_event))
 }
 
-/// The events after the snapshot `newest`. Fails unless the database has the event `end`, with which that snapshot ends:
-/// a volume that was put back may have another history with the same revisions.
+/// Reads the events after the snapshot `newest` into a delta. Fails unless the database has `end`, the last event of
+/// that snapshot: a volume that was reset to an older copy may have other events at the same revisions. If `end` is
+/// `None`, this check is skipped.
 fn read_delta(
     database: &StoredDatabase,
     newest: &StoredSnapshot,

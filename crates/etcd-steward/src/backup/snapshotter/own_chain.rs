@@ -1,4 +1,20 @@
-//! Finds the chain in the store that this cluster continues.
+//! Decides, when a backup owner starts, whether it continues the newest chain in the store or begins a new one.
+//!
+//! # Invariants
+//!
+//! - A chain is continued only if it passes the [`continuity`] check, and the pod's keys open it. In doubt, a full
+//!   snapshot begins a new chain.
+//! - If the chain is ahead of the cluster, the owner fails and stores nothing. The store may have the only copy of
+//!   those revisions.
+//! - Only deltas that a restore would use count as stored. Otherwise their revisions would never be stored again.
+//! - A restored cluster always begins a new chain, because its cluster ID is new.
+//!
+//! # Example
+//!
+//! The store has a full snapshot at revision 100, and the deltas 101-120 and 131-140. Somebody has deleted the delta in
+//! between. The cluster is at revision 150, and has the last event of revision 140, so the chain is its own. But a
+//! restore would stop at 120, so the owner watches etcd from 121. If the cluster were at revision 135, the owner would
+//! fail with `StoreAhead`.
 
 use std::sync::Arc;
 
@@ -22,20 +38,20 @@ use crate::{
     backup_handle::{BackupError, NewestChain},
 };
 
-/// The newest chain is of another history.
+/// The reason of the Event that the newest chain doesn't match this cluster's history.
 const HISTORY_DIFFERS: &str = "HistoryDiffers";
-/// Nothing shows that the newest chain is of this cluster's history.
+/// The reason of the Event that there is no evidence whether the newest chain matches this cluster's history.
 const HISTORY_UNPROVEN: &str = "HistoryUnproven";
 
-/// The newest chain, if it belongs to this cluster's history.
+/// What the store already has of this cluster.
 #[derive(Debug)]
 pub(super) struct OwnChain {
     /// The chain to continue. Empty if the cluster has to begin a new chain.
     pub(super) chain: NewestChain,
-    /// Up to this revision the store has all of the cluster's history.
+    /// The revision up to which the cluster's data counts as stored.
     pub(super) last_revision: i64,
-    /// Whether the cluster was restored from the chain. It has the same history, but begins a chain of its
-    /// own.
+    /// Whether the cluster was just restored from `chain`, or from a database that was ahead of it. The chain still
+    /// counts as a backup of the data, but no delta may continue it.
     pub(super) is_restored: bool,
     /// The full snapshots in the store whose cluster no manifest names. They may be this cluster's.
     pub(super) unnamed_fulls: Arc<[SnapshotName]>,
@@ -83,7 +99,8 @@ impl OwnChain {
     }
 }
 
-/// Returns the chain if it belongs to this cluster's history, else an empty one.
+/// Returns the restorable part of the chain if it passes the continuity check, and an empty chain otherwise. Fails if
+/// the chain is ahead of the cluster's revision `current`.
 async fn check_history(
     context: &BackupContext,
     chain: NewestChain,
@@ -119,14 +136,16 @@ async fn check_history(
     Ok(NewestChain::default())
 }
 
-/// Whether a rewind or a recovery has replaced the snapshot's cluster by this one. The other history was given up on purpose then.
+/// Whether this cluster has replaced the snapshot's cluster, as a rewind or a recovery does. That timeline was
+/// abandoned on purpose, so a mismatch is no cause for a warning.
 fn is_of_replaced_cluster(context: &BackupContext, full: &StoredSnapshot) -> bool {
     let origins = context.origin().zip(context.origins.get(&full.name));
     origins.is_some_and(|(own, other)| own.replaces(&other))
 }
 
-/// Whether the pod's keys open the chain, and it is encrypted if it has to be. The owner is about to record that. If the store
-/// doesn't answer, the verification decides a moment later.
+/// Whether the pod's keys open the chain, and the chain is encrypted if there are encryption keys. The owner is about
+/// to report in its status that they do. A transient error counts as yes, because verification checks the same a moment
+/// later.
 async fn fits_keys(context: &BackupContext, chain: &NewestChain) -> bool {
     let keys = context.settings.mounts.secrets().keys;
     if keys == BackupKeys::default() {
@@ -156,8 +175,9 @@ async fn fits_keys(context: &BackupContext, chain: &NewestChain) -> bool {
     }
 }
 
-/// Removes the deltas that a restore wouldn't use: those after a gap, and those that overlap the ones before
-/// but have no manifest. Their owner ended before it wrote one; the revisions are collected and stored again.
+/// Removes the deltas that a restore wouldn't use, so that their revisions are collected and stored again. These are
+/// the deltas after a gap, and those that overlap their predecessor but have no manifest, because their owner ended
+/// before it wrote one.
 pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
     let Some(full) = chain.full.as_ref().filter(|full| full.manifest.is_some()) else {
         return chain;
@@ -180,7 +200,8 @@ pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
     chain
 }
 
-/// Stands for this cluster's ID: all manifests of the chain name it.
+/// A placeholder for this cluster's ID. The value doesn't matter, because all manifests of the chain name the same
+/// cluster.
 const OWN_CLUSTER: u64 = 0;
 
 fn link(delta: &StoredSnapshot) -> SnapshotRef {
@@ -194,8 +215,8 @@ fn link(delta: &StoredSnapshot) -> SnapshotRef {
     }
 }
 
-/// The first revision of this cluster, if it was restored from all of the newest chain, which nothing was
-/// added to since. The chain has the same history, but may have other revisions: a restore can raise them.
+/// The cluster's first revision, if it was restored from exactly this chain, up to its end. The chain then has the
+/// cluster's data at that revision, although the restore may have raised the number.
 fn restored_at(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     let last = completed_restoration(status)?;
     let full = chain.full.as_ref()?.name.to_string();
@@ -203,8 +224,9 @@ fn restored_at(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     last.raised_to.or(last.revision).filter(|_| is_newest)
 }
 
-/// The revision that counts as stored if the cluster was restored from a member's database that was ahead of
-/// the backups: the cluster's first revision, minus the number of revisions that the backups lack.
+/// The revision that counts as stored if the cluster was restored from a member's database that was ahead of the chain.
+/// It is the cluster's first revision, minus the number of revisions that the chain lacks, so that exactly those are
+/// reported as uncovered.
 fn restored_beyond(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     let last = completed_restoration(status).filter(|last| last.snapshot.is_none())?;
     let revision = last.revision?;
@@ -239,7 +261,7 @@ mod tests {
         StoredSnapshot { manifest, ..snapshot }
     }
 
-    /// Revisions of deltas after a full snapshot at 4, and of those that are kept; `m`: has a manifest.
+    /// The full snapshot is at revision 4. `5-6` is a delta of those revisions, and the suffix `m` gives it a manifest.
     #[test]
     fn deltas_that_a_restore_does_not_use_are_removed() {
         for (full_has_manifest, deltas, expected) in [
@@ -276,7 +298,7 @@ mod tests {
             full: Some(testing::stored(FULL)),
             deltas: vec![testing::stored("Incr-00000006-00000011-1700000010.gz")],
         };
-        // Without a name, a database was restored.
+        // An empty `snapshot` means that the cluster was restored from a member's database.
         let status = |status: RestorationStatus, snapshot: &str, revision, raised_to| EtcdMemberStatus {
             cluster_id: Some("restored".to_owned()),
             last_restoration: Some(Restoration {

@@ -1,4 +1,4 @@
-//! When snapshots are due.
+//! The timers for full snapshots and deltas.
 
 use std::{future::pending, time::Duration};
 
@@ -11,8 +11,8 @@ use crate::backup::settings::BackupSettings;
 
 /// How often the cluster's revision is read if there are no periodic deltas.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// A missed full snapshot is taken within this time: clusters that were stopped together don't all take
-/// theirs at once.
+/// A missed full snapshot is taken at a random point within this time, so that clusters that were stopped together
+/// don't all upload at once.
 const MAX_MISSED_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// `newest`: the newest full snapshot.
+    /// `newest` is the newest full snapshot in the store, which shows whether a scheduled one was missed.
     pub(super) fn new(settings: &BackupSettings, newest: Option<&StoredSnapshot>) -> Self {
         let interval = settings.delta_period.unwrap_or(CHECK_INTERVAL);
         Self {
@@ -61,7 +61,7 @@ impl Schedule {
         tokio::select! {
             () = sleep_until(self.next_check) => {
                 self.next_check = Instant::now() + self.interval;
-                // The clock may have been ahead when the time was set.
+                // If the wall clock was ahead when `next_full` was computed, that time is too far off.
                 let next = self.fulls.next_after(Timestamp::now());
                 self.next_full = self.next_full.into_iter().chain(next).min();
                 Due::Check

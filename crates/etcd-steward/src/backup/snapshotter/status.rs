@@ -26,12 +26,12 @@ pub(super) struct SnapshotStatus {
     delta_sizes: BTreeMap<i64, u64>,
     /// The newest snapshot has everything that was written before this time.
     newest_as_of: Option<Timestamp>,
-    /// When the store last had everything.
+    /// The store has everything that was written before this time. The time advances while no revision is uncovered.
     covered_until: Option<Timestamp>,
 }
 
 impl SnapshotStatus {
-    /// Reports the chain in the backup state.
+    /// Starts from the chain in the backup state, and reports it.
     pub(super) fn new(context: &BackupContext) -> Self {
         let chain = context.state().chain;
         let newest = || chain.full.iter().chain(chain.deltas.last());
@@ -41,7 +41,7 @@ impl SnapshotStatus {
         let mut this = Self {
             context: context.clone(),
             identity: context.settings.mounts.primary().map(|access| access.any_chain()),
-            // The uncompressed sizes aren't known; they are at least these.
+            // A listing lacks the uncompressed sizes, so the stored sizes stand in for them.
             delta_sizes: chain
                 .deltas
                 .iter()
@@ -54,7 +54,7 @@ impl SnapshotStatus {
         this
     }
 
-    /// A snapshot was stored.
+    /// Records a snapshot that this owner has stored.
     pub(super) async fn stored(&mut self, uploaded: &Uploaded, took: Duration) {
         let Uploaded {
             snapshot,
@@ -89,7 +89,7 @@ impl SnapshotStatus {
         self.context.report_success(kind).await;
     }
 
-    /// A newer full snapshot of this cluster was found that something else has stored.
+    /// Records a newer full snapshot of this cluster that something else has stored.
     pub(super) fn found(&mut self, full: &StoredSnapshot) {
         info!(name = %full.name, "a full snapshot of this cluster was stored by something else than this owner");
         self.context.metrics.snapshot_stored(&full.name);
@@ -99,7 +99,7 @@ impl SnapshotStatus {
         self.report();
     }
 
-    /// Whether the pod's Secrets no longer open the newest chain, and would open a new one.
+    /// Whether the pod's Secrets don't open the newest chain, but would open a new one.
     pub(super) fn needs_new_chain(&self) -> bool {
         let access = self.context.settings.mounts.primary();
         self.identity.as_ref().zip(access).is_some_and(|(chain, access)| {
@@ -126,8 +126,8 @@ impl SnapshotStatus {
         self.delta_sizes = self.delta_sizes.split_off(&(revision + 1));
     }
 
-    /// Returns false for a delta of the chain before the newest one: a full snapshot with its revisions was
-    /// stored first.
+    /// Adds a delta to the newest chain. Returns false if the delta belongs to the previous chain instead, because a
+    /// full snapshot that covers it was stored first.
     fn add_delta(&mut self, delta: &StoredSnapshot, size: u64) -> bool {
         let revision = delta.name.last_revision;
         let mut is_newest = true;
@@ -145,7 +145,7 @@ impl SnapshotStatus {
         is_newest
     }
 
-    /// The cluster's revision was read.
+    /// Records the cluster's current revision.
     pub(super) fn set_current_revision(&mut self, revision: i64) {
         self.context
             .update_state(|state| state.current_revision = state.current_revision.max(revision));
@@ -187,7 +187,7 @@ fn refresh(reported: &mut Option<SnapshotInfo>, stored: Option<&StoredSnapshot>)
     }
 }
 
-/// Without the uncompressed size.
+/// Describes a snapshot for the status. The uncompressed size is left out, because a listing doesn't tell it.
 pub(super) fn snapshot_info(snapshot: &StoredSnapshot) -> SnapshotInfo {
     SnapshotInfo {
         timestamp: Some(Time(snapshot.name.created_on)),
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
     use crate::backup::testing::stored;
 
-    /// The status may be of the last time when this member led.
+    /// The status may date from the last time that this member led.
     #[test]
     fn an_outdated_snapshot_is_replaced() {
         let (old, new) = (

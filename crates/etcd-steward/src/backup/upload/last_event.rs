@@ -1,5 +1,6 @@
-//! Reads an event of a full snapshot's last revision from etcd, for the manifest. By it the next backup owner
-//! can tell whether the snapshot belongs to the cluster's history; without it, it takes a new full snapshot.
+//! Reads an event of a full snapshot's last revision from etcd, for the manifest. The next backup owner compares the
+//! event with etcd's history, to prove that the snapshot is this cluster's. Without the event, it has to take a new
+//! full snapshot.
 
 use base64_simd::STANDARD as BASE64;
 use etcd_backup::delta::MAX_EVENT_KEY_BYTES;
@@ -13,7 +14,7 @@ use crate::etcd::{
     watch::{Watch, is_delete},
 };
 
-/// `None` if there is no such event, or if etcd fails.
+/// Returns an event of `revision`, or `None` if there is no usable one, or if etcd fails.
 pub(super) async fn last_event(connector: &Connector, revision: i64) -> Option<LastEvent> {
     // Nothing was written yet.
     if revision <= 1 {
@@ -31,8 +32,8 @@ async fn watch_revision(connector: &Connector, revision: i64) -> Result<Option<L
     Ok(choose(&events, revision))
 }
 
-/// A put of the revision if there is one, else a deletion: to check that, one needs the revision before it,
-/// which is compacted sooner.
+/// Chooses a put of the revision if there is one, and a deletion otherwise. Checking a deletion needs the previous
+/// revision too, which etcd compacts sooner.
 fn choose(events: &[PbEvent], revision: i64) -> Option<LastEvent> {
     let is_usable = |kv: &&PbKeyValue| kv.mod_revision == revision && kv.key.len() <= MAX_EVENT_KEY_BYTES;
     let of_revision = || {

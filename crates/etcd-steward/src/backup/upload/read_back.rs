@@ -36,7 +36,8 @@ pub(super) async fn confirm(
         .metrics
         .verified(kind, difference.is_none(), start.elapsed());
     let Some(difference) = difference else {
-        // The content of a full snapshot is still to be verified.
+        // A matching digest is enough for a delta. A full snapshot counts as verified only when the database in it has
+        // been checked too.
         if kind == SnapshotKind::Delta {
             context.verified.insert(stored.name.clone());
         }
@@ -54,8 +55,8 @@ pub(super) async fn confirm(
     ))
 }
 
-/// The digest of what an upload was given. An object that the present keys don't open has to be stored again, like a
-/// damaged one.
+/// Downloads a snapshot, and returns the digest of its content before encryption. An object that the present keys don't
+/// open is reported as corrupt, so that it is stored again.
 async fn digest(store: &SnapshotStore, stored: &StoredSnapshot) -> Result<Digest, Error> {
     if !store.encryption().is_on() {
         return store.digest(&stored.object).await;
@@ -91,8 +92,9 @@ pub(super) async fn delete(
     Ok(())
 }
 
-/// Finds the object that is in the way of an upload. It counts as stored if it is what was sent, by an
-/// earlier try whose response got lost. Else `refusal` is returned.
+/// Handles an upload that was refused because its name exists. If the existing object has the content that was sent, an
+/// earlier try has succeeded and its response was lost, so the object is returned. Otherwise the upload fails with
+/// `refusal`.
 pub(super) async fn find_existing(
     store: &Arc<SnapshotStore>,
     name: &SnapshotName,
@@ -112,6 +114,7 @@ pub(super) async fn find_existing(
         }
         Err(ManifestError::Store(error)) => return Err(error),
     };
+    // The manifest describes the stored bytes, which differ from `sent` if they are encrypted.
     let as_stored = if encrypts {
         store.digest(&found.object).await?
     } else {

@@ -1,5 +1,5 @@
-//! Slows the upload of a full snapshot down while a delta is uploaded, which has to go first on a slow
-//! connection.
+//! Pauses the upload of a full snapshot while a delta is uploaded. On a slow connection, the newest writes would
+//! otherwise wait behind the whole database.
 
 use std::{path::Path, time::Duration};
 
@@ -12,12 +12,12 @@ use tokio_util::io::ReaderStream;
 /// Bytes between two pauses: the part size of uploads to object stores.
 const PART_BYTES: usize = 8 << 20;
 const READ_BYTES: usize = 256 << 10;
-/// After this time the upload continues: the delta's store may be down, or slow for another reason.
+/// The longest pause. The delta may be stuck for a reason other than bandwidth.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// The content of a file. After each part it waits until the delta that is being uploaded is stored, but not
-/// for the next one: otherwise a full snapshot would never be stored while there are always deltas.
-/// `current_delta` is 0 if there is none.
+/// Streams a file, and pauses after each part until the delta that is being uploaded is stored. It doesn't wait for the
+/// next delta too, because a steady flow of deltas would starve the full snapshot. `current_delta` is 0 while no delta
+/// is uploaded.
 pub(super) async fn body(file: &Path, current_delta: watch::Receiver<u64>) -> std::io::Result<Body> {
     let file = File::open(file).await?;
     let length = file.metadata().await?.len();

@@ -1,9 +1,20 @@
-//! Compares the number of keys in each full snapshot with that in the one before. etcd can lose keys without
-//! a trace in its history, and an intact backup of what is left must not replace the chain that has them. A
-//! full snapshot with far fewer keys does so only if the deltas in between show that the keys were deleted,
-//! or if somebody has accepted it. Until then, retention keeps the chain before it and everything since.
+//! Decides whether a full snapshot has a plausible number of keys. A bug in etcd can lose keys without a trace in its
+//! history, and the next snapshot is then intact, but nearly empty.
 //!
-//! The result isn't stored: every backup owner comes to the same one from the manifests.
+//! # Invariants
+//!
+//! - A full snapshot with less than half of the expected keys doesn't let retention delete older chains, unless
+//!   somebody has accepted the loss. Otherwise the last backup that has the keys would be deleted.
+//! - A full snapshot that wasn't compared yet doesn't count as plausible.
+//! - The result isn't stored. Every backup owner derives the same one from the manifests and deltas.
+//!
+//! # Example
+//!
+//! The full snapshot at revision 100 has 10,000 keys, and the one at revision 200 has 40. If the deltas in between
+//! delete 9,960 keys, the newer one is plausible. If they delete none, `BackupPlausible` becomes false, and the chain
+//! of revision 100 is retained with everything after it.
+//!
+//! See docs/design/0019-full-snapshots-that-lost-keys.md.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -19,10 +30,11 @@ use tracing::{debug, info, warn};
 
 use crate::backup::{context::BackupContext, findings::plausible_fulls::Plausibility};
 
-/// Time until the next comparison: while deltas that may explain a loss are still being stored, while the
-/// result may change, and when it is final. A new full snapshot is compared at once.
+/// The time until the next comparison while deltas that may explain a loss are still being stored.
 const PENDING_DELTAS_INTERVAL: Duration = Duration::from_secs(10);
+/// The time until the next comparison while the result may still change.
 const UNSETTLED_INTERVAL: Duration = Duration::from_mins(1);
+/// The time until the next comparison after a plausible result. A new full snapshot is always compared at once.
 const SETTLED_INTERVAL: Duration = Duration::from_hours(1);
 /// The deltas up to a full snapshot are stored within two delta periods and this time.
 const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
@@ -99,7 +111,8 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
     })
 }
 
-/// The first loss since the last plausible full snapshot. The revision to go back to lies before this one.
+/// The first loss since the last plausible full snapshot. This is the one to report, because a rewind has to go back to
+/// before it.
 fn first_loss(compared: &[(CountedFull, KeyCountVerdict)]) -> Option<&KeyLoss> {
     let mut runs = compared.rsplit(|(_, verdict)| *verdict == KeyCountVerdict::Plausible);
     runs.next()?.iter().find_map(|(_, verdict)| match verdict {
@@ -108,8 +121,8 @@ fn first_loss(compared: &[(CountedFull, KeyCountVerdict)]) -> Option<&KeyLoss> {
     })
 }
 
-/// Sorts full snapshots into those that may replace older ones, and the rest. A snapshot whose manifest names
-/// no cluster, such as one taken by hand, replaces none: a member's restore doesn't use it.
+/// Sorts full snapshots into those that let retention delete older chains, and the rest. A snapshot whose manifest
+/// names no cluster, such as one taken by hand, is among the rest, because a member's restore doesn't use it.
 fn plausibility(
     compared: &[(CountedFull, KeyCountVerdict)],
     names_cluster: impl Fn(&SnapshotName) -> bool,
