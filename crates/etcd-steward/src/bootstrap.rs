@@ -1,5 +1,27 @@
-//! Prepares a member until etcd can be started: observes, decides and acts. Every start of etcd goes through
-//! here.
+//! Prepares a member until etcd can be started. Every start of etcd goes through here.
+//!
+//! Each attempt gathers facts (`observation`), has the crate `bootstrap_decision` decide how the member gets its data,
+//! records that decision, and carries it out (`join`, `restore`). An attempt that is blocked or fails is repeated with
+//! backoff, without a time limit. See docs/design/0039-bootstrap-decisions.md.
+//!
+//! # Invariants
+//!
+//! - Each attempt decides from a new observation. So an attempt can be interrupted at any point, and a blocked member
+//!   goes on by itself once the cause is gone.
+//! - The configuration is checked before the data or the membership is changed. Otherwise a member could give up its
+//!   data, and then be unable to start.
+//! - A decision to start without the existing data is stored in the EtcdMember before it is carried out. Otherwise a
+//!   member that has voted, and then lost its volume, could be taken for a new one, and vote twice in one term.
+//! - Old data is moved aside, never overwritten. It may turn out to be the last copy.
+//! - Restored data is only put in place if a second observation confirms the decision. The old cluster may have come
+//!   back during the restore, and a new one beside it would be a split brain.
+//!
+//! # Example
+//!
+//! main-2 of three members starts on an empty volume. main-0 and main-1 have a quorum, and list main-2 as a member that
+//! has run before, so the decision is to rejoin. The steward records that, removes the old member from the cluster,
+//! adds main-2 as a learner, and returns a configuration that joins the existing cluster. Had main-1 been down, the
+//! attempt would have changed nothing, and been repeated with the reason `PeersUnreachable` in the member's conditions.
 
 pub mod backup_source;
 mod crash_backoff;
@@ -41,9 +63,9 @@ use self::{
     decision_record::{record_decision, record_empty_start},
     error::{BootstrapError, MAX_PAUSE},
     observation::{
-        Observation, Setbacks, own_peer_urls, recovery::RecoveryWatch, validation_cache::ValidationCache,
+        Observation, StartFailures, own_peer_urls, recovery::RecoveryWatch, validation_cache::ValidationCache,
     },
-    restore::Occasion,
+    restore::RestoreCause,
     restore_source::RestoreSource,
 };
 pub use self::{observation::recovery::stop_lost_cluster, restore::rewind::remove_rehearsal};
@@ -58,9 +80,9 @@ use crate::{
     volume::{self, recovery_mark},
 };
 
-/// Doubles with each attempt, up to a limit that depends on the reason.
+/// The first pause of the backoff between attempts. The pause doubles, up to a limit that depends on the reason.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// Waits that end by the work of another member. Nothing tells this one when they do.
+/// The reasons for waits that only another member can end. No notification says when it has, so this member polls.
 const WAITS_FOR_PEERS: [&str; 5] = [
     condition::FIRST_MEMBER_RESTORING,
     condition::MEMBERS_UNKNOWN,
@@ -70,8 +92,9 @@ const WAITS_FOR_PEERS: [&str; 5] = [
 ];
 /// After this time without progress, an Event says what the member waits for.
 const PUBLISH_AFTER: Duration = Duration::from_secs(20);
-/// What a member waits for in a planned change. If that is stuck, the etcd-controller reports the cause within a minute.
-const USUAL_WAITS: [&str; 7] = [
+/// The reasons for waits that are part of a planned change, and so get an Event of type Normal at first. If such a
+/// change is stuck, the etcd-controller reports the cause within a minute.
+const EXPECTED_WAITS: [&str; 7] = [
     condition::CONFIG_OUTDATED,
     condition::DATA_UNCONFIRMED,
     condition::FIRST_MEMBER_RESTORING,
@@ -80,9 +103,10 @@ const USUAL_WAITS: [&str; 7] = [
     condition::SCALED_IN,
     condition::WAITING_TO_JOIN,
 ];
-/// When a usual wait becomes a Warning. It may include the restore or the join of another member.
-const USUAL_WAIT_TIMEOUT: Duration = Duration::from_mins(30);
-/// For this time, a complete restore waits until it is clear whether it is still needed.
+/// After this time, an expected wait gets a Warning. It is long because the wait may include the restore or the join of
+/// another member.
+const EXPECTED_WAIT_TIMEOUT: Duration = Duration::from_mins(30);
+/// Limits how long a finished restore waits for an observation that shows whether it is still needed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone)]
@@ -114,9 +138,9 @@ impl Attempt {
     }
 }
 
-/// What the attempts before one start of etcd share.
+/// The state that is kept from one attempt to the next, until etcd is started.
 struct Attempts {
-    setbacks: Setbacks,
+    failures: StartFailures,
     cache: ValidationCache,
     /// The decision that was recorded last.
     recorded: Option<BootstrapDecision>,
@@ -124,27 +148,29 @@ struct Attempts {
     /// Why the last attempt didn't succeed, and since when that is so.
     blocked_by: Option<&'static str>,
     blocked_since: Instant,
-    /// The last Event about it.
-    published: Option<Notice>,
+    /// The type of the last Event that was published for `blocked_by`.
+    published: Option<EventType>,
 }
 
 /// The type of an Event about a wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Notice {
+enum EventType {
     Normal,
     Warning,
 }
 
-impl Notice {
+impl EventType {
+    /// The Event that is due after waiting so long for `reason`; `None` while the wait is too short to report.
     fn after(waited: Duration, reason: &str) -> Option<Self> {
-        let is_usual = USUAL_WAITS.contains(&reason) && waited < USUAL_WAIT_TIMEOUT;
-        (waited >= PUBLISH_AFTER).then_some(if is_usual { Self::Normal } else { Self::Warning })
+        let is_expected = EXPECTED_WAITS.contains(&reason) && waited < EXPECTED_WAIT_TIMEOUT;
+        (waited >= PUBLISH_AFTER).then_some(if is_expected { Self::Normal } else { Self::Warning })
     }
 }
 
-/// Limits the pause to an eighth of a wait for other members: a doubling pause could make a repair twice as long. It still grows,
-/// because each attempt without data lists the store.
-fn limit_for_peers(reason: &str, waited: Duration) -> Duration {
+/// While the member waits for other members, limits the pause to an eighth of the time waited. With plain doubling, a
+/// repair could take twice as long as necessary. The pause still grows, because each attempt without data lists the
+/// store.
+fn max_pause_for_peers(reason: &str, waited: Duration) -> Duration {
     if WAITS_FOR_PEERS.contains(&reason) {
         (waited / 8).max(2 * FIRST_PAUSE)
     } else {
@@ -153,9 +179,9 @@ fn limit_for_peers(reason: &str, waited: Duration) -> Duration {
 }
 
 impl Attempts {
-    fn new(setbacks: Setbacks) -> Self {
+    fn new(failures: StartFailures) -> Self {
         Self {
-            setbacks,
+            failures,
             cache: ValidationCache::default(),
             recorded: None,
             pause: FIRST_PAUSE,
@@ -167,10 +193,10 @@ impl Attempts {
 }
 
 impl Bootstrap {
-    /// Returns etcd's configuration once etcd can be started, however long that takes. Meanwhile the member's
-    /// conditions say why.
-    async fn prepare(&self, setbacks: Setbacks) -> StartConfig {
-        let (mut attempts, began) = (Attempts::new(setbacks), Instant::now());
+    /// Returns etcd's configuration once etcd can be started, however long that takes. Meanwhile, the member's
+    /// conditions say what it waits for.
+    async fn prepare(&self, failures: StartFailures) -> StartConfig {
+        let (mut attempts, began) = (Attempts::new(failures), Instant::now());
         let mut recovery = RecoveryWatch::new(&self.context);
         loop {
             let (reason, message, max_pause) = match self.attempt(&mut attempts).await {
@@ -190,9 +216,9 @@ impl Bootstrap {
                 Ok(Attempt::Blocked { reason, message }) => (reason, message, MAX_PAUSE),
                 Err(error) => (error.reason(), error_chain(&error), error.max_pause()),
             };
-            attempts.setbacks.was_blocked = true;
-            let for_peers = limit_for_peers(reason, began.elapsed());
-            attempts.pause = attempts.pause.min(max_pause).min(for_peers);
+            attempts.failures.was_blocked = true;
+            let peer_limit = max_pause_for_peers(reason, began.elapsed());
+            attempts.pause = attempts.pause.min(max_pause).min(peer_limit);
             self.report_blocked(&mut attempts, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
             attempts.pause = if has_changed {
@@ -203,10 +229,12 @@ impl Bootstrap {
         }
     }
 
+    /// Observes and decides once and, unless the decision is to wait or to refuse, records it and carries it out.
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Attempt, BootstrapError> {
-        Box::pin(restore::interrupted::take_back_record(&self.context)).await?;
+        Box::pin(restore::interrupted::roll_back_record(&self.context)).await?;
         let (decision, observation) = self.observe_and_decide(attempts).await;
         if let Some(recovery) = &observation.recovery {
+            // Until the mark is removed below, the member can't start without the API server, even after a restart.
             recovery_mark::write(&self.context.volume, &recovery.uid)?;
         }
         let record = match decision {
@@ -222,7 +250,7 @@ impl Bootstrap {
             Decision::StartAsLearner | Decision::Join | Decision::Rejoin => BootstrapDecision::JoinAsLearner,
         };
         let peer_scheme = self.check_config(decision, &observation)?;
-        // The record may have been deleted since.
+        // A repeated decision is recorded only once, unless somebody has deleted the record in the meantime.
         let has_record = self.context.status.read(|status| status.bootstrap.is_some());
         if attempts.recorded.as_ref() != Some(&record) || !has_record {
             record_decision(&self.context, &record, &observation.input).await?;
@@ -238,6 +266,7 @@ impl Bootstrap {
             etcd_config::complete(&file, &context.data_dir, &initial_cluster, peer_scheme.as_deref())?;
         recovery_mark::remove(&context.volume)?;
         if decision != Decision::StartOnData {
+            // What was found on the volume describes the old data, not the data that etcd is about to run on.
             context.volume_contents.set(VolumeContents::Starting);
             context.stored_voters.clear();
         }
@@ -245,27 +274,28 @@ impl Bootstrap {
         Ok(Attempt::Ready(config))
     }
 
-    /// Whether scaling in removes this member. It is asked again before the member joins: neither a record that couldn't
-    /// be read nor an old one may bring it back.
+    /// Whether this member is ordered to leave, as for a scale-in. The order is read again just before a join: the
+    /// observation may have missed it, and a member that was removed on purpose must not add itself again.
     async fn is_leaving(&self) -> Result<bool, BootstrapError> {
         let is_leaving = self.context.is_leaving().await;
         is_leaving.map_err(|error| BootstrapError::Record(Box::new(error)))
     }
 
     async fn observe_and_decide(&self, attempts: &mut Attempts) -> (Decision, Observation) {
-        let Attempts { cache, setbacks, .. } = attempts;
+        let Attempts { cache, failures, .. } = attempts;
         let (decision, observation) = observation::observe(
             &self.context,
             self.backups.as_ref(),
             self.intent(),
             cache,
-            setbacks,
+            failures,
         )
         .await;
         info!(?decision, input = ?observation.input, notes = ?observation.notes, "decided");
         (decision, observation)
     }
 
+    /// What the spec says about where the data comes from.
     fn intent(&self) -> Intent {
         let state = self.context.status.read(RestoreSource::state);
         Intent {
@@ -275,8 +305,11 @@ impl Bootstrap {
         }
     }
 
-    /// Fails before anything is changed if etcd couldn't be started with the configuration. Returns the scheme with
-    /// which it has to serve its peers for now, whatever the file says: `rollout` switches it.
+    /// Checks that etcd could be started with the configuration, before anything is changed.
+    ///
+    /// Returns the scheme with which etcd has to serve its peers, or `None` to keep that of the file. During a switch
+    /// of peer TLS the file may be ahead of the URLs that the cluster has for this member, and the peers connect to
+    /// those. `rollout` updates them later.
     fn check_config(
         &self,
         decision: Decision,
@@ -287,7 +320,8 @@ impl Bootstrap {
         let config = etcd_config::read(&file)?;
         let recorded = observation.recorded_peer_urls(decision);
         let configured = etcd_config::peer_scheme(&config);
-        // That of the URLs with which it joins. They are older than the file if this process is about to start again.
+        // The scheme of the URLs that a join registers. They are older than the file if the steward is about to restart
+        // with a new configuration.
         let advertised = self
             .context
             .member
@@ -306,6 +340,8 @@ impl Bootstrap {
         Ok(scheme.map(str::to_owned))
     }
 
+    /// Carries out a decision to start, and returns the initial cluster for etcd's configuration. etcd ignores that
+    /// value if it finds data, so `InitialCluster::New` also stands for existing and restored data.
     async fn execute(
         &self,
         decision: Decision,
@@ -319,8 +355,8 @@ impl Bootstrap {
                 source: Box::new(error),
             };
             if restores_source(&observation.input) {
-                let still_decided = self.still_decides(decision, observation, attempts);
-                Box::pin(source.restore(context, still_decided))
+                let confirmation = self.confirm_decision(decision, observation, attempts);
+                Box::pin(source.restore(context, confirmation))
                     .await
                     .map_err(failed)?;
                 return Ok(InitialCluster::New);
@@ -339,44 +375,44 @@ impl Bootstrap {
             (Decision::FormCluster, cluster) => {
                 // A failed first start may have left data.
                 volume::move_aside(&context.data_dir)?;
-                // An empty cluster has the ID of the Etcd's first one, which the lineage on the volume may call replaced.
+                // This clears the lineage on the volume. An empty cluster gets the same ID as the Etcd's first one. If
+                // the lineage still listed that ID as replaced, the next start would refuse the new data.
                 context.identity().write(&context.volume)?;
                 let formed = cluster.as_ref();
                 if formed.is_none() && observation.input.formation == ClusterFormation::Formed {
                     record_empty_start(context).await?;
                 }
-                Ok(formed.map_or(InitialCluster::New, |formed| join::as_founder(context, formed)))
+                Ok(formed.map_or(InitialCluster::New, |formed| {
+                    join::founder_initial_cluster(context, formed)
+                }))
             }
             (Decision::Restore | Decision::Recover, _) => {
                 let data_loss = describe_data_loss(observation);
-                let occasion = match &observation.recovery {
-                    Some(recovery) => Occasion::Recovery(recovery),
-                    None => Occasion::NoData(data_loss.as_deref()),
+                let cause = match &observation.recovery {
+                    Some(recovery) => RestoreCause::Recovery(recovery),
+                    None => RestoreCause::NoData(data_loss.as_deref()),
                 };
-                let still_decided = self.still_decides(decision, observation, attempts);
+                let confirmation = self.confirm_decision(decision, observation, attempts);
                 // Boxed, since it is much larger than the rest of an attempt.
-                Box::pin(restore::run(
-                    context,
-                    self.backups.as_ref(),
-                    occasion,
-                    still_decided,
-                ))
-                .await?;
+                Box::pin(restore::run(context, self.backups.as_ref(), cause, confirmation)).await?;
                 Ok(InitialCluster::New)
             }
             (Decision::StartAsLearner | Decision::Join | Decision::Rejoin, Some(cluster)) => {
                 let members = join::join(context, cluster, decision, &observation.facts.lineages()).await?;
                 Ok(InitialCluster::Existing(members))
             }
-            // Never decided without a cluster to join. etcd refuses to start with an empty list.
+            // Unreachable: a join is never decided without a cluster. If it were, etcd would refuse the empty list.
             _ => Ok(InitialCluster::Existing(Vec::new())),
         }
     }
 
-    /// The clusters that the restored data replaces, or `None` if it is no longer needed.
-    /// A restore can take hours: meanwhile, the other members may have got
-    /// their volumes back, or a recovery may have ended. It isn't given up because somebody doesn't answer for a moment.
-    async fn still_decides(
+    /// Decides again after a restore has written its data. Returns the lineages of the clusters that the restored one
+    /// replaces, or `None` if the restored data must be discarded.
+    ///
+    /// A restore can take hours. Meanwhile, other members may have got their volumes back, or the recovery may have
+    /// ended. An inconclusive observation is repeated for up to [`CONFIRM_TIMEOUT`], so that a short outage of a member
+    /// or of the API server doesn't waste the restore.
+    async fn confirm_decision(
         &self,
         decided: Decision,
         before: &Observation,
@@ -387,8 +423,8 @@ impl Bootstrap {
             let (decision, observation) = self.observe_and_decide(attempts).await;
             let confirmed = decision.confirms(decided);
             if confirmed.is_some() || Instant::now() >= deadline {
-                let holds = confirmed == Some(true) && observation.recovery == before.recovery;
-                return holds.then(|| [observation.facts.lineages(), before.facts.lineages()].concat());
+                let is_valid = confirmed == Some(true) && observation.recovery == before.recovery;
+                return is_valid.then(|| [observation.facts.lineages(), before.facts.lineages()].concat());
             }
             sleep(MAX_PAUSE).await;
         }
@@ -413,17 +449,17 @@ impl Bootstrap {
             attempts.blocked_since = Instant::now();
             attempts.published = None;
         }
-        let notice = Notice::after(attempts.blocked_since.elapsed(), reason);
-        if std::mem::replace(&mut attempts.published, notice) != notice {
-            match notice {
-                Some(Notice::Normal) => self.context.normal_event("Initialize", reason, message).await,
-                Some(Notice::Warning) => self.context.warning_event("Initialize", reason, message).await,
+        let event_type = EventType::after(attempts.blocked_since.elapsed(), reason);
+        if std::mem::replace(&mut attempts.published, event_type) != event_type {
+            match event_type {
+                Some(EventType::Normal) => self.context.normal_event("Initialize", reason, message).await,
+                Some(EventType::Warning) => self.context.warning_event("Initialize", reason, message).await,
                 None => {}
             }
         }
     }
 
-    /// Users don't expect that a member gives up data that passes every check.
+    /// Publishes a Warning that stale data is replaced. That data passes every check, so users need an explanation.
     async fn publish_stale_data(&self, observation: &Observation) {
         let message = "an earlier state of this member's volume was put back, or the end of its log is lost: \
          the member is removed from the cluster, and rejoins. The old data is moved aside, and kept until \
@@ -436,12 +472,12 @@ impl Bootstrap {
     }
 }
 
-/// Reports the member's IDs and its index from the data that etcd is started on. etcd itself can be asked only when it
-/// serves, which takes long for a learner.
+/// Reports the member's IDs and Raft indexes from the data that etcd is started on. etcd itself can be asked only when
+/// it serves, which takes long for a learner.
 fn report_identity(context: &MemberContext, data_dir: &DataDir, known: &[Lineage]) {
     context.stored_voters.set(data_dir);
     if data_dir.has_only_founders {
-        // The recorded ID of a cluster means that it has formed.
+        // No leader has reached this member yet. A cluster ID in its record would claim that the cluster has formed.
         return;
     }
     let (Some(member_id), Some(cluster_id)) = (data_dir.member_id, data_dir.cluster_id) else {
@@ -459,7 +495,8 @@ fn report_identity(context: &MemberContext, data_dir: &DataDir, known: &[Lineage
     });
 }
 
-/// For the restore of a cluster that had formed before: all its members have lost their data.
+/// Describes what a restore loses if the cluster had formed, and all members have lost their data. `None` if no cluster
+/// had formed, or the data is only older than the backups.
 fn describe_data_loss(observation: &Observation) -> Option<String> {
     let input = &observation.input;
     (input.formation == ClusterFormation::Formed && input.data != DataState::Outdated).then(|| {
@@ -491,19 +528,20 @@ mod tests {
             (16, condition::FIRST_MEMBER_RESTORING, Duration::from_secs(2)),
             (32, condition::STORE_UNREACHABLE, Duration::MAX),
         ] {
-            assert_eq!(limit_for_peers(reason, Duration::from_secs(seconds)), expected);
+            let waited = Duration::from_secs(seconds);
+            assert_eq!(max_pause_for_peers(reason, waited), expected);
         }
     }
 
     #[test]
-    fn a_usual_wait_is_only_a_warning_if_it_lasts() {
+    fn an_expected_wait_is_only_a_warning_if_it_lasts() {
         for (seconds, reason, expected) in [
             (19, condition::WRONG_VOLUME, None),
-            (20, condition::WRONG_VOLUME, Some(Notice::Warning)),
-            (20, condition::WAITING_TO_JOIN, Some(Notice::Normal)),
-            (1800, condition::WAITING_TO_JOIN, Some(Notice::Warning)),
+            (20, condition::WRONG_VOLUME, Some(EventType::Warning)),
+            (20, condition::WAITING_TO_JOIN, Some(EventType::Normal)),
+            (1800, condition::WAITING_TO_JOIN, Some(EventType::Warning)),
         ] {
-            assert_eq!(Notice::after(Duration::from_secs(seconds), reason), expected);
+            assert_eq!(EventType::after(Duration::from_secs(seconds), reason), expected);
         }
     }
 }

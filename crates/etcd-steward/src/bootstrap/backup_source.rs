@@ -1,3 +1,5 @@
+//! The store that a member restores from, with the settings for that restore.
+
 use std::sync::Arc;
 
 use api::v1alpha1;
@@ -21,7 +23,7 @@ pub struct BackupSource {
 }
 
 impl BackupSource {
-    /// The snapshots that a restore of this Etcd's newest state chooses from.
+    /// Lists the snapshots that a restore of this Etcd's newest state would choose from. That needs no decryption keys.
     pub async fn survey(&self, context: &MemberContext) -> Result<Backups, Refusal> {
         Backups::open(
             &self.store,
@@ -31,7 +33,7 @@ impl BackupSource {
     }
 }
 
-/// A point of the API as a plan takes it.
+/// Converts a restore point of the API to the type that a restore plan takes.
 pub fn catalog_point(point: &v1alpha1::RestorePoint) -> RestorePoint {
     match (&point.snapshot, point.revision, &point.time) {
         (Some(name), ..) => RestorePoint::Snapshot(name.clone()),

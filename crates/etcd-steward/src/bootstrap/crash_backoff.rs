@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::observation::Setbacks;
+use super::observation::StartFailures;
 
 /// A run that lasts longer ends a series of crashes.
 const RESET_AFTER: Duration = Duration::from_mins(1);
-/// Doubles with each crash after the second.
+/// The pause after the second crash in a row. It doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
@@ -16,16 +16,17 @@ const MAX_BACKOFF: Duration = Duration::from_mins(1);
 pub(super) struct CrashBackoff {
     /// How often in a row etcd has ended soon after its start.
     pub(super) crashes: u32,
-    /// How many of the last ones in a row were panics.
+    /// How many of the latest exits in a row were panics.
     pub(super) panics: u32,
     started: Option<Instant>,
 }
 
 impl CrashBackoff {
-    /// What the next start begins with. An etcd that was killed together with its launcher has no recorded exit.
-    pub(super) fn setbacks(&mut self) -> Setbacks {
+    /// The failures that the next bootstrap has to take into account. A long run resets them here too, because no exit
+    /// is reported for an etcd that was killed together with its launcher.
+    pub(super) fn start_failures(&mut self) -> StartFailures {
         self.end_run();
-        Setbacks {
+        StartFailures {
             crashes: self.crashes,
             panics: self.panics,
             was_blocked: false,
@@ -53,7 +54,7 @@ impl CrashBackoff {
         }
     }
 
-    /// Returns whether etcd has run for long, which ends the series.
+    /// Ends the current run. Returns whether it lasted longer than [`RESET_AFTER`], which resets the counts.
     fn end_run(&mut self) -> bool {
         let ran_long = self.started.take().is_some_and(|at| at.elapsed() > RESET_AFTER);
         if ran_long {
@@ -85,15 +86,15 @@ mod tests {
         assert_eq!(backoff.panics, 0, "it didn't panic");
     }
 
-    /// Otherwise intact data that is a little behind would be taken for their cause.
+    /// Otherwise intact data that is a little behind would be blamed for the old panics, and replaced.
     #[tokio::test(start_paused = true)]
     async fn old_panics_do_not_count_after_a_long_run_without_an_exit() {
         let mut backoff = CrashBackoff::default();
         backoff.record_exit(true);
         backoff.record_exit(true);
-        assert_eq!(backoff.setbacks().panics, 2);
+        assert_eq!(backoff.start_failures().panics, 2);
         backoff.record_start();
         tokio::time::advance(Duration::from_mins(2)).await;
-        assert_eq!(backoff.setbacks().panics, 0);
+        assert_eq!(backoff.start_failures().panics, 0);
     }
 }

@@ -1,5 +1,5 @@
-//! Records a decision before it is carried out, so that a member that was bootstrapped before is never taken
-//! for a new one.
+//! Records a decision before it is carried out, so that a member that was bootstrapped before is never taken for a new
+//! one. Such a member may have voted, and must not start empty under the same ID.
 
 use api::v1alpha1::{
     BootstrapDecision, MemberBootstrap, MemberState, MemberSubState, transition_reason as reason,
@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-/// Records the decision on the volume, in the member's status and, unless existing data is used, in its
-/// EtcdMember.
+/// Claims the volume, and records the decision in the member's status. Unless existing data is used, waits until the
+/// API server has stored that status.
 pub(super) async fn record_decision(
     context: &MemberContext,
     decision: &BootstrapDecision,
@@ -26,7 +26,8 @@ pub(super) async fn record_decision(
 ) -> Result<(), BootstrapError> {
     let status = &context.status;
     add_transitions(status, decision, input);
-    // Until outdated data is replaced, the identity of the earlier Etcd is the evidence against it.
+    // The identity of the earlier Etcd is what marks the data as inherited, and so as outdated. It has to stay on the
+    // volume until that data is replaced.
     if input.data != DataState::Outdated {
         context.identity().claim(&context.volume)?;
     }
@@ -51,18 +52,20 @@ pub(super) async fn record_decision(
     let failed = |error| BootstrapError::Record(Box::new(error));
     let written = kubernetes.report_now(status).await.map_err(failed)?;
     if written.bootstrap.is_none() {
+        // The write found a new EtcdMember, and cleared the status. The decision rests on the deleted record.
         return Err(BootstrapError::RecordDeleted);
     }
     if *decision == BootstrapDecision::JoinAsLearner {
-        // It joins with a new ID, which the index doesn't apply to. Until then, only the index shows that the old data is
-        // stale.
+        // The Raft index in the Lease stays. It doesn't apply to the ID that the member joins with, and until the join
+        // it is the only evidence that the old data is stale.
         return Ok(());
     }
-    // The member gets other data, maybe with the same ID.
+    // The member gets new data, maybe under the same IDs. The old Raft index in the Lease would make it look stale.
     kubernetes.remove_stored_index().await.map_err(failed)
 }
 
-/// Records the empty cluster that replaces a lost one. It has another ID if that was restored, or began with more members.
+/// Records the empty cluster that replaces a lost one, and warns of the loss. The two IDs differ if the lost cluster
+/// came from a restore, or began with more members.
 pub(super) async fn record_empty_start(context: &MemberContext) -> Result<(), BootstrapError> {
     if let Some(cluster) = wanted_cluster(context) {
         let cluster_id = hex_id(cluster.id().0);
@@ -77,6 +80,7 @@ pub(super) async fn record_empty_start(context: &MemberContext) -> Result<(), Bo
     Ok(())
 }
 
+/// Adds the state transitions that tell users why the member is new, or joins again.
 fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &DecisionInput) {
     let joins = *decision == BootstrapDecision::JoinAsLearner;
     if status.read(|status| status.state.is_none()) {

@@ -1,3 +1,5 @@
+//! Why an attempt to prepare the member has failed, and how soon it is repeated.
+
 use std::time::Duration;
 
 use api::conditions::member as condition;

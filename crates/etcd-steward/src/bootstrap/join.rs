@@ -1,5 +1,23 @@
-//! Joins a running cluster: as a learner, or as one of its founders that starts late. If the cluster still lists this
-//! member with data that is lost, it is removed first.
+//! Joins a running cluster: as a learner, or as a founding member that starts late. If the cluster still lists this
+//! member with data that is lost, that entry is removed first. See docs/design/0012-rejoin.md.
+//!
+//! # Invariants
+//!
+//! - A member joins without data only if a linearizable member list shows it as a learner that has never started. Under
+//!   an ID that has run before, it would have forgotten its votes and the entries that it has acknowledged, which
+//!   breaks Raft's safety.
+//! - In a rejoin, the data is moved aside only after the old entry is removed. A failed removal leaves the data in
+//!   place.
+//! - The cluster is recorded on the volume before etcd writes any of its data there. Otherwise the next start could
+//!   take that data for another cluster's.
+//! - A join can be repeated after any step, because an answer may be lost, or the steward killed.
+//!
+//! # Example
+//!
+//! The WAL of main-1 is damaged, and the cluster lists it as the voter `b1`. The steward removes `b1`, which leaves two
+//! voters, moves the data aside, and adds the learner `c7`. It is killed before etcd starts. The next attempt finds
+//! `c7` listed as a learner that has never started, so it neither removes nor adds a member, and starts etcd as `c7`.
+//! `member::learner::promotion` makes it a voter when it has caught up.
 
 use std::time::Instant;
 
@@ -52,8 +70,8 @@ pub(super) enum JoinError {
     Volume(#[from] VolumeError),
 }
 
-/// Has the cluster list this member as a learner, and moves old data aside. Returns all members as
-/// `name=peerURL`, for etcd's `initial-cluster`. The cluster's lineage is taken from those that are `known`.
+/// Makes this member a learner of the cluster, and moves old data aside. Returns all members as `name=peerURL`, for
+/// etcd's `initial-cluster`. The cluster's lineage is looked up in `known` and in the other stewards' reports.
 pub(super) async fn join(
     context: &MemberContext,
     cluster: &RunningCluster,
@@ -71,15 +89,15 @@ pub(super) async fn join(
         remove(context, cluster, lost).await.map_err(failed)?;
     }
     if let Some(outdated) = cluster.own_learner_with_other_scheme(context) {
-        // Not updated: some versions of etcd make a learner a voter when its URL changes.
+        // The entry is replaced rather than updated: some versions of etcd make a learner a voter when its URL changes.
         remove(context, cluster, outdated).await.map_err(failed)?;
     }
     volume::move_aside(&context.data_dir)?;
     if decision != Decision::StartAsLearner {
         add_learner(context, cluster).await?;
     }
-    // While one is enabled, etcd lets no new member start. It can't end before this one runs, and the cluster keeps the
-    // earlier version meanwhile.
+    // etcd lets no new member start while a downgrade is enabled, and the downgrade can't finish before this member
+    // runs. Cancelling it breaks that deadlock. The cluster keeps the earlier version meanwhile.
     if let Err(error) = cancel_downgrade(&client).await {
         warn!(
             error = error_chain(&error),
@@ -96,7 +114,7 @@ pub(super) async fn join(
     let own = own.ok_or_else(|| JoinError::NotALearner {
         cluster: cluster.to_string(),
     })?;
-    // A restore may have made the cluster after the other members had reported.
+    // The stewards are asked again, because a restore may have made this cluster after they had last reported.
     let mut lineages = Box::pin(lineages_of_peers(context)).await;
     lineages.extend_from_slice(known);
     // Recorded on the volume before etcd writes data of this cluster there.
@@ -111,9 +129,11 @@ pub(super) async fn join(
     Ok(initial_cluster(context, listed.members()))
 }
 
-/// For a founding member that starts after the others have formed `cluster`. Since then, the configuration may have got
-/// another list of members, from which etcd would derive another cluster.
-pub(super) fn as_founder(context: &MemberContext, cluster: &RunningCluster) -> InitialCluster {
+/// The initial cluster for a founding member that starts after the others have formed `cluster`.
+///
+/// etcd derives the IDs of a new cluster from the configured members. If that list has changed since the cluster
+/// formed, etcd would derive other IDs, so it has to join the cluster as an existing one.
+pub(super) fn founder_initial_cluster(context: &MemberContext, cluster: &RunningCluster) -> InitialCluster {
     let is_same = wanted_cluster(context).is_some_and(|new| {
         let own_id = new.member(&context.member.name).map(|own| own.id().0);
         new.id().0 == cluster.id && own_id == cluster.own_entry(context).map(Member::id)
@@ -162,8 +182,8 @@ async fn add_learner(context: &MemberContext, cluster: &RunningCluster) -> Resul
     Ok(())
 }
 
-/// The members as `name=peerURL`. etcd finds this member by its name, and the others by their URLs. Those that were
-/// added and have never started have no name, and etcd would take them for one member.
+/// The members as `name=peerURL`. etcd finds this member by its name, and the others by their URLs. Members that have
+/// never started have no name, so their ID stands in: etcd would take all nameless entries for one member.
 fn initial_cluster(context: &MemberContext, members: &[Member]) -> Vec<String> {
     let own = &context.member;
     let entries = members.iter().flat_map(|member| {

@@ -43,7 +43,7 @@ pub struct LauncherService {
     crashes: Arc<Mutex<CrashBackoff>>,
 }
 
-/// What a session waits for.
+/// The events that a session with the launcher reacts to.
 enum SessionEvent {
     /// etcd can be started.
     Prepared(StartConfig),
@@ -133,8 +133,9 @@ impl LauncherService {
         }
     }
 
-    /// The next message about the process. Reports about the Service are noted on the way, because each message that
-    /// is returned cancels the preparation of a start, which may be a restore. Cancel safe.
+    /// Returns the next message about the etcd process. Reports about the client Service are handled here and not
+    /// returned, because each returned message cancels the preparation of a start, which may be a long restore. Cancel
+    /// safe.
     async fn next_message(&self, requests: &mut Streaming<RunRequest>) -> Result<Option<RunRequest>, Status> {
         loop {
             match requests.message().await? {
@@ -146,7 +147,7 @@ impl LauncherService {
         }
     }
 
-    /// etcd's port for clients, if the other members can serve them without this one.
+    /// etcd's client port, or `None` if the cluster is too small to serve the clients while this member is drained.
     fn port_to_drain(&self) -> Option<u16> {
         let context = &self.bootstrap.context;
         let url: http::Uri = context.member.client_urls.first()?.parse().ok()?;
@@ -154,14 +155,15 @@ impl LauncherService {
             .filter(|_| context.cluster.members.len() >= MIN_VOTERS)
     }
 
+    /// Prepares a start of etcd. A hold cancels the preparation, which begins again when the hold ends.
     async fn prepare_unless_held(&self) -> StartConfig {
         loop {
             self.etcd().released().await;
-            let setbacks = self.crashes.lock().await.setbacks();
+            let failures = self.crashes.lock().await.start_failures();
             tokio::select! {
                 biased;
                 () = self.etcd().held() => {}
-                config = self.bootstrap.prepare(setbacks) => return config,
+                config = self.bootstrap.prepare(failures) => return config,
             }
         }
     }
@@ -183,7 +185,7 @@ impl LauncherService {
         }
     }
 
-    /// After a crash, waits before the next start.
+    /// Reports that etcd has exited. After a crash, also waits for the backoff before the next start.
     async fn handle_exit(&self, exited: &Exited) {
         if exited.clean {
             info!("etcd has stopped as it was asked to");
@@ -200,14 +202,15 @@ impl LauncherService {
         self.etcd().set_crashed(crash_loop);
         if hung && let Some(kubernetes) = self.bootstrap.context.kubernetes.clone() {
             let note = "etcd neither answered nor worked, and is restarted. The log of its container has its goroutines";
-            // In the background: the API server may need this etcd.
+            // The Event is published in the background, because the API server may depend on this etcd.
             tokio::spawn(async move { kubernetes.warning_event("Restart", "EtcdHung", note).await });
         }
         sleep(backoff).await;
     }
 }
 
-/// `None` after a single crash. `config` is what etcd was started with last.
+/// Describes repeated crashes for the member's status; `None` after a single one. `config` is the configuration that
+/// etcd was last started with.
 fn describe_crash_loop(
     state: &CrashBackoff,
     last: &Exited,

@@ -1,4 +1,21 @@
-//! Gathers the [`Facts`]: checks the volume, and then answers each question of the decision. It concludes nothing.
+//! Gathers the [`Facts`] for the bootstrap decision: checks the volume, and then answers each question that the
+//! decision asks. This module draws no conclusions. It only chooses how long to wait for each answer.
+//!
+//! # Invariants
+//!
+//! - A query that fails or times out is recorded as unknown, never as "no data" or "no backups". Otherwise a member
+//!   could form an empty cluster while the data still exists.
+//! - A member with intact data first waits only briefly for the others and for the API server. After a power failure
+//!   the others need its vote, and the API server may depend on this etcd.
+//! - The other stewards learn what is on this volume as soon as that is known, before the decision. Otherwise members
+//!   that start together would wait for each other.
+//!
+//! # Example
+//!
+//! All three members start after a power failure. main-0 finds intact data, and publishes its cluster ID. It gives the
+//! API server 2 s and the other members 0.7 s to answer. No etcd has a quorum yet, but nothing contradicts the data, so
+//! main-0 starts without reading the store. If that etcd crashes twice in a row, the next observation gives the others
+//! 5 s, because only they can show that the data is stale.
 
 pub(super) mod data_dir_check;
 mod member_records;
@@ -36,9 +53,9 @@ use self::{
 use super::backup_source::BackupSource;
 use crate::{etcd::CALL_TIMEOUT, member::MemberContext, volume::contents::DataPosition};
 
-/// Limits the wait for another member where this one can start without its answer. A member that waits for this
-/// one, to have a quorum, accepts connections and doesn't answer. Never for an answer that is needed: a busy etcd takes
-/// longer than this to check a password, and does so again at each attempt.
+/// Limits the wait for another member if this one can start without its answer. An etcd that needs this member for its
+/// quorum accepts connections, but doesn't answer. This limit is too short for an answer that is needed: a busy etcd
+/// takes longer to check a password, and checks it again at each attempt.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Limits the wait for the other members' stewards, which answer from memory.
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,10 +63,10 @@ const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits how long a member with intact data waits for a listing of the store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Limits how long a member leaves the first election to others. They may never come.
+/// Limits how long a member stays down so that members with newer data win the first election. They may never start.
 const YIELD_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// What was found, for acting on the decision.
+/// The facts behind a decision, and what is needed to carry it out.
 #[derive(Debug)]
 pub(super) struct Observation {
     pub(super) facts: Box<Facts>,
@@ -62,34 +79,35 @@ pub(super) struct Observation {
     pub(super) notes: Vec<String>,
 }
 
-/// What has gone wrong before an observation.
+/// The crashes and blocked attempts that precede an observation.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Setbacks {
+pub(super) struct StartFailures {
     /// How often in a row etcd has ended soon after its start.
     pub(super) crashes: u32,
-    /// How often in a row etcd has just panicked.
+    /// How many of the latest exits in a row were panics.
     pub(super) panics: u32,
     /// Whether an earlier attempt hasn't led to a start.
     pub(super) was_blocked: bool,
-    /// When the member began to leave the first election to others.
+    /// When the member began to wait for members with newer data to win the first election.
     pub(super) yields_since: Option<Instant>,
 }
 
-impl Setbacks {
-    /// Whether to wait for the other members, because only they can say why this one doesn't start. After a
-    /// single crash they may need its vote instead.
-    fn need_answers(self) -> bool {
+impl StartFailures {
+    /// Whether the other members get the full time to answer. After a blocked attempt or repeated crashes, only their
+    /// answers can show why this member doesn't start. After a single crash, a fast restart matters more: they may need
+    /// its vote.
+    fn needs_peer_answers(self) -> bool {
         self.was_blocked || self.crashes.max(self.panics) > 1
     }
 }
 
-/// Asks until the facts suffice for a decision.
+/// Answers the decision's questions, one at a time, until the facts suffice to decide.
 pub(super) async fn observe(
     context: &MemberContext,
     backups: Option<&BackupSource>,
     intent: Intent,
     cache: &mut ValidationCache,
-    setbacks: &mut Setbacks,
+    failures: &mut StartFailures,
 ) -> (Decision, Observation) {
     let mut notes = Vec::new();
     let volume = check_volume(context, cache, &mut notes).await;
@@ -113,15 +131,15 @@ pub(super) async fn observe(
         bootstrapped_before: context.status.read(member_records::was_bootstrapped),
         lacks_record,
         foreign_voters: context.status.read(|status| status.foreign_voters.clone()),
-        panics: setbacks.panics,
-        has_yielded: setbacks
+        panics: failures.panics,
+        has_yielded: failures
             .yields_since
             .is_some_and(|since| since.elapsed() >= YIELD_TIMEOUT),
     };
     let mut observer = Observer {
         context,
         backups,
-        setbacks: *setbacks,
+        failures: *failures,
         facts: Box::new(Facts {
             member,
             volume,
@@ -138,7 +156,7 @@ pub(super) async fn observe(
         }
     };
     if verdict.yields_election {
-        setbacks.yields_since.get_or_insert_with(Instant::now);
+        failures.yields_since.get_or_insert_with(Instant::now);
     }
     notes.extend(verdict.notes);
     let Observer {
@@ -162,17 +180,19 @@ pub(super) async fn observe(
     )
 }
 
+/// Collects the answers of one observation.
 struct Observer<'a> {
     context: &'a MemberContext,
     backups: Option<&'a BackupSource>,
-    setbacks: Setbacks,
+    failures: StartFailures,
     facts: Box<Facts>,
-    /// The connections behind the views of clusters in the facts.
+    /// The connection to each running cluster that the facts describe, for further questions and for a join.
     clusters: Vec<RunningCluster>,
     recovery: Option<Recovery>,
 }
 
 impl Observer<'_> {
+    /// Adds the answer to one question to the facts.
     async fn ask(&mut self, question: Question) {
         let context = self.context;
         let limit = |is_needed| if is_needed { CALL_TIMEOUT } else { SHORT_TIMEOUT };
@@ -182,22 +202,23 @@ impl Observer<'_> {
                 let volume = &self.facts.volume;
                 let needs_store =
                     volume.data.intact().is_none() || volume.earlier_etcd.is_some() || volume.was_outdated;
-                // A slow store must not keep the member waiting for ever.
-                let limit = if needs_store && self.setbacks.was_blocked {
+                // If the member can't start without the listing, a retry has no timeout. Otherwise a store that always
+                // takes longer than the timeout would block the member for ever.
+                let limit = if needs_store && self.failures.was_blocked {
                     Duration::MAX
                 } else {
                     STORE_TIMEOUT
                 };
-                let history =
-                    stored_backups::history(context, self.backups, volume.data.reachable_revision(), limit);
-                self.facts.history = Some(history.await);
+                let stored =
+                    stored_backups::timelines(context, self.backups, volume.data.reachable_revision(), limit);
+                self.facts.history = Some(stored.await);
             }
             Question::Members => self.ask_members().await,
             Question::Running { is_needed } => self.add_running(query_peers(context, limit(is_needed)).await),
             Question::Foreign { is_needed } => {
                 let urls = context.foreign_urls(self.facts.foreign_voters());
-                let answers =
-                    query_foreign(context, &urls, limit(is_needed || self.setbacks.need_answers())).await;
+                let is_needed = is_needed || self.failures.needs_peer_answers();
+                let answers = query_foreign(context, &urls, limit(is_needed)).await;
                 let views = answers.iter().map(|answer| {
                     answer
                         .as_ref()
@@ -223,28 +244,30 @@ impl Observer<'_> {
         }
     }
 
-    /// A member with intact data shouldn't wait for others: it asks their etcds at the same time, at first with short limits.
+    /// Reads the members' records, and asks their stewards about their volumes. A member with intact data should start
+    /// fast, so it asks their etcds at the same time, and at first with short timeouts.
     async fn ask_members(&mut self) {
         let (context, has_data) = (self.context, self.facts.volume.data.intact().is_some());
-        // If only the volume records the cluster, members that accept connections get more time to answer.
+        // Without Kubernetes there are no records to check the data against, so the others get more time to answer.
         let is_brief = matches!(own_contents(&self.facts), Some(VolumeContents::Intact(_)))
             && context.kubernetes.is_some()
-            && !self.setbacks.need_answers();
-        let (for_records, for_peers) = match (has_data, is_brief) {
+            && !self.failures.needs_peer_answers();
+        let (records_limit, peers_limit) = match (has_data, is_brief) {
             (false, _) => (Duration::MAX, VOLUMES_TIMEOUT),
             (true, false) => (CALL_TIMEOUT, CALL_TIMEOUT),
             (true, true) => (RECORDS_TIMEOUT, SHORT_TIMEOUT),
         };
-        let for_records = if recovery::needs_records(context) {
+        let records_limit = if recovery::needs_records(context) {
             Duration::MAX
         } else {
-            for_records
+            records_limit
         };
         let (records, volumes, running) = tokio::join!(
-            timeout(for_records, member_records::read(context, &self.facts.volume)),
-            query_volumes(context, for_peers),
-            OptionFuture::from(has_data.then(|| query_peers(context, for_peers)))
+            timeout(records_limit, member_records::read(context, &self.facts.volume)),
+            query_volumes(context, peers_limit),
+            OptionFuture::from(has_data.then(|| query_peers(context, peers_limit)))
         );
+        // After a timeout, the default marks the records as unreadable.
         let (mut records, order) = records.unwrap_or_default();
         let data_cluster = self.facts.volume.data.cluster();
         records.recovery = recovery::role(context, &order, &records, data_cluster.as_deref());
@@ -287,9 +310,11 @@ fn publish_contents(context: &MemberContext, facts: &Facts) {
     }
 }
 
-/// Removes from the status what describes data that the volume doesn't have. The IDs stay: they say what it should have.
+/// Clears the fields of the status that describe data which the volume has lost. The member ID and the cluster ID stay,
+/// because they say which data the volume should have.
 fn forget_lost_data(status: &mut EtcdMemberStatus, data: &Data) {
-    // It is written only now and then, so it says nothing about the end of the log even on the same volume.
+    // The Raft index is always cleared. It is reported only now and then, so even on the same volume it doesn't say
+    // where the log ends.
     let committed = status.raft_index.take();
     let reached = committed
         .max(status.raft_applied_index)
@@ -320,16 +345,15 @@ pub(super) fn wanted_cluster(context: &MemberContext) -> Option<NewCluster> {
 }
 
 impl Observation {
-    /// The peer URLs whose scheme the configuration has to keep if `decision` is carried out: for existing
-    /// data those of this member, else those of the running cluster. A restore makes a new cluster, which
-    /// records the configured ones.
+    /// The peer URLs whose scheme etcd has to match if `decision` is carried out: this member's if it starts on its
+    /// data, or else those of the running cluster. Empty for a restore, whose new cluster records the configured URLs.
     pub(super) fn recorded_peer_urls(&self, decision: Decision) -> Vec<String> {
         let mut members = self.cluster.iter().flat_map(|cluster| &cluster.members);
         let data_dir = self.facts.volume.data.intact();
         let own_id = data_dir.and_then(|data_dir| data_dir.member_id);
         match decision {
             Decision::Restore | Decision::Recover | Decision::Wait(_) | Decision::Refuse(_) => Vec::new(),
-            // The cluster comes first: the data may be from before a switch of the scheme.
+            // The running cluster takes precedence, because the data may be from before a switch of the scheme.
             Decision::StartOnData => match members.find(|member| Some(Id(member.id())) == own_id) {
                 Some(own) => own.peer_urls().to_vec(),
                 None => data_dir.into_iter().flat_map(own_peer_urls).cloned().collect(),

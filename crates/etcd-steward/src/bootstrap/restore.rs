@@ -1,4 +1,25 @@
-//! Restores the backups into a new data directory, which replaces the old one when it is complete.
+//! Makes a new cluster of this member alone, from the backups or from a surviving database. The other members join it.
+//! See docs/design/0013-restored-clusters.md.
+//!
+//! # Invariants
+//!
+//! - The new data directory is written beside the old one, and replaces it only when it is complete. A restore that
+//!   fails before then leaves the old one in place.
+//! - The decision is confirmed after the data is written. Otherwise the new cluster could serve beside an old one that
+//!   has come back: a split brain.
+//! - The new cluster has a new ID, so etcd rejects members that come back with old volumes. That ID is recorded before
+//!   the data is put in place, because the bootstrap refuses data that contradicts the records.
+//! - An automatic restore doesn't give up an intact database that is newer than the backups. A recovery uses only the
+//!   source that the user has consented to, and has to reach the promised revision.
+//! - The revision is raised above all that clients can have seen, unless the spec opts out, which it can't for a
+//!   recovery. Otherwise a watch from a lost revision would silently miss events.
+//!
+//! # Example
+//!
+//! All three members of cluster `a1` have lost their volumes, and the backups end at revision 5,000. main-0 writes them
+//! to `new.restored` as cluster `b2`, with the revision raised by more than a billion. It then observes again. If
+//! main-1 has got its volume back meanwhile, the restored data is never used. Otherwise main-0 records `b2` with the
+//! lineage `b2, a1`, on its volume and in its EtcdMember, and renames the folder to `new.etcd`.
 
 mod damaged_data;
 mod engine;
@@ -43,31 +64,34 @@ use crate::{
 
 /// Why a member restores.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Occasion<'a> {
-    /// No member has usable data. If their cluster had formed, the text says what is lost.
+pub(super) enum RestoreCause<'a> {
+    /// No member has usable data. If their cluster had formed, the text tells users what is lost.
     NoData(Option<&'a str>),
+    /// A user has ordered a recovery or a rewind.
     Recovery(&'a Recovery),
     /// A new Etcd begins with the backups of `spec.restoreFrom`.
     Source,
 }
 
-/// Restores the newest state as a cluster of this member alone, which the others join. `still_decided` is awaited when the
-/// new data is complete: it returns the clusters that this one replaces, or `None` if nothing may be changed.
+/// Restores the data as a cluster of this member alone, and reports the result in the status and in Events.
+///
+/// `confirmation` is awaited when the new data is complete. It returns the lineages of the clusters that the new one
+/// replaces, or `None` if the new data must be discarded.
 #[instrument(name = "restore", skip_all, fields(member = context.member.name))]
 pub(super) async fn run(
     context: &MemberContext,
     source: Option<&BackupSource>,
-    occasion: Occasion<'_>,
-    still_decided: impl Future<Output = Option<Vec<Lineage>>>,
+    cause: RestoreCause<'_>,
+    confirmation: impl Future<Output = Option<Vec<Lineage>>>,
 ) -> Result<(), RestoreError> {
-    let (why, message, recovery_uid) = match occasion {
-        Occasion::NoData(_) => (
+    let (why, message, recovery_uid) = match cause {
+        RestoreCause::NoData(_) => (
             reason::DB_VALIDATION_FAILED,
             "fills the data directory from the backups",
             None,
         ),
-        Occasion::Source => (condition::RESTORE_SOURCE, "restores spec.restoreFrom", None),
-        Occasion::Recovery(recovery) => (
+        RestoreCause::Source => (condition::RESTORE_SOURCE, "restores spec.restoreFrom", None),
+        RestoreCause::Recovery(recovery) => (
             condition::RECOVERING,
             "makes a new cluster",
             Some(recovery.uid.clone()),
@@ -78,11 +102,11 @@ pub(super) async fn run(
         .status
         .transition(MemberState::Initializing, step, why, message);
     let report = RestoreReport::start(&context.status, recovery_uid);
-    if matches!(occasion, Occasion::Source) {
+    if matches!(cause, RestoreCause::Source) {
         report.set_reason(why);
     }
     let start = Instant::now();
-    let result = restore(context, source, occasion, still_decided).await;
+    let result = restore(context, source, cause, confirmation).await;
     context.metrics.restored(result.is_ok(), start.elapsed());
     match result {
         Ok((restored, from)) => {
@@ -109,14 +133,15 @@ pub(super) async fn run(
     }
 }
 
+/// Writes the new data directory, confirms the decision, records the new cluster, and swaps the directories.
 async fn restore(
     context: &MemberContext,
     source: Option<&BackupSource>,
-    occasion: Occasion<'_>,
-    still_decided: impl Future<Output = Option<Vec<Lineage>>>,
+    cause: RestoreCause<'_>,
+    confirmation: impl Future<Output = Option<Vec<Lineage>>>,
 ) -> Result<(Restored, RestoredFrom), RestoreError> {
-    let (new, from) = match occasion {
-        Occasion::NoData(data_loss) => {
+    let (new, from) = match cause {
+        RestoreCause::NoData(data_loss) => {
             let source = source.ok_or(RestoreError::NoStore)?;
             restore_newest(
                 context,
@@ -126,25 +151,25 @@ async fn restore(
             )
             .await?
         }
-        Occasion::Source => {
+        RestoreCause::Source => {
             let source = source.ok_or(RestoreError::NoStore)?;
             restore_newest(context, source, None, rules::of_source(context, source)).await?
         }
-        Occasion::Recovery(recovery) => Box::pin(recover(context, source, recovery))
+        RestoreCause::Recovery(recovery) => Box::pin(recover(context, source, recovery))
             .await
             .map_err(RestoreError::for_task)?,
     };
-    let Some(replaced) = still_decided.await else {
+    let Some(replaced) = confirmation.await else {
         volume::remove(&new.path)?;
         return Err(RestoreError::Superseded);
     };
     let (cluster_id, previous) = (hex_id(new.restored.cluster_id.0), from.cluster.as_deref());
-    // This process may end before it reports its success.
+    // These values are stored together with the new cluster, because the steward may die before it reports success.
     context.status.update(|status| {
         if let Some(restoration) = &mut status.last_restoration {
             restoration.revision = Some(new.restored.data_revision);
         }
-        if matches!(occasion, Occasion::Recovery(_)) {
+        if matches!(cause, RestoreCause::Recovery(_)) {
             status.abandoned_revisions = Some(AbandonedRevisions {
                 cluster_id: cluster_id.clone(),
                 after: new.restored.data_revision,
@@ -153,15 +178,16 @@ async fn restore(
         }
     });
     let record = record_cluster(context, &cluster_id, &replaced, previous);
-    match occasion {
-        Occasion::NoData(_) | Occasion::Source => record.await?,
-        Occasion::Recovery(recovery) => record_unless_aborted(context, recovery, record).await?,
+    match cause {
+        RestoreCause::NoData(_) | RestoreCause::Source => record.await?,
+        RestoreCause::Recovery(recovery) => record_unless_aborted(context, recovery, record).await?,
     }
     volume::replace(&context.data_dir, &new.path)?;
     Ok((new.restored, from))
 }
 
-/// Restores the source that a person has chosen, and no other one.
+/// Writes the data of a recovery or a rewind from the source that the user has chosen, with no fallback to another.
+/// Fails if more would be lost than the user has consented to.
 async fn recover(
     context: &MemberContext,
     backups: Option<&BackupSource>,
@@ -184,7 +210,7 @@ async fn recover(
             pinned,
             recovery.highest_revision,
         );
-        // The old data can serve at once, so an abort waits neither for the restore nor for a store that hangs.
+        // After an abort the old data can serve at once, so the restore is cancelled, even if the store hangs.
         return tokio::select! {
             restored = Box::pin(restore) => restored,
             () = aborted(context) => Err(RestoreError::Aborted("its task has ended".to_owned())),
@@ -229,7 +255,8 @@ async fn restore_newest(
     let recorded = rules.recorded.clone();
     let mut backups = Backups::open(&source.store, rules).await?;
     let first_revision = if source.bump_revision {
-        // Clients have seen the revisions after the point, and later restores choose backups by their revisions.
+        // After a restore to an earlier point, the revision has to exceed the highest one in the store: clients have
+        // seen those revisions, and later restores choose backups by their revisions.
         FirstRevision::Raised((source.point != RestorePoint::Latest).then(|| backups.highest_revision()))
     } else {
         FirstRevision::Kept
@@ -243,7 +270,7 @@ async fn restore_newest(
         let behind = recorded
             .compare(Some(database.revision()), None)
             .map_err(RestoreError::Unexpected)?;
-        rules::warn_of(context, behind.as_ref()).await;
+        rules::warn_of_mismatch(context, behind.as_ref()).await;
         unused = match database.restore(context, first_revision).await? {
             Ok(new) => return Ok((new, RestoredFrom::database(&database))),
             Err(why) => Some(why),
@@ -261,6 +288,7 @@ async fn restore_newest(
     Ok((new, from))
 }
 
+/// Plans the restore of `backups`, and writes the new data directory.
 async fn restore_backups(
     context: &MemberContext,
     mut backups: Backups,
@@ -269,16 +297,17 @@ async fn restore_backups(
     let restore =
         backups.restore(|plan, chain| write_data_dir(context, Source::of_plan(plan, chain), first_revision));
     let outcome = Box::pin(restore).await?;
-    rules::warn_of(context, outcome.plan.mismatch.as_ref()).await;
+    rules::warn_of_mismatch(context, outcome.plan.mismatch.as_ref()).await;
     Ok((
         outcome.data,
         RestoredFrom::backups(&outcome.plan, outcome.warnings),
     ))
 }
 
-/// Records the new cluster before its data replaces the old one: etcd is never started on data of a cluster
-/// that isn't recorded. `previous`: the cluster of the database that was restored. Should the data not be replaced, the next
-/// restore has to recognize it.
+/// Records the new cluster on the volume and in the EtcdMember, before its data replaces the old data.
+///
+/// `previous` is the cluster of the database that was restored, if the source was a database. If the steward dies
+/// before the swap, the next restore needs that ID to recognize the database as this member's.
 async fn record_cluster(
     context: &MemberContext,
     cluster_id: &str,
@@ -300,6 +329,7 @@ async fn record_cluster(
     if let Some(kubernetes) = &context.kubernetes {
         let reported = kubernetes.report_now(&context.status).await;
         let reported = reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
+        // A write that finds a new EtcdMember may clear the cluster ID from the status.
         if reported.cluster_id.as_deref() != Some(cluster_id) {
             return Err(RestoreError::Aborted(
                 "this member's EtcdMember was deleted".to_owned(),
@@ -309,8 +339,11 @@ async fn record_cluster(
     Ok(())
 }
 
-/// Takes the record back unless the recovery is still wanted after it was written. So the members that an abort releases either
-/// find the new cluster in the records, or it never starts.
+/// Records the new cluster of a recovery, and rolls that record back unless the order still exists afterwards.
+///
+/// Writing first and checking second settles the race with an abort. An abort removes this member's order first, and
+/// the other members read the records after their own order is gone. So either they find the new cluster in the
+/// records, or it never starts.
 async fn record_unless_aborted(
     context: &MemberContext,
     recovery: &Recovery,

@@ -1,4 +1,4 @@
-//! The backups that `spec.restoreFrom` names.
+//! Restores the backups that `spec.restoreFrom` names, as the first data of a new Etcd.
 
 use api::{
     conditions::member as condition,
@@ -10,14 +10,14 @@ use snapstore::lineage::Lineage;
 
 use super::{
     backup_source::BackupSource,
-    restore::{self, Occasion, RestoreError, rules},
+    restore::{self, RestoreCause, RestoreError, rules},
 };
 use crate::member::MemberContext;
 
 #[derive(Debug, Clone)]
 pub struct RestoreSource {
     pub backups: BackupSource,
-    /// The plain snapshot file that stands for the backups.
+    /// The name of the snapshot file, if the source is a single file instead of a store of backups.
     pub file: Option<String>,
 }
 
@@ -46,6 +46,8 @@ pub(super) enum SourceError {
 }
 
 impl RestoreSource {
+    /// Tells a restore of the source that recorded its cluster, but was interrupted before etcd ran, from any other
+    /// state. That restore has to be repeated, although the record says that a cluster has formed.
     pub(super) fn state(status: &EtcdMemberStatus) -> SourceState {
         let is_unfinished = status.last_restoration.as_ref().is_some_and(|last| {
             last.reason.as_deref() == Some(condition::RESTORE_SOURCE)
@@ -59,8 +61,9 @@ impl RestoreSource {
         }
     }
 
-    /// Fails if the backups that a new Etcd takes for its `own` are the source under another address. A source that can't
-    /// be read is in nobody's way: its Secret may be gone for good.
+    /// Fails if a new Etcd is about to restore its `own` store, and that is the source under another address. The
+    /// newest state would then be restored instead of the requested point. A source that can't be read passes the
+    /// check, because its Secret may be gone for good.
     pub(super) async fn check_differs_from(&self, own: &BackupSource) -> Result<(), SourceError> {
         if self.backups.point != RestorePoint::Latest
             && let Some(newest) = own.store.list().await?.snapshots.pop()
@@ -72,24 +75,24 @@ impl RestoreSource {
         Ok(())
     }
 
-    /// See [`restore::run`] for `still_decided`.
+    /// Checks the source, and restores it. See [`restore::run`] for `confirmation`.
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
-        still_decided: impl Future<Output = Option<Vec<Lineage>>>,
+        confirmation: impl Future<Output = Option<Vec<Lineage>>>,
     ) -> Result<(), SourceError> {
         self.check(context).await?;
         Ok(Box::pin(restore::run(
             context,
             Some(&self.backups),
-            Occasion::Source,
-            still_decided,
+            RestoreCause::Source,
+            confirmation,
         ))
         .await?)
     }
 
-    /// Finds what is wrong without a download. The pod of a member that reports a restore isn't replaced, and only a new
-    /// pod gets a corrected source.
+    /// Rejects an unusable source before the member reports a restore, and without a download. The pod of a member that
+    /// reports a restore isn't replaced, and only a new pod would get a corrected `spec.restoreFrom`.
     async fn check(&self, context: &MemberContext) -> Result<(), SourceError> {
         let store = &self.backups.store;
         let listing = store.list().await?;

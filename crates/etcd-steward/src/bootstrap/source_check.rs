@@ -1,5 +1,6 @@
-//! Reads the sources of a recovery as a restore would, before any member is stopped for it. That takes longer than a
-//! call, so each check runs in the background, once for each recovery.
+//! Checks the possible sources of a recovery or a rewind by reading them as the restore would, so that no member is
+//! stopped for a source that fails. A check takes longer than a call may, so it runs in the background, once for each
+//! recovery, and the caller polls for the result.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +26,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The latest check of each source. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct SourceChecks {
+    /// Keyed by the UID of the recovery and the revision of the database.
     database: Arc<LatestCheck<(String, i64)>>,
+    /// Keyed by the UID of the recovery.
     backups: Arc<LatestCheck<String>>,
     may_lose_auth: bool,
 }
@@ -39,6 +42,7 @@ impl SourceChecks {
         }
     }
 
+    /// Checks whether this member's database can be the survivor of a recovery.
     pub async fn database(
         &self,
         recovery_uid: &str,
@@ -51,6 +55,7 @@ impl SourceChecks {
             .await
     }
 
+    /// Rehearses a rewind to `point`.
     pub async fn rehearsal(
         &self,
         recovery_uid: &str,
@@ -63,6 +68,7 @@ impl SourceChecks {
         self.backups.result(recovery_uid.to_owned(), check).await
     }
 
+    /// Checks how far a recovery from the backups would get.
     pub async fn backups(
         &self,
         recovery_uid: &str,
@@ -76,6 +82,7 @@ impl SourceChecks {
     }
 }
 
+/// One background check, with the subject that it was started for. A check of another subject cancels it.
 #[derive(Debug, Default)]
 struct LatestCheck<Subject>(Mutex<Option<(Subject, CheckState)>>);
 
@@ -86,7 +93,8 @@ enum CheckState {
 }
 
 impl<Subject: PartialEq> LatestCheck<Subject> {
-    /// Starts `check`, unless the latest one has the same subject. A check that fails is reported once, and forgotten.
+    /// Starts `check`, unless the latest check has the same subject, and waits briefly for the result. `done` is false
+    /// in the answer while the check runs. An error is reported once and not cached, so the next call tries again.
     async fn result(
         &self,
         subject: Subject,
@@ -126,6 +134,7 @@ fn done() -> SourceCheck {
     }
 }
 
+/// Reads the database for damage, and reports its revision if there is none.
 pub(super) async fn check_database(
     data_dir: PathBuf,
     summary: DatabaseSummary,
@@ -144,6 +153,7 @@ pub(super) async fn check_database(
     })
 }
 
+/// Restores `point` into a temporary folder, and reports the plan that the user can consent to.
 pub(super) async fn check_rewind(
     context: MemberContext,
     store: Arc<SnapshotStore>,
@@ -173,7 +183,8 @@ pub(super) async fn check_rewind(
     })
 }
 
-/// A point means to single keys what it means to a rewind, but no cluster is to start on the data.
+/// The rules for reading single keys from the backups. `point` selects the same state as in a rewind, but no cluster
+/// starts on the data, so the checks of the destination don't apply.
 pub async fn rules_for_keys(context: &MemberContext, point: RestorePoint) -> anyhow::Result<Rules> {
     Ok(Rules {
         destination: None,
@@ -188,7 +199,7 @@ pub(super) async fn check_backups(
     may_lose_auth: bool,
 ) -> anyhow::Result<SourceCheck> {
     let mut rules = rules::recovery(&context, may_lose_auth, 0, None);
-    // A recovery is the way to accept a mismatch.
+    // A recovery is how a user accepts backups that contradict the records, so a mismatch is shown, not refused.
     rules.recorded = Recorded {
         is_strict: false,
         abandoned: None,
@@ -204,22 +215,23 @@ pub(super) async fn check_backups(
         Ok(plan) => plan,
         Err(refusal) => return refused(refusal),
     };
-    let mut doubts = Vec::from_iter(plan.gap.clone());
+    let mut problems = Vec::from_iter(plan.gap.clone());
     let mut warnings: Vec<_> = plan.passed_over.iter().map(ToString::to_string).collect();
     match &plan.mismatch {
         Some(foreign @ Mismatch::Foreign { .. }) if context.strict_restores => {
-            doubts.insert(0, foreign.to_string());
+            problems.insert(0, foreign.to_string());
         }
         Some(mismatch) => warnings.insert(0, mismatch.to_string()),
         None => {}
     }
     Ok(SourceCheck {
-        damage: doubts.join("; "),
+        damage: problems.join("; "),
         warnings,
         ..offered(&plan, plan.pin(plan.revision, None), None)
     })
 }
 
+/// The result for a usable source, with the plan that pins the later restore to the same snapshots.
 fn offered(plan: &Plan, pinned: PinnedPlan, db_size: Option<i64>) -> SourceCheck {
     let PinnedPlan {
         full_snapshot,
@@ -243,7 +255,7 @@ fn offered(plan: &Plan, pinned: PinnedPlan, db_size: Option<i64>) -> SourceCheck
     }
 }
 
-/// A refusal that waiting can't cure is the result of the check. After any other, the check runs again.
+/// Makes a permanent refusal the result of the check. A transient one becomes an error, so the check runs again.
 fn refused(refusal: Refusal) -> anyhow::Result<SourceCheck> {
     if !refusal.is_lasting() {
         return Err(refusal.into());

@@ -31,7 +31,8 @@ pub(in crate::bootstrap) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the progress of a long check is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checks to whom the volume belongs, then the data. What users should know about it is added to `notes`.
+/// Checks which member the volume belongs to, and then validates the data, unless it is another member's. Findings that
+/// users should see are added to `notes`.
 pub(super) async fn check_volume(
     context: &MemberContext,
     cache: &mut ValidationCache,
@@ -55,6 +56,7 @@ pub(super) async fn check_volume(
         }
         Err(error) => {
             notes.push(format!("read the identity on the volume: {error}"));
+            // The default counts as unreadable, so the member waits.
             return OwnVolume::default();
         }
     };
@@ -104,8 +106,8 @@ async fn check_data_dir(
     }
 }
 
-/// The last revision of the database in this member's damaged data directory; 0 if the database is damaged too. One
-/// that can't be read to its end may be intact.
+/// The last revision of the database in this member's damaged data directory; 0 if the database is damaged too. A
+/// database whose check fails with an error counts as intact, because it may have the newest writes.
 async fn intact_revision(context: &MemberContext, cache: &mut ValidationCache) -> i64 {
     if let Some(revision) = cache.intact_revision {
         return revision;

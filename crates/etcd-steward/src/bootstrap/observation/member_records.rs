@@ -15,7 +15,10 @@ use tracing::warn;
 use super::RECORDS_TIMEOUT;
 use crate::member::MemberContext;
 
-/// Reads this member's orders, and after them the records of all members.
+/// Reads this member's orders, and then the records of all members.
+///
+/// That sequence prevents a race with the abort of a recovery: a member that finds its order gone also finds the new
+/// cluster in the records, if that cluster is going to start. `record_unless_aborted` in `restore` is the other half.
 pub(super) async fn read(context: &MemberContext, volume: &OwnVolume) -> (Records, RecoveryOrder) {
     let Some(kubernetes) = &context.kubernetes else {
         return (of_volume(context, volume), RecoveryOrder::None);
@@ -70,7 +73,8 @@ pub(super) async fn read(context: &MemberContext, volume: &OwnVolume) -> (Record
     (records, orders.recovery)
 }
 
-/// Without a Kubernetes API, the volume has the only record. If that is lost too, the other members and the backups decide.
+/// Builds the records from the volume, which has the only record if there is no Kubernetes API. If the volume is lost
+/// too, the decision rests on the other members and the backups.
 fn of_volume(context: &MemberContext, volume: &OwnVolume) -> Records {
     let status = EtcdMemberStatus {
         cluster_id: volume.recorded_cluster.clone(),
@@ -85,6 +89,7 @@ fn of_volume(context: &MemberContext, volume: &OwnVolume) -> Records {
     }
 }
 
+/// Whether the member has been prepared for a start before, and so may have voted.
 pub(super) fn was_bootstrapped(status: &EtcdMemberStatus) -> bool {
     status.bootstrap.is_some() || status.id.is_some()
 }
@@ -101,6 +106,8 @@ pub(super) async fn lacks_cluster(context: &MemberContext) -> bool {
     }
 }
 
+/// Reads the stored Raft index from this member's Lease and, with `of_others`, from those of the other members. A
+/// member whose Lease can't be read, or has no index, is left out.
 pub(super) async fn read_leases(context: &MemberContext, of_others: bool) -> BTreeMap<String, StoredIndex> {
     let reads = context.cluster.members.iter().map(|member| async move {
         let is_wanted = of_others || member.name == context.member.name;

@@ -36,8 +36,8 @@ pub(super) async fn query_volumes(context: &MemberContext, limit: Duration) -> V
     join_all(queries).await
 }
 
-/// Takes the first result of several requests. When all pods are new, the first one may go to the address that the member had
-/// before, where nothing answers.
+/// Sends hedged requests, and takes the first result. When all pods are new, the first request may go to the member's
+/// former address, where it hangs.
 async fn query_hedged(context: &MemberContext, member: &ClusterMember) -> anyhow::Result<Volume> {
     let requests = (0..HEDGED_REQUESTS).map(|number| {
         Box::pin(async move {
@@ -56,7 +56,8 @@ async fn query_volume(context: &MemberContext, member: &ClusterMember) -> anyhow
     Ok(answer.into_inner().volume.unwrap_or_default())
 }
 
-/// Only the expected member's steward is heard: an address may lead anywhere.
+/// Converts a steward's answer. An answer from another Etcd or member counts as unknown, because an address may have
+/// been given to another pod.
 fn report_of(volume: Volume, etcd_uid: &str, member: &str) -> PeerVolume {
     let is_expected = volume.etcd_uid == etcd_uid && volume.member == member;
     let volume = if is_expected { volume } else { Volume::default() };

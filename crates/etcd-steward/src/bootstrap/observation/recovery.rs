@@ -1,5 +1,21 @@
-//! This member's part in a recovery from the loss of the quorum. The etcd-controller passes the recovery on in an annotation
-//! of the member. See docs/design/0031-quorum-loss-recovery.md.
+//! Decides this member's part in a recovery from the loss of the quorum: to stay stopped, or to make the new cluster.
+//! The etcd-controller passes the recovery on as an *order*, in an annotation of the member's record. See
+//! docs/design/0031-quorum-loss-recovery.md.
+//!
+//! # Invariants
+//!
+//! - A member that has stopped for a recovery starts on its old data only after it has read the records of all members.
+//!   Otherwise the old cluster could regain its quorum beside the new one: a split brain.
+//! - Only the member that the order names restores, and only while the user's consent is valid. It does so once: when
+//!   its data is that of the new cluster, it starts like any member.
+//! - This module never stops an etcd that serves. Only a rewind does, in `member::rewind`.
+//!
+//! # Example
+//!
+//! main-0 and main-1 have lost their volumes, and a recovery names main-2 as the survivor. The etcd of main-2 has no
+//! quorum, so it is stopped, and all three stewards mark their volumes. In the phase `Restoring`, main-2 gets the role
+//! `Restore`, and the others keep `Stop`. If main-2 restarts while the API server is down, its mark keeps it from
+//! starting the old cluster. Once their orders are gone, main-0 and main-1 join the new cluster.
 
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
@@ -29,23 +45,25 @@ use crate::{
 const FIRST_CHECK: Duration = Duration::from_secs(5);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// This member's role in the recovery that it has an order for. `data_cluster` is the cluster of its intact data.
+/// This member's role in the recovery that it has an order for. `data_cluster` is the cluster ID of its intact data.
 pub(super) fn role(
     context: &MemberContext,
     order: &RecoveryOrder,
     records: &Records,
     data_cluster: Option<&str>,
 ) -> RecoveryRole {
-    // For a member that has stopped, a missing record may have the new cluster.
+    // Without an order, a member that has stopped for a recovery still needs all records: a missing one may name the
+    // new cluster.
     if *order == RecoveryOrder::None && (records.is_complete || !is_marked(context)) {
         return RecoveryRole::None;
     }
+    // Either the order is unreadable, or the volume is marked and a record is missing.
     let Some(recovery) = order.given() else {
         return RecoveryRole::Unknown;
     };
     let own = records.statuses.get(&context.member.name);
-    let made = own.and_then(|own| own.cluster_of_recovery(&recovery.uid));
-    if made.is_some() && made == data_cluster {
+    let new_cluster = own.and_then(|own| own.cluster_of_recovery(&recovery.uid));
+    if new_cluster.is_some() && new_cluster == data_cluster {
         RecoveryRole::None
     } else if is_restoring_member(context, recovery)
         && recovery.has_consent(&context.cluster.uid, Timestamp::now())
@@ -56,7 +74,7 @@ pub(super) fn role(
     }
 }
 
-/// Whether the API server confirms that this member still has this recovery.
+/// Whether the API server confirms that this member still has the order for `recovery`. An error counts as no.
 pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
     let Some(kubernetes) = &context.kubernetes else {
         return false;
@@ -68,7 +86,8 @@ pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &
         .is_some_and(|own| own.orders().recovery.given() == Some(recovery))
 }
 
-/// A member that was silent when the recovery was chosen, and has come back with a revision that nobody knew of.
+/// Finds a member that didn't answer when the source of the recovery was chosen, and has come back with a higher
+/// revision. The user hasn't consented to losing those writes.
 pub(in crate::bootstrap) async fn member_with_newer_data(
     context: &MemberContext,
     recovery: &Recovery,
@@ -80,11 +99,12 @@ pub(in crate::bootstrap) async fn member_with_newer_data(
     newer.map(|volume| volume.member)
 }
 
-/// Whether this member can't decide without the records, however long they take.
+/// Whether this member has to wait for the records without a timeout, because it takes or took part in a recovery.
 pub(super) fn needs_records(context: &MemberContext) -> bool {
     is_marked(context) || RecoveryWatch::new(context).stops_member(context)
 }
 
+/// Whether the member has stopped for a recovery. A mark that can't be read counts too.
 fn is_marked(context: &MemberContext) -> bool {
     !matches!(recovery_mark::read(&context.volume), Ok(None))
 }
@@ -93,7 +113,7 @@ fn is_restoring_member(context: &MemberContext, recovery: &Recovery) -> bool {
     recovery.phase == RecoveryPhase::Restoring && recovery.restoring_member == context.member.name
 }
 
-/// Notices when a recovery begins, goes on or ends.
+/// Watches this member's order, to notice when a recovery begins, changes its phase or ends.
 pub(in crate::bootstrap) struct RecoveryWatch(Option<watch::Receiver<RecoveryOrder>>);
 
 impl RecoveryWatch {
@@ -101,7 +121,7 @@ impl RecoveryWatch {
         Self(context.kubernetes.as_ref().map(Kubernetes::watch_recovery))
     }
 
-    /// Sleeps, but not beyond the next change. Returns whether there was one.
+    /// Sleeps for `time`, or until the order changes. Returns whether it has changed.
     pub(in crate::bootstrap) async fn sleep(&mut self, time: Duration) -> bool {
         let changed = async {
             match &mut self.0 {
@@ -115,9 +135,10 @@ impl RecoveryWatch {
         }
     }
 
+    /// Whether the order, as the watch has seen it last, requires that this member's etcd is stopped.
     fn stops_member(&self, context: &MemberContext) -> bool {
         let recovery = self.0.as_ref().and_then(|order| order.borrow().given().cloned());
-        // The member that restores was stopped before, and runs the new cluster.
+        // The restoring member is exempt. It has stopped in the previous phase, so any etcd it runs is the new cluster.
         recovery.is_some_and(|recovery| !is_restoring_member(context, &recovery))
     }
 }
@@ -134,6 +155,7 @@ pub async fn stop_lost_cluster(context: MemberContext) {
                 let mut running = context.etcd.running();
                 let runs = running.borrow_and_update().is_some();
                 let is_unwanted = runs && (recovery.stops_member(&context) || is_replaced(&context).await);
+                // If etcd has restarted during the check, the result is stale: the new process may run on other data.
                 if is_unwanted && matches!(running.has_changed(), Ok(false)) {
                     warn!("stopping etcd: its cluster has no quorum, and a new one takes its place");
                     context.etcd.request_restart();

@@ -1,4 +1,5 @@
-//! A cluster that runs, as one of its members describes it.
+//! Asks other members' etcds which cluster they run, and how that cluster lists this member. Only a member that
+//! completes a linearizable read counts, so a stale member list never leads to a removal or a join.
 
 use std::{fmt, time::Duration};
 
@@ -19,9 +20,10 @@ use crate::{
     member::{MemberContext, view::MemberView},
 };
 
-/// Asks all other members at once. Members at whose address nothing listens don't take up the time limit.
+/// Asks all other wanted members at once, and returns an entry for each that answers with a quorum. Members at whose
+/// address nothing listens are skipped without waiting for `limit`.
 pub(super) async fn query_peers(context: &MemberContext, limit: Duration) -> Vec<RunningCluster> {
-    // A slow API server must leave most of the wait to the member itself.
+    // The member's record says whether it serves with TLS. A slow API server must not use up the time for the query.
     let record_limit = limit / 3;
     let queries = context.other_members().map(|member| async move {
         if !context.connector.is_listening(member.client_urls.first()?).await {
@@ -52,6 +54,7 @@ async fn query_within(context: &MemberContext, url: &str, limit: Duration) -> Re
         .map_err(|error| format!("{url}: {}", error_chain(&error)))
 }
 
+/// A cluster with a quorum, as one of its members describes it.
 pub(in crate::bootstrap) struct RunningCluster {
     /// The cluster's ID.
     pub(in crate::bootstrap) id: u64,
@@ -107,7 +110,8 @@ impl RunningCluster {
         })
     }
 
-    /// A learner that this member added before peer TLS was switched. It has never started, and can't any more.
+    /// Finds a learner that this member added before peer TLS was switched: it has this member's address, but the other
+    /// scheme. That learner has never started, and can't start with the current configuration.
     pub(in crate::bootstrap) fn own_learner_with_other_scheme(
         &self,
         context: &MemberContext,
@@ -124,6 +128,7 @@ impl RunningCluster {
         })
     }
 
+    /// Describes the cluster for the decision.
     pub(super) fn view(&self, context: &MemberContext) -> ClusterView {
         let wanted = context
             .cluster
@@ -158,6 +163,7 @@ impl RunningCluster {
         }
     }
 
+    /// How the cluster lists this member. etcd publishes a member's client URLs only once it has started.
     fn listed_as(&self, context: &MemberContext) -> ListedAs {
         let is_own = |url: &String| {
             context
@@ -168,7 +174,8 @@ impl RunningCluster {
         };
         match self.own_entry(context) {
             None => ListedAs::NotListed,
-            // A member of the existing cluster has the same name, and a rejoin would remove it.
+            // The entry is a different member of the same name, in the cluster that this Etcd joins. A rejoin would
+            // remove that member.
             Some(member) if context.existing_cluster.is_some() && !member.peer_urls().iter().any(is_own) => {
                 ListedAs::OtherCluster
             }
@@ -178,10 +185,8 @@ impl RunningCluster {
         }
     }
 
-    /// Refreshes the member list, and asks the other voters whether they have a quorum without this member.
-    ///
-    /// With such a quorum the member can be removed however many other voters are down: removing a voter that
-    /// doesn't run never costs the quorum, and etcd applies one membership change at a time.
+    /// With such a quorum, this member can be removed however many other voters are down: removing a voter that doesn't
+    /// run never costs the quorum, and etcd applies one membership change at a time. See docs/design/0012-rejoin.md.
     pub(super) async fn ask_other_voters(&mut self, context: &MemberContext) -> OtherVoters {
         let listed = list_members(&mut self.client.clone(), Consistency::Quorum).await;
         if let Ok(listed) = &listed {
@@ -218,7 +223,8 @@ impl RunningCluster {
     }
 }
 
-/// `None` if the volume has room for another copy of the database.
+/// Says how much room is missing to rejoin while the old data is kept. `None` if the largest database of the others and
+/// a new WAL fit on the volume.
 fn missing_room(context: &MemberContext, others: &[StatusResponse]) -> Option<String> {
     let db_size = others.iter().map(StatusResponse::db_size).max().unwrap_or(0);
     let needed = u64::try_from(db_size).unwrap_or(0) + EtcdSpec::NEW_LOG_SIZE;

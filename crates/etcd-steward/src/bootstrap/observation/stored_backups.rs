@@ -10,8 +10,9 @@ use tracing::warn;
 
 use crate::{bootstrap::backup_source::BackupSource, member::MemberContext};
 
-/// Objects that this version doesn't know may be backups of a newer one, and a manifest is left of a backup that was there.
-/// Both count, because the cluster must not start empty.
+/// Whether the store has any sign of backups, in which case the cluster must not start empty. Unknown objects count,
+/// because they may be backups of a newer release. So does a manifest without its snapshot, which shows that there was
+/// a backup.
 pub(super) async fn exist(source: Option<&BackupSource>) -> Result<bool, String> {
     let Some(source) = source else { return Ok(false) };
     let listing = source
@@ -22,8 +23,10 @@ pub(super) async fn exist(source: Option<&BackupSource>) -> Result<bool, String>
     Ok(!listing.is_empty())
 }
 
-/// Plans a restore only if that may reach beyond the revision `reachable`: it takes a request for each delta.
-pub(super) async fn history(
+/// Reads which clusters have a timeline in the store, and how far the backups reach. `reachable` is the highest
+/// revision that this member's intact data can have. A restore is planned only if the backups go beyond it, because
+/// planning takes a request for each delta snapshot.
+pub(super) async fn timelines(
     context: &MemberContext,
     source: Option<&BackupSource>,
     reachable: Option<i64>,
@@ -49,6 +52,7 @@ pub(super) async fn history(
     })
 }
 
+/// The ID of the cluster that a restore would choose, and the revision that its backups reach.
 async fn newest_state(backups: &mut Backups) -> Result<Option<(String, i64)>, Refusal> {
     match backups.plan().await {
         Ok(plan) => {
@@ -57,7 +61,8 @@ async fn newest_state(backups: &mut Backups) -> Result<Option<(String, i64)>, Re
             }
         }
         Err(error @ Refusal::Store(_)) => return Err(error),
-        // Damaged backups prove later writes too. Their restore fails, and a person chooses what to give up.
+        // Backups that can't be restored still prove that there were later writes, so the newest manifest counts. The
+        // restore then fails, and a person chooses what to give up.
         Err(_) => {}
     }
     let cluster = backups

@@ -16,7 +16,7 @@ const MAX_FILES: usize = 10_000;
 #[derive(Debug, Default)]
 pub(in crate::bootstrap) struct ValidationCache {
     last: Option<(DataDirState, Verdict)>,
-    /// For damaged data: the revision of its database, once that was checked too.
+    /// The revision of the database in a damaged data directory, once the database has been checked too.
     pub(super) intact_revision: Option<i64>,
 }
 

@@ -1,5 +1,17 @@
-//! The database of the damaged data directory. If only etcd's log is damaged, it may be intact, and have newer writes than
-//! the backups. Then it is restored instead of them.
+//! Decides whether an automatic restore uses the database of the damaged data directory instead of the backups. If only
+//! etcd's WAL is damaged, the database may be intact, and have writes that no backup has.
+//!
+//! # Invariants
+//!
+//! - An intact database that is newer than the backups is never replaced by them, which would lose its last writes.
+//! - That database is restored only if it provably belongs to this member's cluster or to that of the backups.
+//!   Otherwise a higher revision means nothing, so the restore fails and a person chooses.
+//!
+//! # Example
+//!
+//! The WAL of the only member is damaged. Its database is at revision 5,200, and the backups end at 5,000. The database
+//! is of the cluster that the volume records, so it is restored, and the 200 revisions survive. If that finds damaged
+//! pages too, the backups are restored, and the report says that a database up to 5,200 was moved aside.
 
 use std::{io, path::Path};
 
@@ -26,7 +38,7 @@ pub(super) struct NewerDatabase {
     database: StoredDatabase,
     /// Last revision of the backups.
     pub(super) backups_end: i64,
-    /// Whether its log says that it belongs to the cluster that this member has recorded, or to that of the backups.
+    /// Whether the cluster ID in the WAL is the one that this member has recorded, or that of the backups.
     is_own_cluster: bool,
 }
 
@@ -55,7 +67,8 @@ impl NewerDatabase {
         }))
     }
 
-    /// The inner error says how it is damaged, so that the backups have to be restored.
+    /// Writes a new data directory from this database. The inner `Err` describes damage in the database, after which
+    /// the caller falls back to the backups. The outer `Err` ends the restore.
     pub(super) async fn restore(
         &self,
         context: &MemberContext,
@@ -70,6 +83,8 @@ impl NewerDatabase {
                     "the database that was moved aside reaches revision {revision}, but is damaged: {error}"
                 )))
             }
+            // The cluster is checked only after the write has proved the database intact: a damaged one needs no choice
+            // by a person.
             Ok(new) if !self.is_own_cluster => {
                 volume::remove(&new.path)?;
                 Err(RestoreError::NewerDatabase {
@@ -81,7 +96,7 @@ impl NewerDatabase {
         }
     }
 
-    /// ID of the cluster that it belongs to.
+    /// ID of the cluster that the database belongs to.
     pub(super) fn cluster(&self) -> Option<String> {
         self.database.cluster_id.map(|id| hex_id(id.0))
     }
@@ -90,7 +105,7 @@ impl NewerDatabase {
         self.database.revision
     }
 
-    /// When etcd last wrote to it.
+    /// When etcd last wrote to the database.
     pub(super) fn covered_until(&self) -> Timestamp {
         Timestamp::try_from(self.database.modified).unwrap_or_default()
     }
@@ -103,8 +118,9 @@ pub(super) async fn find_database(data_dir: &Path) -> Result<Option<StoredDataba
     database.map_err(VolumeError::at("read the database of", data_dir))
 }
 
-/// Whether the volume says that this member was last in the cluster, and its EtcdMember doesn't contradict. An earlier restore
-/// may have recorded its new cluster, and ended before the data was replaced.
+/// Whether the volume records `cluster` as this member's, and the member's status doesn't contradict it. The previous
+/// cluster on the volume counts too: an earlier restore may have recorded its new cluster, and been interrupted before
+/// it replaced the data.
 fn is_recorded(context: &MemberContext, cluster: Option<Id>) -> Result<bool, VolumeError> {
     let cluster = cluster.map(|id| hex_id(id.0));
     let on_volume = context.identity().recorded(&context.volume)?;
@@ -114,7 +130,7 @@ fn is_recorded(context: &MemberContext, cluster: Option<Id>) -> Result<bool, Vol
     Ok(cluster.is_some() && is_on_volume && is_current)
 }
 
-/// A disk that has failed says nothing about the data.
+/// Whether the content of the database is damaged. An I/O error doesn't count, because the data may still be intact.
 pub(super) fn is_damaged_database(refusal: &Refusal) -> bool {
     refusal.is_damage()
         && !matches!(

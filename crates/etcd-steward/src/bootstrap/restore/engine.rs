@@ -30,20 +30,20 @@ use crate::{
     volume::{self, is_full},
 };
 
-/// etcd can't write faster: each write is replicated and synced to disk.
+/// An upper bound for etcd's write rate: each write is replicated and synced to disk.
 const MAX_WRITES_PER_SECOND: i64 = 100_000;
 
-/// Held while the engine writes: it goes on for a moment after its caller is gone, and the next restore writes to the same
-/// place.
+/// Locked while the engine writes. A cancelled engine goes on for a moment, and would race with the next restore, which
+/// writes to the same folder.
 static WRITING: Mutex<()> = Mutex::new(());
 
 /// What to restore.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) chain: RemoteChain,
-    /// Its last revision.
+    /// The last revision of the source.
     pub(super) end: i64,
-    /// When that was written. Later writes are lost.
+    /// When the last revision was written. Later writes are lost.
     pub(super) covered_until: Timestamp,
     /// Where in the chain the restore stops.
     pub(super) target: RestoreTarget,
@@ -85,13 +85,15 @@ impl Source {
 /// The revision that a restored cluster begins with.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum FirstRevision {
-    /// The last one of its data.
+    /// The cluster continues at the last revision of the restored data.
     Kept,
-    /// One above all that clients can have seen. They may have seen this one, even if the data ends before it.
+    /// The cluster begins above every revision that clients can have seen. The value is a revision that the old cluster
+    /// is known to have reached, which may be beyond the end of the restored data.
     Raised(Option<i64>),
 }
 
-/// Writes the data directory of a new cluster, whose only member is this one.
+/// Writes the data directory of a new cluster, whose only member is this one, beside the old data directory. If the
+/// volume fills up, deletes unprotected copies of old data, and tries again.
 pub(super) async fn write_data_dir(
     context: &MemberContext,
     source: Source,
@@ -131,9 +133,9 @@ pub(super) async fn write_data_dir(
     }
 }
 
-/// Writes to `path` what [`write_data_dir`] would write for a rewind. etcd still serves, so it reports no progress, deletes
-/// nothing, and leaves room.
-pub(super) async fn write_on_trial(
+/// Writes to `path` what [`write_data_dir`] would write for a rewind. etcd still serves from the same volume, so a
+/// rehearsal reports no progress, deletes no old data, and stops before it uses up the room that etcd's WAL needs.
+pub(super) async fn write_rehearsal(
     context: &MemberContext,
     source: Source,
     path: PathBuf,
@@ -157,6 +159,7 @@ pub(super) async fn write_on_trial(
     }
 }
 
+/// The engine's options for a new cluster. A unique token gives it IDs that no earlier cluster has.
 fn options(
     context: &MemberContext,
     source: &Source,
@@ -173,7 +176,8 @@ fn options(
         .with_log_after(unreached_raft_index()),
         member: member.name.clone(),
         target: source.target,
-        // The history must leave room for writes.
+        // The MVCC history is dropped if it would take the database beyond three quarters of the quota: the cluster
+        // needs room for writes.
         history: quota(context).map_or(History::Kept, |quota| History::KeptWithin(quota / 4 * 3)),
         minor: None,
         newest: context.etcd.version().borrow().parse().ok(),
@@ -199,19 +203,19 @@ fn options(
     })
 }
 
-/// Runs the engine until `stop` is cancelled, or `goes_on` returns false.
+/// Runs the engine until `stop` is cancelled, or `should_continue` returns false.
 fn spawn(
     chain: Arc<Chain>,
     options: Options,
     stop: CancellationToken,
-    goes_on: impl Fn(Progress) -> bool + Send + 'static,
+    should_continue: impl Fn(Progress) -> bool + Send + 'static,
 ) -> JoinHandle<Result<Restored, RestoreError>> {
     let span = info_span!("assemble", full = chain.base.name, deltas = chain.deltas.len());
     tokio::task::spawn_blocking(move || {
         let _entered = span.entered();
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut report = |step| {
-            if !stop.is_cancelled() && goes_on(step) {
+            if !stop.is_cancelled() && should_continue(step) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
@@ -241,9 +245,10 @@ fn last_bumped_revision(context: &MemberContext) -> Option<i64> {
         .read(|status| status.last_restoration.as_ref()?.raised_to)
 }
 
-/// By how much to raise the revision, so that it is above every revision that a client can have seen: those
-/// written since the last snapshot, which ends at `end` and was taken `uncovered` ago, and those after an
-/// earlier restore.
+/// By how much to raise the revision, so that it exceeds every revision that a client can have seen.
+///
+/// The restored data ends at `end`, and was saved `uncovered` ago. The sum has a fixed minimum, the most that etcd can
+/// have written since, and the distance to `last_bumped`, which an earlier cluster is known to have reached.
 fn revision_bump(end: i64, uncovered: SignedDuration, last_bumped: Option<i64>) -> i64 {
     // In milliseconds, because the same snapshots may be restored twice within a second.
     let milliseconds = i64::try_from(uncovered.as_millis()).unwrap_or(i64::MAX).max(0);
@@ -312,7 +317,7 @@ mod tests {
         }
     }
 
-    /// The launcher has disconnected, and connects again.
+    /// A restore is cancelled and begun again when the launcher disconnects and reconnects.
     #[tokio::test]
     async fn a_restore_waits_until_an_abandoned_one_has_stopped() {
         let volume = tempfile::tempdir().unwrap();
@@ -357,7 +362,7 @@ mod tests {
             (11, 1, None, 1_360_000_000),
             // No snapshot was stored since the last restore.
             (11, 1, Some(5_000_000_011), 6_360_000_000),
-            // One was.
+            // A snapshot was stored since the last restore.
             (6_000_000_000, 0, Some(5_000_000_011), 1_000_000_000),
             (11, 1, Some(i64::MAX), i64::MAX),
         ] {

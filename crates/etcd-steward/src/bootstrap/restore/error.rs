@@ -36,7 +36,7 @@ pub(in crate::bootstrap) enum RestoreError {
     Unexpected(Mismatch),
     #[error("read what the members have recorded about their backups: {0}")]
     RecordsUnreadable(#[source] Box<kube::Error>),
-    /// Two clusters might serve.
+    /// The decision wasn't confirmed after the data was written. Using that data would risk a split brain.
     #[error(
         "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
          Deciding again"
@@ -69,7 +69,8 @@ impl RunError for RestoreError {
 }
 
 impl RestoreError {
-    /// Gives a refusal that waiting can't cure one of the reasons on which a task ends.
+    /// Maps a permanent refusal to one of the reasons that make the task of a recovery fail at once. With any other
+    /// reason, the task would wait for retries that can't succeed.
     pub(super) fn for_task(self) -> Self {
         let ends_task = matches!(
             self.reason(),
@@ -99,7 +100,8 @@ impl RestoreError {
         }
     }
 
-    /// Whether backups were downloaded in vain, which shouldn't be repeated often.
+    /// Whether the attempt has probably downloaded the backups before it failed. A retry is then expensive, and gets a
+    /// longer backoff.
     pub(in crate::bootstrap) fn has_downloaded(&self) -> bool {
         if let Some(refusal) = self.refusal() {
             return !matches!(

@@ -1,5 +1,5 @@
-//! A recovery records its new cluster before the data is in place. If it is interrupted in between, and then aborted,
-//! all members would wait for a cluster that never starts.
+//! Cleans up after a recovery that was interrupted between recording its new cluster and putting the data in place. If
+//! that recovery is then aborted, the record would make all members wait for a cluster that never starts.
 
 use std::path::Path;
 
@@ -12,8 +12,9 @@ use crate::{
     volume::{self, recovery_mark},
 };
 
-/// Records the cluster of the data directory again, if the data of the recorded one still lies beside it.
-pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> Result<(), RestoreError> {
+/// Records the old cluster again, and deletes the restored data, if the volume names a cluster whose data still lies
+/// unused beside the data directory. A recovery that is still ordered then restores again.
+pub(in crate::bootstrap) async fn roll_back_record(context: &MemberContext) -> Result<(), RestoreError> {
     if !matches!(recovery_mark::read(&context.volume), Ok(Some(_))) {
         return Ok(());
     }
@@ -32,6 +33,7 @@ pub(in crate::bootstrap) async fn take_back_record(context: &MemberContext) -> R
         let reported = kubernetes.report_now(&context.status).await;
         reported.map_err(|error| RestoreError::Record(Box::new(error)))?;
     }
+    // The volume is corrected after the EtcdMember, so that an interrupted rollback is detected and repeated.
     cluster_record::record_cluster(context, &old, &[recorded.previous_lineage])?;
     Ok(volume::remove(&unused)?)
 }
@@ -64,7 +66,7 @@ mod tests {
             .await
             .unwrap();
 
-        take_back_record(&context).await.unwrap();
+        roll_back_record(&context).await.unwrap();
         assert_eq!(
             context.identity().recorded(volume.path()).unwrap().lineage,
             lineage

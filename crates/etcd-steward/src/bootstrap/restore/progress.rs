@@ -28,7 +28,7 @@ pub(super) struct RestoreProgress {
     last_revision: i64,
     /// Size of all objects in bytes.
     size: u64,
-    /// Bytes of them that were downloaded.
+    /// How many of those bytes have been downloaded.
     downloaded: Arc<AtomicU64>,
     engine: watch::Sender<Option<Progress>>,
 }

@@ -17,9 +17,9 @@ use crate::member::status::{Status, now};
 /// The snapshots that were restored, or the database.
 #[derive(Debug, Default)]
 pub(super) struct RestoredFrom {
-    /// For a database: what it is.
+    /// A description of the database, if one was restored instead of snapshots.
     database: Option<String>,
-    /// ID of the cluster that it belongs to.
+    /// ID of the cluster that the database belongs to.
     pub(super) cluster: Option<String>,
     /// Name of the full snapshot.
     full: Option<String>,
@@ -27,7 +27,7 @@ pub(super) struct RestoredFrom {
     sha256: Option<String>,
     /// Number of delta snapshots.
     deltas: usize,
-    /// Damaged snapshots that others could replace.
+    /// Damaged snapshots that were skipped, because other snapshots cover their revisions.
     left_out: Vec<UnusableSnapshot>,
     /// When the last snapshot was taken, or the database was written. Later writes are lost.
     pub(super) covered_until: Timestamp,
@@ -108,7 +108,8 @@ impl RestoredFrom {
     }
 }
 
-/// Ends the report of a restore that was broken off, when etcd is started without another one.
+/// Closes the report of an interrupted restore when etcd is started without another one. The restore counts as a
+/// success if it has made the member's cluster.
 pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberStatus) {
     let has_made_cluster = status.restoration_of_cluster().is_some();
     let last = status.last_restoration.as_mut();
@@ -154,12 +155,12 @@ impl<'a> RestoreReport<'a> {
         report
     }
 
-    /// Says why the data is restored, in all further reports.
+    /// Sets the reason for the restore, which all further reports keep.
     pub(super) fn set_reason(&self, reason: &str) {
         self.update(|restoration| restoration.reason = Some(reason.to_owned()));
     }
 
-    /// What is lost is put in front of the message.
+    /// Reports success. If the cluster had lost all its data, the message begins with what is lost.
     pub(super) fn succeeded(&self, restored: &Restored, from: &RestoredFrom, message: &str) {
         self.update(|restoration| {
             restoration.status = RestorationStatus::Success;
@@ -189,7 +190,8 @@ impl<'a> RestoreReport<'a> {
         });
     }
 
-    /// Changes a new report that has only the values which have to be kept.
+    /// Replaces `lastRestoration` by a new report, with `change` applied. The new report keeps the raised revision of
+    /// any earlier restore, and the reason and the cluster IDs of this one.
     fn update(&self, change: impl FnOnce(&mut Restoration)) {
         self.status.update(|status| {
             let last = status.last_restoration.take();

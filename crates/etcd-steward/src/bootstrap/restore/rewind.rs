@@ -1,4 +1,4 @@
-//! Restores an earlier state in the place of the present one, and rehearses that while etcd still serves. See
+//! The restore of a rewind (point-in-time recovery), and its rehearsal while etcd still serves. See
 //! docs/design/0032-rewind.md.
 
 use std::{path::PathBuf, sync::Arc};
@@ -8,7 +8,7 @@ use snapstore::SnapshotStore;
 
 use super::{
     RestoreError,
-    engine::{FirstRevision, Source, write_on_trial},
+    engine::{FirstRevision, Source, write_rehearsal},
     report::RestoredFrom,
     restore_backups, rules,
 };
@@ -18,8 +18,8 @@ use crate::{
     volume::{self, VolumeError},
 };
 
-/// Restores `point`, which has to be at the `revision` that the user has consented to. The order of an earlier release has no
-/// `pinned` plan.
+/// Restores `point`, and fails unless that gives exactly the `revision` that the user has consented to. `pinned` is the
+/// plan of the rehearsal. It is `None` in an order of an earlier release.
 pub(super) async fn restore(
     context: &MemberContext,
     source: &BackupSource,
@@ -28,7 +28,7 @@ pub(super) async fn restore(
     pinned: Option<PinnedPlan>,
     highest_revision: i64,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
-    // The rehearsal has found out which revision a time means. What was stored since can't change that.
+    // The rehearsal has resolved the time to a revision. Snapshots that were stored since must not change that.
     let (point, time) = match point {
         RestorePoint::Time(time) if pinned.is_some() => (RestorePoint::Revision(revision), Some(time)),
         point => (point, None),
@@ -56,13 +56,13 @@ pub(in crate::bootstrap) async fn rehearse(
     let mut backups = Backups::open(store, rules).await?;
     let path = rehearsal_folder(context).join("data");
     let outcome = backups
-        .restore(|plan, chain| write_on_trial(context, Source::of_plan(plan, chain), path.clone()))
+        .restore(|plan, chain| write_rehearsal(context, Source::of_plan(plan, chain), path.clone()))
         .await;
     remove_rehearsal(context)?;
     outcome
 }
 
-/// Deletes what a rehearsal has left, if its process was killed.
+/// Deletes the folder of a rehearsal, which is left behind if the steward is killed during one.
 pub fn remove_rehearsal(context: &MemberContext) -> Result<(), VolumeError> {
     volume::remove(&rehearsal_folder(context))
 }

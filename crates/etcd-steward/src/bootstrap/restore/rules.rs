@@ -1,5 +1,6 @@
-//! The rules of each kind of restore, from the Etcd and the records of its members. A check before a restore takes the same
-//! rules as the restore.
+//! Derives the [`Rules`] for each kind of restore from the Etcd and from the records of its members. A check or a
+//! rehearsal uses the same rules as the restore, so that it chooses and refuses the same snapshots.
+//! docs/design/0045-restore-plan.md compares the kinds.
 
 use std::ops::Range;
 
@@ -15,7 +16,8 @@ use tracing::warn;
 use super::RestoreError;
 use crate::{bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext};
 
-/// No member has usable data, and nobody has chosen these backups.
+/// The rules for a restore after all members have lost their data. No user has chosen these backups, so they are
+/// compared with what the members have recorded.
 pub(super) async fn automatic(context: &MemberContext, source: &BackupSource) -> Result<Rules, RestoreError> {
     Ok(Rules {
         recorded: Box::pin(recorded(context)).await?,
@@ -23,7 +25,7 @@ pub(super) async fn automatic(context: &MemberContext, source: &BackupSource) ->
     })
 }
 
-/// A new Etcd begins with `spec.restoreFrom`.
+/// The rules for the restore of `spec.restoreFrom`. A new Etcd has no records to compare the backups with.
 pub(in crate::bootstrap) fn of_source(context: &MemberContext, source: &BackupSource) -> Rules {
     Rules {
         point: source.point.clone(),
@@ -31,7 +33,8 @@ pub(in crate::bootstrap) fn of_source(context: &MemberContext, source: &BackupSo
     }
 }
 
-/// A person accepts the loss of what follows `min_revision`.
+/// The rules for a recovery from the backups. The user has accepted the loss of all revisions after `min_revision`, so
+/// the restore may stop at a damaged snapshot beyond it.
 pub(in crate::bootstrap) fn recovery(
     context: &MemberContext,
     accepts_open: bool,
@@ -45,34 +48,37 @@ pub(in crate::bootstrap) fn recovery(
     }
 }
 
-/// An earlier state replaces one that serves.
+/// The rules for a rewind (point-in-time recovery), in which an earlier state replaces a cluster that serves.
 pub(super) fn rewind(context: &MemberContext, point: RestorePoint, pinned: Option<PinnedPlan>) -> Rules {
-    // An interrupted attempt may have moved the database aside. Then the manifests tell the authentication.
+    // The present database shows whether authentication is enabled. If an interrupted attempt has moved it aside, the
+    // manifests are used instead.
     let replaces = AuthState::of_data_dir(&context.data_dir).map_or(Replaces::Nothing, Replaces::Serving);
     Rules {
         point,
         running_cluster: context.status.read(|status| status.cluster_id.clone()),
-        // The task has had the last writes stored.
+        // The task has already stored the last writes, so the plan needn't wait for snapshots that are under way.
         purpose: Purpose::Check,
         pinned,
         ..of_etcd(context, replaces, false)
     }
 }
 
-/// A person chooses the state for a [`rewind`].
+/// The rules of a [`rewind`] while the user still chooses the state: the backups are also compared with the records.
 pub(in crate::bootstrap) async fn earlier_state(
     context: &MemberContext,
     point: RestorePoint,
     pinned: Option<PinnedPlan>,
 ) -> Result<Rules, RestoreError> {
     let mut rules = rewind(context, point, pinned);
-    // Whoever names a snapshot wants it, whoever has stored it.
+    // A user who names a snapshot wants exactly that one, whichever cluster has stored it.
     if !matches!(rules.point, RestorePoint::Snapshot(_)) {
         rules.recorded = recorded(context).await?;
     }
     Ok(rules)
 }
 
+/// The rules that all kinds share. The `bool` says whether the user accepts restored data without the authentication
+/// that the cluster had.
 fn of_etcd(context: &MemberContext, replaces: Replaces, accepts_open: bool) -> Rules {
     Rules {
         destination: Some(Destination {
@@ -81,7 +87,7 @@ fn of_etcd(context: &MemberContext, replaces: Replaces, accepts_open: bool) -> R
             accepts_open,
             replaces,
             quota: quota(context),
-            // The data is written to the volume itself.
+            // No size is needed for an estimate: the data is written to the real volume, which shows whether it fits.
             volume: None,
         }),
         ..Rules::newest(Purpose::Restore, Some(&context.cluster.uid))
@@ -97,7 +103,8 @@ pub(super) fn quota(context: &MemberContext) -> Option<u64> {
         .filter(|quota| *quota > 0)
 }
 
-/// There are no records without Kubernetes, where no task could give consent.
+/// Reads what the members have recorded about their backups. Without Kubernetes the result is empty, so nothing is
+/// refused: there would be no task to give consent with.
 pub(in crate::bootstrap) async fn recorded(context: &MemberContext) -> Result<Recorded, RestoreError> {
     let mut records = Vec::new();
     if let Some(kubernetes) = &context.kubernetes {
@@ -117,6 +124,7 @@ pub(in crate::bootstrap) async fn recorded(context: &MemberContext) -> Result<Re
     })
 }
 
+/// Derives from the members' records what the backups should be: whose they are, and how far they reach.
 fn summarize(records: &[EtcdMemberStatus], uid: &str, name: &str) -> Recorded {
     let fulls = records
         .iter()
@@ -142,7 +150,8 @@ fn summarize(records: &[EtcdMemberStatus], uid: &str, name: &str) -> Recorded {
     }
 }
 
-/// What was given up for the newest cluster. Members that have been down since may still record an earlier one.
+/// The revisions that a rewind or a recovery has abandoned to make the newest cluster. The record of a cluster that was
+/// replaced since doesn't count: a member that has been down may still have one.
 fn abandoned(records: &[EtcdMemberStatus]) -> Option<Range<i64>> {
     records.iter().find_map(|record| {
         let revisions = record.abandoned_revisions.as_ref()?;
@@ -155,8 +164,8 @@ fn abandoned(records: &[EtcdMemberStatus]) -> Option<Range<i64>> {
     })
 }
 
-/// Publishes a mismatch that only strict restores refuse.
-pub(super) async fn warn_of(context: &MemberContext, mismatch: Option<&Mismatch>) {
+/// Publishes a Warning about a mismatch between the backups and the records, which a strict restore would have refused.
+pub(super) async fn warn_of_mismatch(context: &MemberContext, mismatch: Option<&Mismatch>) {
     let Some(mismatch) = mismatch else { return };
     let note = format!(
         "{mismatch}. The restricted profile would wait for consent ({})",
@@ -204,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_was_given_up_is_refused_until_its_successor_has_backups() {
+    fn an_abandoned_timeline_is_refused_until_its_successor_has_backups() {
         let given_up = json!({"clusterID": "b", "after": 10, "before": 1000});
         let rewound = json!({"clusterID": "b", "abandonedRevisions": given_up});
         for (records, end, is_refused) in [

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{etcd::hex_id, member::MemberContext, volume};
 
+/// Writes a new data directory from this member's database of the cluster that the recovery names.
 pub(super) async fn restore(
     context: &MemberContext,
     recovery: &Recovery,
@@ -23,7 +24,8 @@ pub(super) async fn restore(
     let moved_aside = volume::protected_copy(&context.data_dir)?;
     for data_dir in [&context.data_dir].into_iter().chain(&moved_aside) {
         let database = find_database(data_dir).await?;
-        // Without a log, a database is only known by its revision, which the caller checks.
+        // The cluster ID is in the WAL. Without one, only the revision identifies the database, and the caller checks
+        // that.
         let Some(database) =
             database.filter(|found| found.cluster_id.is_none_or(|id| hex_id(id.0) == *cluster))
         else {

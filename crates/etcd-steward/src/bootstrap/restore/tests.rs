@@ -35,7 +35,7 @@ pub(super) async fn member_with_data(volume: &Path) -> MemberContext {
 }
 
 async fn restore_lost_data(context: &MemberContext, source: &BackupSource) -> Result<(), RestoreError> {
-    Box::pin(run(context, Some(source), Occasion::NoData(None), async {
+    Box::pin(run(context, Some(source), RestoreCause::NoData(None), async {
         Some(Vec::new())
     }))
     .await
@@ -60,7 +60,8 @@ pub(super) fn backups(fixture: &str) -> BackupSource {
 async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
     let volume = tempfile::tempdir().unwrap();
     let (context, source) = (member(volume.path()), backups("etcd36"));
-    let result = run(&context, Some(&source), Occasion::NoData(None), async { None }).await;
+    let unconfirmed = async { None };
+    let result = run(&context, Some(&source), RestoreCause::NoData(None), unconfirmed).await;
     assert!(matches!(result, Err(RestoreError::Superseded)), "{result:?}");
     assert_eq!(
         fs::read_dir(volume.path()).unwrap().count(),
@@ -71,7 +72,7 @@ async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
     assert!(context.data_dir.join("member/snap/db").exists());
 }
 
-/// It was left by an earlier restore.
+/// The old data is a copy that an earlier restore has moved aside.
 #[tokio::test]
 async fn old_data_gives_way_on_a_full_volume() {
     let Some(volume) = SmallVolume::mount(4 << 20) else {
@@ -84,7 +85,7 @@ async fn old_data_gives_way_on_a_full_volume() {
     assert!(!aside.exists());
 }
 
-/// Their keys would have expired.
+/// Users have to know about such leases, because their keys would have expired.
 #[tokio::test]
 async fn leases_without_a_known_ttl_are_reported() {
     let volume = tempfile::tempdir().unwrap();
@@ -97,7 +98,8 @@ async fn leases_without_a_known_ttl_are_reported() {
     assert!(message.contains("TTL of 2 leases"), "{message}");
 }
 
-/// Also when an earlier restore had recorded its new cluster, and ended before it replaced the data.
+/// The database is also restored if an earlier restore had recorded its new cluster, and ended before it replaced the
+/// data.
 #[tokio::test]
 async fn a_database_that_is_newer_than_the_backups_is_restored() {
     let (volume, older) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

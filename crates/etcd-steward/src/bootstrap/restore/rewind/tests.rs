@@ -74,7 +74,7 @@ async fn states_that_the_backups_lack_are_refused() {
     }
 }
 
-/// Retention has deleted the deltas between them.
+/// Retention has deleted the delta snapshots between the two full snapshots.
 #[tokio::test]
 async fn a_time_between_two_full_snapshots_is_refused() {
     let folder = tempfile::tempdir().unwrap();
