@@ -7,7 +7,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use snapstore::lineage::Lineage;
 
-/// Pods of release 304eeaf have the certificate for calls of etcd among etcd's own certificates.
+/// The folder with the steward's client certificate for etcd. Pods of release 304eeaf lack the usual mount, and have
+/// that certificate in the folder `of_etcd`, among etcd's own.
 pub(crate) fn client_tls_folder<'a>(configured: &'a Path, of_etcd: &'a Path) -> &'a Path {
     if configured == Path::new(CLIENT_TLS) && !configured.exists() {
         of_etcd
@@ -16,7 +17,8 @@ pub(crate) fn client_tls_folder<'a>(configured: &'a Path, of_etcd: &'a Path) -> 
     }
 }
 
-/// Earlier stewards name no Etcd in their Lease, but only a copy of a Lease is created after its last heartbeat.
+/// Whether a Lease was restored from a backup of the namespace. Earlier stewards put no UID of the Etcd into the Lease,
+/// but only a copy can have been created after its last heartbeat.
 pub(crate) fn is_copied_lease(lease: &Lease) -> bool {
     let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
     renewed
@@ -24,7 +26,8 @@ pub(crate) fn is_copied_lease(lease: &Lease) -> bool {
         .is_some_and(|(renewed, created)| renewed.0 < created.0)
 }
 
-/// On a volume, releases up to 0.2.0 recorded only the IDs of the cluster and of the previous one.
+/// The lineage of a volume of a release up to 0.2.0, which recorded only the IDs of the cluster and of the previous
+/// one.
 pub(crate) fn lineage_of_volume(cluster: Option<&str>, previous: Option<&str>) -> Lineage {
     cluster.into_iter().chain(previous).collect()
 }

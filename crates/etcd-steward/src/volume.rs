@@ -1,4 +1,20 @@
-//! The data volume: replaces etcd's data directory, and keeps the old one until its member votes again.
+//! The data volume: replaces etcd's data directory, and decides how long old data is kept.
+//!
+//! # Invariants
+//!
+//! - Old data is renamed, never overwritten, so that a person can still use it if the new data turns out to be worse.
+//! - The first copy that is moved aside is *protected* by a marker file until the member votes on its new data. Later
+//!   copies come from failed attempts, and must not displace the only data that the member has voted on.
+//! - Besides the protected copy, only the newest one is kept. Otherwise repeated failures would fill the volume.
+//! - Links on the volume aren't followed. etcd's container can write to it, and must not be able to make the steward
+//!   disclose or delete its own files.
+//!
+//! # Example
+//!
+//! A member rejoins. Its `new.etcd` becomes `new.aside-100`, which the marker `new.kept` names. Two attempts to join
+//! fail, and their remains become `new.aside-160` and then `new.aside-220`, which deletes `new.aside-160`. The third
+//! attempt succeeds, and the promotion to a voter removes the marker. Both copies stay until data is moved aside again,
+//! or a restore needs the room.
 
 pub mod contents;
 pub mod exit_record;
@@ -22,7 +38,7 @@ use tracing::{info, warn};
 /// Size limit in bytes of the marker file, which contains a file name.
 const MAX_MARKER_SIZE: u64 = 1024;
 
-/// The room that work beside a running etcd leaves on the volume.
+/// The bytes that a rehearsal or other work beside a running etcd has to leave free for etcd's WAL.
 pub fn reserved_bytes(volume: &Path) -> u64 {
     reserve_of(statvfs(volume).map_or(u64::MAX, |disk| {
         disk.blocks().saturating_mul(disk.fragment_size())
@@ -77,11 +93,8 @@ impl VolumeError {
     }
 }
 
-/// Renames a data directory to `<name>.aside-<seconds>`, unless it is empty.
-///
-/// At most two such copies are kept: the data of the last member that voted on this volume, which a marker
-/// file names, and the newest one. Whatever came between them was left by failed attempts to join or to
-/// restore.
+/// Moves the data directory aside as `<name>.aside-<seconds>`, unless it is empty. Deletes all earlier copies except
+/// the protected one.
 pub fn move_aside(data_dir: &Path) -> Result<(), VolumeError> {
     if let Some(kept) = rename_aside(data_dir)? {
         sync(volume_of(data_dir))?;
@@ -92,7 +105,8 @@ pub fn move_aside(data_dir: &Path) -> Result<(), VolumeError> {
 
 /// Puts `new` in the place of the data directory, which is moved aside.
 pub fn replace(data_dir: &Path, new: &Path) -> Result<(), VolumeError> {
-    // Nothing slow comes in between: after a crash there, the data would count as lost.
+    // Nothing slow may come between the two renames: a crash there leaves no data directory, which counts as lost data.
+    // So older copies are deleted afterwards.
     let kept = rename_aside(data_dir)?;
     fs::rename(new, data_dir).map_err(VolumeError::at("move into its place", new))?;
     sync(volume_of(data_dir))?;
@@ -102,7 +116,8 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// Returns the copies to keep; `None` if there was no data.
+/// Renames the data directory, and protects it unless another copy is protected. Returns the two copies to keep, the
+/// protected one and the new one, which may be the same. `None` if there was no data.
 fn rename_aside(data_dir: &Path) -> Result<Option<[PathBuf; 2]>, VolumeError> {
     if is_empty(data_dir)? {
         return Ok(None);
@@ -117,7 +132,7 @@ fn rename_aside(data_dir: &Path) -> Result<Option<[PathBuf; 2]>, VolumeError> {
     Ok(Some([protected, aside]))
 }
 
-/// The name for the next copy. If there is one of this second, it gets a later one.
+/// An unused name for the next copy: with the current second, or the next one that is free.
 fn new_copy(data_dir: &Path) -> PathBuf {
     let mut second = Timestamp::now().as_second();
     loop {
@@ -135,14 +150,13 @@ fn remove_older_copies(data_dir: &Path, kept: &[PathBuf]) {
     }
 }
 
-/// Deletes the copies of data that was moved aside, except the one that is kept until the member votes. Returns whether
-/// there was one.
+/// Deletes all copies that were moved aside, except the protected one. Returns whether it has deleted any.
 pub fn make_room(data_dir: &Path) -> Result<bool, VolumeError> {
     let protected = protected_copy(data_dir)?;
     remove_copies_except(data_dir, protected.as_slice())
 }
 
-/// Ends the protection of the data that was moved aside: the member votes on its new data.
+/// Ends the protection of the data that was moved aside. To be called once the member votes on its new data.
 pub fn remove_marker(data_dir: &Path) -> Result<(), VolumeError> {
     remove(&marker_path(data_dir))
 }
@@ -220,7 +234,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), VolumeError> {
     }
 }
 
-/// Makes room for the new database. Returns whether there was another copy.
+/// Deletes all copies that aren't in `kept`. Returns whether it has deleted any.
 fn remove_copies_except(data_dir: &Path, kept: &[PathBuf]) -> Result<bool, VolumeError> {
     let volume = volume_of(data_dir);
     let mut has_removed = false;
@@ -311,7 +325,7 @@ mod tests {
         assert_eq!(volume.copied_contents(), ["restored b", "voted"]);
     }
 
-    /// The marker is written first: a crash in between leaves one that names nothing.
+    /// The marker is written before the rename, so a crash in between leaves a marker that names no copy.
     #[test]
     fn ignores_a_marker_without_data() {
         let volume = Volume(tempfile::tempdir().unwrap());

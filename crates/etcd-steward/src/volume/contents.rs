@@ -4,7 +4,7 @@ use bootstrap_decision::facts::VolumeContents;
 use snapstore::lineage::Lineage;
 use tokio::sync::watch;
 
-/// How far the data on a volume reaches. What isn't known is 0.
+/// How far the data on a volume reaches. Unknown values are 0.
 #[derive(Debug, Clone, Default)]
 pub struct DataPosition {
     pub applied_index: u64,
@@ -12,7 +12,7 @@ pub struct DataPosition {
     pub revision: i64,
     /// The highest revision that intact data can have once its log is applied.
     pub reachable_revision: i64,
-    /// That of the cluster which the volume was last used for.
+    /// The lineage of the cluster that the volume was last used for.
     pub lineage: Lineage,
 }
 

@@ -37,7 +37,7 @@ mod tests {
         };
         ExitRecord::now(ExitState::Clean).write(volume.path()).unwrap();
         assert!(read(volume.path()).unwrap().is_clean());
-        // Otherwise its space could be used.
+        // Otherwise deleting this file would free the space for the new record.
         fs::remove_file(volume.path().join(WRAPPER_FILE)).unwrap();
         SmallVolume::fill(&volume.path().join("data"));
         ExitRecord::write_running(volume.path()).unwrap();

@@ -1,5 +1,21 @@
-//! `identity.json` on the data volume says which member the data belongs to. The steward writes nothing to a
-//! volume that is mounted at the wrong member.
+//! Decides whether a volume belongs to this member, by the file `identity.json` on it. That file also records the
+//! cluster that the member was last in. See docs/design/0005-volume-identity.md.
+//!
+//! # Invariants
+//!
+//! - The steward writes nothing to another member's volume. It may have that member's only data, and an etcd started on
+//!   it would run under that member's ID.
+//! - A cluster ID counts only for the Etcd, by UID, that has recorded it. The lineage outlives the Etcd, so that the
+//!   data of a replaced cluster is still recognized.
+//! - Only valid names and IDs from the file are shown to users. etcd's container can write to the volume, and could
+//!   otherwise have the steward publish a secret.
+//!
+//! # Example
+//!
+//! A volume names the member main-1 of the Etcd `lab/main`, with the UID `u1` and the cluster `a1`. If main-2 mounts
+//! it, the result is [`ClaimedBy::Other`], and main-2 refuses to start. If the Etcd is deleted and created again with
+//! the UID `u2`, its main-1 finds [`ClaimedBy::Predecessor`]. It may use the volume, but `a1` doesn't count as its
+//! recorded cluster, so the bootstrap treats the data as inherited, and compares it with the backups.
 
 use std::{io, path::Path};
 
@@ -34,11 +50,12 @@ pub struct Identity {
     /// makes a new cluster.
     #[serde(rename = "clusterID", default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The cluster before it, if that is one that a restore has made. If the restore ended before its data was in place,
-    /// the data is still of this one.
+    /// The cluster of the database from which a restore has made `cluster_id`. If the restore was interrupted before
+    /// its data was in place, the data directory still belongs to this cluster.
     #[serde(rename = "previousClusterID", default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster_id: Option<String>,
-    /// Unlike the IDs, it stays when another Etcd takes over the volume.
+    /// The cluster's ID, and those of the clusters that it has replaced. Unlike the two fields above, the lineage is
+    /// kept when another Etcd inherits the volume.
     #[serde(default, skip_serializing_if = "Lineage::replaces_nothing")]
     pub lineage: Lineage,
     /// What `lineage` was before a restore. It counts again if the restore is given up before its data is in place.
@@ -107,7 +124,8 @@ impl Identity {
         Ok(self.recorded(volume)?.cluster_id)
     }
 
-    /// This identity with the clusters that are recorded on the volume.
+    /// This identity with the clusters that are recorded on the volume. Of another Etcd's record, only the lineage is
+    /// kept.
     pub fn recorded(&self, volume: &Path) -> Result<Self, VolumeError> {
         Ok(match Self::read(volume)? {
             Some(found) if (&found.uid, &found.member) == (&self.uid, &self.member) => found,
@@ -119,6 +137,7 @@ impl Identity {
         })
     }
 
+    /// The recorded lineage or, if the file has none, the one that follows from its cluster IDs.
     pub fn known_lineage(&self) -> Lineage {
         if self.lineage.replaces_nothing() {
             compat::lineage_of_volume(self.cluster_id.as_deref(), self.previous_cluster_id.as_deref())
@@ -147,7 +166,8 @@ impl Identity {
     /// Marks the volume as this member's, and keeps the cluster ID that this member has recorded there.
     pub fn claim(&self, volume: &Path) -> Result<(), VolumeError> {
         let claimed = self.recorded(volume)?;
-        // The volume may be full: then intact data can still be started. On a read-only one it can't.
+        // An unchanged file isn't written again, so that intact data can start on a full volume. A read-only volume
+        // still has to fail here, because etcd can't run on it.
         if Self::read(volume)?.as_ref() == Some(&claimed) {
             let writable = access(volume, AccessFlags::W_OK).map_err(io::Error::from);
             return writable.map_err(VolumeError::at("write to", volume));

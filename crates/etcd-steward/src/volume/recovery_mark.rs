@@ -1,5 +1,7 @@
-//! The file `recovery` on the data volume has the UID of the recovery that the member has stopped for. A member with intact
-//! data usually starts without the Kubernetes API. With this mark it doesn't: a new cluster may have replaced its own.
+//! The file `recovery` on the data volume, with the UID of the recovery that the member has stopped for.
+//!
+//! A member with intact data usually starts even if the Kubernetes API is down. With this mark it waits for the API,
+//! because the recovery may have replaced its cluster, and starting the old one would risk a split brain.
 
 use std::{io, path::Path};
 
@@ -12,7 +14,7 @@ const FILE: &str = "recovery";
 /// In bytes.
 const MAX_SIZE: u64 = 128;
 
-/// The UID in the mark. Anybody in the pod may have written it, so it must not be shown.
+/// The UID in the mark. Any container of the pod may have written the file, so its content must not be shown to users.
 pub fn read(volume: &Path) -> Result<Option<String>, VolumeError> {
     match SafePath::new(volume, FILE).read_text(MAX_SIZE) {
         Ok(uid) => Ok(Some(uid)),
