@@ -1,5 +1,6 @@
-//! Records which cluster the member is in, whenever etcd begins to answer: on the volume, and for the other
-//! members' stewards.
+//! Records which cluster the member is in, whenever etcd begins to answer: on the volume for the next start, and in
+//! memory for the other members' stewards. The bootstrap relies on both to tell this Etcd's data from another
+//! cluster's.
 
 use bootstrap_decision::facts::{VolumeContents, recorded_lineage};
 use snapstore::lineage::Lineage;
@@ -39,7 +40,8 @@ pub async fn keep_cluster_recorded(
     }
 }
 
-/// Records a cluster on the volume. Its lineage, there and in the status, becomes all that either of them or `known` says.
+/// Records `cluster` on the volume. Its lineage is merged from the volume, the status and `known`, and written to both
+/// the volume and the status, so that no replaced cluster is forgotten.
 pub fn record_cluster(context: &MemberContext, cluster: &str, known: &[Lineage]) -> Result<(), VolumeError> {
     let identity = context.identity();
     let own = [

@@ -73,7 +73,7 @@ impl MemberContext {
         urls
     }
 
-    /// Whom a learner can ask: the other wanted members, and each foreign URL as a member without a pod.
+    /// The members that a learner can ask: the other wanted members, and each foreign URL as a member without a pod.
     pub fn possible_voters(&self) -> Vec<ClusterMember> {
         let urls = self
             .status
@@ -125,9 +125,9 @@ impl MemberContext {
         }
     }
 
-    /// For a member that can't list the members itself, such as a learner: a connection to the first of the
-    /// others that can, and its list. `is_same_cluster` excludes members of another cluster at the same
-    /// addresses. `None`: all that answer belong to another one.
+    /// Gets the member list from the first other member that answers, with the connection to it. This is for a member
+    /// that can't list the members itself, such as a learner. `is_same_cluster` excludes members of another cluster at
+    /// the same addresses. `None` if all others belong to another cluster.
     pub async fn listed_by_others(
         &self,
         consistency: Consistency,
@@ -163,8 +163,8 @@ impl MemberContext {
         u64::from_str_radix(&id, 16).ok()
     }
 
-    /// The database, if etcd has closed it cleanly: only then does it have all that etcd has acknowledged. Fails while
-    /// etcd has it open.
+    /// The database, if etcd has closed it cleanly: only then does it have all writes that etcd has acknowledged. Fails
+    /// while etcd has it open.
     pub fn closed_database(&self) -> io::Result<Option<StoredDatabase>> {
         let database = StoredDatabase::find(&self.data_dir, Duration::ZERO)?;
         Ok(database.filter(|_| exit_record::read(&self.volume).is_some_and(|exit| exit.is_clean())))

@@ -20,8 +20,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For so long after a reported defragmentation, the monitor may still notice that the file has shrunk.
 const NOTICE_TIME: Duration = Duration::from_mins(1);
 
-/// Has a defragmentation recorded by the steward of its member. One that can't be told, or is too old to know the call,
-/// still notices that the file has shrunk.
+/// Has the steward of the defragmented member record the result. A steward that is unreachable, or too old to know the
+/// call, still notices that the file has shrunk.
 pub async fn report(context: &MemberContext, request: RecordDefragmentationRequest) {
     let member = request.member.clone();
     if member == context.member.name {
@@ -48,7 +48,7 @@ async fn send(context: &MemberContext, request: RecordDefragmentationRequest) ->
     timeout(REPORT_TIMEOUT, sending).await?
 }
 
-/// Texts are cut, because the API server would refuse the whole status with longer ones.
+/// Records a defragmentation in the status. Long texts are cut, because the API server would refuse the whole status.
 pub fn record(status: &mut EtcdMemberStatus, request: &RecordDefragmentationRequest) {
     let time = |time: prost_types::Timestamp| Timestamp::from_second(time.seconds).ok().map(Time);
     let [before, after] = [request.db_size_before_bytes, request.db_size_after_bytes]

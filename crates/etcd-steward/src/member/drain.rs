@@ -1,4 +1,19 @@
-//! What the launcher's session, the API and the task that restarts etcd share about moving this member's clients to others.
+//! The state of a drain, which makes this member's clients go to the other members. The API takes the requests,
+//! `rollout` carries them out, and the session with the launcher takes the pod out of the client Service. See
+//! docs/design/0048-draining.md.
+//!
+//! # Invariants
+//!
+//! - A request expires unless its caller repeats it. Otherwise a caller that dies would keep the pod unready for ever.
+//! - A caller that keeps asking gets `Drained`, or `Skipped` after five minutes at the latest. A drain only spares
+//!   clients, and must not block the work itself.
+//! - A pod that isn't in the client Service, or whose clients no other member could serve, isn't drained.
+//!
+//! # Example
+//!
+//! Before main-1 is defragmented, the caller requests a drain, and repeats the request while the answer is `Draining`.
+//! `rollout` withdraws the pod from the Service, restarts etcd so that the clients reconnect elsewhere, and answers
+//! `Drained`. If the caller then dies, the request expires after 30 s, and the pod may become ready again.
 
 use std::time::Duration;
 
@@ -12,25 +27,31 @@ use tracing::warn;
 /// With fewer voters, the quorum depends on each of them, so no other member serves while one restarts.
 pub const MIN_VOTERS: usize = 3;
 /// A request ends after this time unless it is repeated: its caller may be gone.
-const REQUEST_TIME: Duration = Duration::from_secs(30);
-/// A caller waits no longer for the clients to leave.
-const PATIENCE: Duration = Duration::from_mins(5);
-/// The kubelet needs six seconds to find a pod unready.
+const REQUEST_TTL: Duration = Duration::from_secs(30);
+/// A drain that isn't complete after this time is answered with `Skipped`.
+const DRAIN_TIMEOUT: Duration = Duration::from_mins(5);
+/// Limits the wait for the pod to leave the Service. The kubelet needs six seconds to find a pod unready.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Until the disruption budget has seen that, another pod may be evicted, whose etcd then answers for a second more.
-const EVICTION_TIME: Duration = Duration::from_secs(2);
+/// The wait after the pod has become unready, because of a race with evictions. Until the disruption budget has seen
+/// the unready pod, another pod may be evicted, and its etcd answers for one more second. After this wait, a check of
+/// the other members shows that eviction.
+const EVICTION_DELAY: Duration = Duration::from_secs(2);
 
-/// Clones share their state.
+/// The drain of this member. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
     request: watch::Sender<Option<Request>>,
+    /// Whether the steward wants the pod out of the client Service.
     withdrawn: watch::Sender<bool>,
+    /// Whether the launcher reports that the pod is in the client Service, with other members that could take over.
     in_service: watch::Sender<bool>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Request {
+    /// When the drain was first requested. This also tells one request from the next.
     since: Instant,
+    /// When the request expires unless it is repeated.
     until: Instant,
     state: DrainState,
 }
@@ -46,7 +67,8 @@ impl Request {
 }
 
 impl Drain {
-    /// Asks for the clients to be moved or to be kept away for longer, or lets them come back. Returns how far that is.
+    /// Requests a drain or renews the request, and returns its state. With `release`, ends the request instead, so that
+    /// clients may come back.
     pub fn change_request(&self, release: bool) -> DrainState {
         if release {
             self.request.send_replace(None);
@@ -60,14 +82,14 @@ impl Drain {
         let mut answer = DrainState::Skipped;
         self.request.send_modify(|request| {
             let (since, state) = match request.filter(Request::is_current) {
-                Some(old) if old.is_pending() && now - old.since > PATIENCE => {
+                Some(old) if old.is_pending() && now - old.since > DRAIN_TIMEOUT => {
                     (old.since, DrainState::Skipped)
                 }
                 Some(old) => (old.since, old.state),
                 None if *self.in_service.borrow() => (now, DrainState::Draining),
                 None => return,
             };
-            let until = now + REQUEST_TIME;
+            let until = now + REQUEST_TTL;
             (*request, answer) = (Some(Request { since, until, state }), state);
         });
         answer
@@ -83,6 +105,7 @@ impl Drain {
         while !self.is_pending() && changes.changed().await.is_ok() {}
     }
 
+    /// Sets the state that the caller gets when it repeats its request.
     pub(crate) fn answer(&self, state: DrainState) {
         self.request.send_modify(|request| {
             if let Some(request) = request {
@@ -91,7 +114,7 @@ impl Drain {
         });
     }
 
-    /// Waits until the present request is given up, or replaced by a new one.
+    /// Waits until the current request has expired, or is released, skipped or replaced by a new one.
     pub(crate) async fn request_ended(&self) {
         let mut changes = self.request.subscribe();
         let since = changes.borrow().map(|request| request.since);
@@ -118,11 +141,12 @@ impl Drain {
         if timeout(WITHDRAWAL_TIMEOUT, left).await.is_err() {
             warn!("the kubelet hasn't noticed that the pod is to leave the client Service");
         }
-        sleep(EVICTION_TIME).await;
+        sleep(EVICTION_DELAY).await;
         true
     }
 
-    /// Leaves it to the readiness probe again, which succeeds once etcd has caught up.
+    /// Ends the withdrawal. The pod returns to the Service when its readiness probe succeeds, so once etcd has caught
+    /// up.
     pub(crate) fn admit(&self) {
         self.withdrawn.send_if_modified(std::mem::take);
     }
@@ -161,10 +185,10 @@ mod tests {
         assert_eq!(drain.request(), DrainState::Draining);
         drain.answer(DrainState::Drained);
         tokio::join!(drain.request_ended(), async {
-            sleep(REQUEST_TIME / 2).await;
+            sleep(REQUEST_TTL / 2).await;
             assert_eq!(drain.request(), DrainState::Drained);
         });
-        assert_eq!(start.elapsed(), REQUEST_TIME / 2 + REQUEST_TIME);
+        assert_eq!(start.elapsed(), REQUEST_TTL / 2 + REQUEST_TTL);
         assert_eq!(drain.request(), DrainState::Draining, "a new one begins");
     }
 
@@ -174,7 +198,7 @@ mod tests {
         while drain.request() == DrainState::Draining {
             advance(Duration::from_secs(1)).await;
         }
-        assert_eq!(start.elapsed(), PATIENCE + Duration::from_secs(1));
+        assert_eq!(start.elapsed(), DRAIN_TIMEOUT + Duration::from_secs(1));
         drain.request_ended().await;
         assert_eq!(drain.request(), DrainState::Skipped, "it doesn't begin again");
     }

@@ -15,11 +15,13 @@ use crate::etcd_config::ConfigHash;
 pub(crate) struct CrashLoop {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
-    /// What the member's status says of it. `None` if the volume is full: no configuration is to blame for that.
+    /// The value of `crashLoop` in the member's status. `None` if the volume is full, because no configuration is to
+    /// blame for that.
     pub(crate) report: Option<api::v1alpha1::CrashLoop>,
 }
 
-/// Shared by the session with the launcher and by all that follow the process. Clones are the same process.
+/// A handle to the etcd process, shared by the session with the launcher and by all tasks that follow the process.
+/// Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdProcess {
     pub drain: Drain,
@@ -50,7 +52,7 @@ impl EtcdProcess {
     }
 
     pub(crate) fn set_crashed(&self, crash_loop: Option<CrashLoop>) {
-        // First, since it is read when `running` changes.
+        // `crash_loop` is set first, because the monitor reads it when `running` changes.
         self.crash_loop.send_replace(crash_loop);
         self.running.send_replace(None);
     }
@@ -111,7 +113,7 @@ impl EtcdProcess {
         }
     }
 
-    /// Changes with each request.
+    /// A counter that changes with each request for a restart.
     pub(crate) fn restart_requests(&self) -> watch::Receiver<u64> {
         self.restart_requests.subscribe()
     }

@@ -1,4 +1,6 @@
-//! Keeps the voters that aren't this Etcd's in the member's status. They are needed when etcd can't list them any more.
+//! Records the foreign voters, which aren't members of this Etcd, in the member's status. If all of the Etcd's own
+//! members lose their data, only this record shows that the cluster may still run, and that a restore would be a split
+//! brain.
 
 use std::time::Duration;
 
@@ -15,7 +17,8 @@ use crate::etcd::{Consistency, EtcdError, list_members};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The foreign voters among the members that etcd lists. One that has never started has neither data nor a client URL.
+/// The foreign voters among the members that etcd lists. A voter that has never started is left out, because it has
+/// neither data nor a client URL.
 pub fn among(context: &MemberContext, listed: &[Member]) -> Vec<ForeignVoter> {
     // Without Kubernetes, the wanted members may have any names.
     let is_wanted = |name: &str| context.cluster.members.iter().any(|wanted| wanted.name == name);
@@ -36,7 +39,8 @@ pub fn among(context: &MemberContext, listed: &[Member]) -> Vec<ForeignVoter> {
         .collect()
 }
 
-/// etcd has no watch for its members, but each change of them is an entry of the log: an idle cluster isn't asked.
+/// Lists the members whenever the applied index has changed. etcd has no watch for its members, but each change of them
+/// is an entry of the Raft log, so an idle cluster needn't be asked.
 pub async fn keep_recorded(context: MemberContext) {
     let (mut changes, mut client, mut listed_at) = (context.status.subscribe(), None, None);
     loop {
@@ -61,7 +65,8 @@ pub async fn keep_recorded(context: MemberContext) {
     }
 }
 
-/// Returns the connection for the next time: a new one has etcd check the password.
+/// Lists and records the foreign voters once. Returns the connection for reuse, because etcd checks the password for
+/// each new one.
 async fn record(context: &MemberContext, client: Option<Client>) -> Result<Client, EtcdError> {
     let mut client = match client {
         Some(client) => client,

@@ -11,11 +11,12 @@ pub fn start(status: &mut EtcdMemberStatus) {
     let mut restoration = Restoration {
         reason: Some(reason::JOINED_AS_LEARNER.to_owned()),
         message: Some("gets the data from the leader".to_owned()),
-        // A later restore has to begin above that revision.
+        // This is kept, because a later restore has to raise the revision above that of the last one.
         raised_to: status.last_restoration.as_ref().and_then(|last| last.raised_to),
         ..Restoration::started(RestorationType::FromLeader, now())
     };
-    // Only this record tells a member that was cut off that its cluster has been replaced.
+    // If this member's restore made the cluster, its IDs are kept: they tell a member that was cut off that its own
+    // cluster has been replaced.
     if let Some(made) = status.restoration_of_cluster() {
         restoration.cluster_id.clone_from(&made.cluster_id);
         restoration

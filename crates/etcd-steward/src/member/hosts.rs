@@ -16,7 +16,8 @@ use tracing::{info, warn};
 
 use super::MemberContext;
 
-/// Runs until it is dropped. It leaves a file alone that the launcher hasn't prepared.
+/// Keeps `file` up to date until the future is dropped. Does nothing unless the launcher has put its marker into the
+/// file.
 pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
     let text = fs::read_to_string(&file).unwrap_or_default();
     let (Some((own, _)), Some(kubernetes)) = (text.split_once(HOSTS_MARKER), &context.kubernetes) else {
@@ -24,7 +25,8 @@ pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
     };
     let host = |ordinal| names::pod_host(&context.cluster.name, &context.cluster.namespace, ordinal);
     let write = |lines: &str| {
-        // Both containers have this very file mounted, so it can't be replaced. Readers find the kubelet's part at any time.
+        // The file is changed in place, because both containers have this inode mounted. Only the part after the marker
+        // is rewritten, so readers always find the kubelet's entries.
         let mut file = File::options().append(true).open(&file)?;
         file.set_len((own.len() + HOSTS_MARKER.len()) as u64)?;
         file.write_all(lines.as_bytes())?;
@@ -56,7 +58,8 @@ pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
     }
 }
 
-/// Each pod gets its full name too: etcd compares the names for a peer's address with those in its certificate.
+/// The lines of the hosts file for the addresses that haven't expired. Each pod gets its fully qualified name too,
+/// because etcd compares the names for a peer's address with those in the peer's certificate.
 fn lines(
     addresses: &PodAddresses,
     host: impl Fn(u32) -> String,
@@ -73,7 +76,7 @@ fn lines(
     addresses.iter().filter_map(line).collect()
 }
 
-/// Such as `cluster.local`, from the kubelet's entry for this pod.
+/// The cluster domain, such as `cluster.local`, from the kubelet's entry for this pod.
 fn cluster_domain(hosts: &str) -> Option<&str> {
     hosts
         .split_whitespace()

@@ -49,7 +49,7 @@ pub struct Kubernetes {
     /// Uses a client with the timeout for watches.
     watched_leases: Api<PartialObjectMeta<Lease>>,
     events: Events,
-    /// Only its metadata.
+    /// The Etcd, of which only the metadata is filled in.
     etcd: Arc<Etcd>,
     /// Names of all wanted members.
     member_names: Arc<Vec<String>>,
@@ -68,7 +68,8 @@ pub struct Kubernetes {
     volume_contents: OwnVolumeContents,
 }
 
-/// Held while the status is written, so that an older status can't overtake a newer one.
+/// What is known about the stored status. Its lock is held during each write, so that an older status can't overtake a
+/// newer one.
 #[derive(Debug, Default)]
 struct ReportState {
     /// Whether the status of the earlier process has been read. Until then, writing would erase it.
@@ -123,7 +124,7 @@ impl Kubernetes {
         })
     }
 
-    /// This member's order of a recovery. It may be outdated: decisions read the record.
+    /// Watches this member's order of a recovery. The value may be stale, so decisions read the record instead.
     pub fn watch_recovery(&self) -> watch::Receiver<RecoveryOrder> {
         self.recovery.subscribe()
     }
@@ -144,7 +145,7 @@ impl Kubernetes {
         record(member, lease.as_ref())
     }
 
-    /// A member may have recorded something in either of them.
+    /// Reads a member's EtcdMember and its Lease. Either may have the member's record.
     async fn objects(&self, name: &str) -> kube::Result<(Option<EtcdMember>, Option<Lease>)> {
         try_join!(self.members.get_opt(name), self.leases.get_opt(name))
     }

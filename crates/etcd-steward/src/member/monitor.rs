@@ -132,7 +132,8 @@ impl Monitor {
         let mut running = self.running.clone();
         loop {
             let config = running.borrow_and_update().clone();
-            // What a check finds after etcd has ended is outdated, and says nothing about the next run.
+            // A check is cancelled when etcd ends or starts: its result would be stale, and say nothing about the next
+            // run.
             tokio::select! {
                 () = self.follow_run(config) => {}
                 changed = running.changed() => if changed.is_err() { return },
@@ -141,7 +142,7 @@ impl Monitor {
         }
     }
 
-    /// Never returns. `config` is `None` if etcd doesn't run.
+    /// Follows one run of etcd, and never returns. `config` is `None` if etcd doesn't run.
     async fn follow_run(&mut self, config: Option<ConfigHash>) {
         self.last_db_size = None;
         let Some(config) = config else {
@@ -193,7 +194,7 @@ impl Monitor {
         run.client.status(connect, limit).await
     }
 
-    /// A leader isn't behind anybody.
+    /// Asks the other members how far they are, unless this member leads, and so can't be behind.
     async fn refresh_lag(&mut self, own: &StatusResponse) {
         let header = own.header();
         if header.is_some_and(|header| header.member_id() == own.leader()) {
@@ -264,8 +265,9 @@ impl Monitor {
         run.missing_quorum = Some((at, missing));
     }
 
-    /// etcd serves its clients during a lock-out, so nobody must replace the member or recover the cluster. Only the probe,
-    /// which needs no login, tells whether there is a quorum.
+    /// Reports an etcd that refuses the steward's login. It still serves its clients, so it stays ready: nobody must
+    /// replace the member or recover the cluster. Only the probe, which needs no login, tells whether there is a
+    /// quorum.
     fn report_refused_login(&mut self) {
         let status = &self.context.status;
         status.update(|status| {
@@ -283,7 +285,7 @@ impl Monitor {
                 message,
             );
         }
-        // Whoever waits for this relies on the IDs in the status.
+        // Tasks that wait for `alive` rely on the IDs in the status.
         if status.read(|status| status.cluster_id.is_some()) {
             self.alive.send_if_modified(|alive| !mem::replace(alive, true));
         }
@@ -317,8 +319,8 @@ impl Monitor {
         }
     }
 
-    /// Whether the member still leads or follows isn't known any more. A learner keeps its role, because
-    /// others must not count it as a voter.
+    /// Marks etcd as silent, and clears the role of a leader or follower, which is unknown then. A learner keeps its
+    /// role, because others must not count it as a voter.
     fn clear_role(&mut self, why: &str) {
         self.reported_percent = None;
         if self.alive.send_if_modified(|alive| mem::replace(alive, false)) {

@@ -1,6 +1,20 @@
-//! Keeps the peer URLs that the cluster has recorded for this member equal to the configured ones. etcd takes
-//! them from its configuration only when the member is created; later changes have to be made with
-//! `MemberUpdate`.
+//! Keeps the peer URLs that the cluster has recorded for this member equal to the configured ones. etcd takes them from
+//! its configuration only when the member is created; later changes have to be made with `MemberUpdate`.
+//!
+//! # Invariants
+//!
+//! - The URLs are updated only while etcd runs with the current configuration. Otherwise the peers would connect to an
+//!   address at which it doesn't listen yet.
+//! - The scheme is never changed here. A switch of peer TLS needs the steps in docs/design/0023-switching-peer-tls.md,
+//!   or the members can't reach each other.
+//! - A learner's URLs are updated only if all members are known to run an etcd without the bug that `update_policy`
+//!   describes.
+//!
+//! # Example
+//!
+//! The peer port of the learner main-2 changes, and its etcd restarts with the new one. main-0 runs etcd 3.5.30, which
+//! would forget that main-2 is a learner. So the update is refused, with one Warning, and checked again every 5 s. It
+//! goes through once all members run 3.5.31 or later, or main-2 has become a voter.
 
 mod update_policy;
 
@@ -87,7 +101,8 @@ impl PeerUrls {
         }
     }
 
-    /// Returns false if the update was refused and has to be tried again.
+    /// Compares the URLs, and updates them if that is safe. Returns false if the update was refused and has to be tried
+    /// again. `last_refusal` keeps the same Warning from being published twice.
     async fn update_if_needed(&self, last_refusal: &mut Option<String>) -> Result<bool, PeerUrlError> {
         let configured = ConfigHash::of(&etcd_config::read(&self.context.config_file())?)?;
         if self.context.etcd.running().borrow().as_ref() != Some(&configured) {
@@ -106,7 +121,7 @@ impl PeerUrls {
         }
         match update {
             PeerUrlUpdate::NotNeeded => {
-                self.store_outdated_voters(&mut listed).await?;
+                self.rewrite_outdated_voters(&mut listed).await?;
                 Ok(true)
             }
             PeerUrlUpdate::Needed => {
@@ -129,17 +144,19 @@ impl PeerUrls {
         }
     }
 
-    /// etcd 3.5 up to 3.5.19 stores neither promotions nor new peer URLs in its database (etcd-io/etcd#19557), from which 3.6
-    /// takes the members. From later releases on, an update has each member store everything that it knows about
-    /// another one. So the steward of the last member that gets such a release corrects the data of all.
-    async fn store_outdated_voters(&self, listed: &mut ListedMembers) -> Result<(), EtcdError> {
+    /// Repairs the members' entries in the database, with an update that changes nothing for each outdated voter.
+    ///
+    /// etcd 3.5 up to 3.5.19 stores neither promotions nor new peer URLs in its database (etcd-io/etcd#19557), and 3.6
+    /// reads the members from there. In later releases, an update makes each member store the whole entry. So the
+    /// steward of the last member to get such a release repairs the databases of all.
+    async fn rewrite_outdated_voters(&self, listed: &mut ListedMembers) -> Result<(), EtcdError> {
         if !stores_updates(&self.context.etcd.version().borrow()) {
             return Ok(());
         }
         let stored = &self.context.stored_voters;
         let mut outdated = listed.members.clone();
         outdated
-            .retain(|member| !member.is_learner() && stored.is_corrected_by(member.id(), member.peer_urls()));
+            .retain(|member| !member.is_learner() && stored.needs_rewrite(member.id(), member.peer_urls()));
         for member in outdated {
             let updating = listed.client.member_update(member.id(), member.peer_urls());
             call("store a member again", CALL_TIMEOUT, updating).await?;
@@ -152,8 +169,8 @@ impl PeerUrls {
         Ok(())
     }
 
-    /// Asks this member's etcd if it votes. A learner doesn't answer, so another member that lists it is
-    /// asked instead; `None` if there is none.
+    /// Gets a linearizable member list. A voter asks its own etcd. A learner's etcd doesn't answer that call, so
+    /// another member that lists it is asked instead; `None` if there is none.
     async fn listed_members(&self) -> Result<Option<ListedMembers>, PeerUrlError> {
         let context = &self.context;
         let votes = |status: &EtcdMemberStatus| {
@@ -194,7 +211,7 @@ impl PeerUrls {
             Ok::<_, EtcdError>(status.version().to_owned())
         });
         let others = join_all(queries).await.into_iter().map(Result::unwrap_or_default);
-        // From the launcher: etcd itself doesn't answer while it is a learner.
+        // This member's version comes from the launcher, because its etcd may not answer while it is a learner.
         let own = self.context.etcd.version().borrow().clone();
         others.chain([own]).collect()
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use api::quorum::majority;
 
-/// The voters of a cluster, and how many of them work.
+/// The number of voters of a cluster, and how many of them serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voters {
     pub total: usize,

@@ -20,11 +20,12 @@ use crate::{
     etcd_config::{ConfigHash, running::RunningConfig},
 };
 
-/// The check `data_corruption` fails on all members as soon as one of them has the alarm `CORRUPT`.
+/// The check `data_corruption` is excluded, because it says nothing about the quorum: it fails on all members as soon
+/// as one of them has the alarm `CORRUPT`.
 const PROBE_PATH: &str = "/readyz?exclude=data_corruption";
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Reads that fail for a shorter time may only be waiting for an election.
+/// The quorum counts as lost when reads have failed for this long. A shorter failure may be just an election.
 const QUORUM_LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// Probes etcd while it runs.
@@ -74,6 +75,7 @@ impl QuorumProbe {
         }
     }
 
+    /// Probes one run of etcd, and never returns. Without an `address`, or without `/readyz`, no loss is detected.
     async fn probe(&self, address: Option<SocketAddr>) {
         self.set_quorum_lost(false);
         let Some(address) = address else {

@@ -7,7 +7,8 @@ use tracing::debug;
 use super::status::Status;
 use crate::etcd::Connector;
 
-/// etcd reads a large database for minutes before it answers. Later, the restored revision is compacted, and can't be read.
+/// How long after a restore the count is tried. etcd may need minutes to load a large database, but much later the
+/// restored revision is compacted, and can't be read.
 const COUNT_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 
 /// Counts the keys at the restored revision once, as soon as etcd answers.

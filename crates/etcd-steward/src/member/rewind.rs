@@ -1,4 +1,18 @@
-//! Follows the order of a rewind in this member's annotation. Unlike other recoveries, a rewind stops an etcd that serves.
+//! Decides when etcd is stopped for a rewind (point-in-time recovery), by the order in this member's annotation. Unlike
+//! other recoveries, a rewind stops an etcd that serves. See docs/design/0032-rewind.md.
+//!
+//! # Invariants
+//!
+//! - etcd is stopped only in the phase `Stopping`, for an order of this Etcd whose deadline hasn't passed. An order
+//!   that was left behind, or restored from a backup of the namespace, must not cause an outage.
+//! - The watch only triggers the check: the order is read from the API server before each stop. A stale watch would
+//!   otherwise stop etcd again and again after an abort.
+//!
+//! # Example
+//!
+//! A task rewinds three members to revision 4,000. Each steward sees the order, confirms it with a read, and has etcd
+//! stopped, which the bootstrap then keeps stopped. The user deletes the task, and the members start on their old data.
+//! The watch of main-1 lags and still shows the order, but the read doesn't, so its etcd keeps running.
 
 use std::time::Duration;
 
@@ -12,7 +26,8 @@ use super::{context::MemberContext, kubernetes::Kubernetes};
 /// How often the order is read while this member acts on it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Stops etcd whenever a rewind demands it. The bootstrap then keeps it stopped.
+/// Stops etcd whenever a rewind demands it. The stop is requested as a restart: the bootstrap that follows finds the
+/// order, and keeps etcd stopped.
 pub async fn stop_for_rewinds(context: MemberContext) {
     let Some(kubernetes) = &context.kubernetes else {
         return std::future::pending().await;
@@ -23,7 +38,7 @@ pub async fn stop_for_rewinds(context: MemberContext) {
         .await
         .is_ok()
     {
-        // The watch may be outdated, and must not stop etcd again and again after an abort.
+        // The watch may be stale, so the API server has to confirm the order.
         if runs(&context)
             && let Ok(Some(own)) = kubernetes.own_member().await
             && demands_stop(&context, &own.orders().recovery)

@@ -10,8 +10,8 @@ use crate::etcd::{CALL_TIMEOUT, EtcdError, call};
 
 const CALL: &str = "status of etcd";
 
-/// A query goes on when its caller stops waiting. Otherwise each attempt would have etcd check the password again, and
-/// on a busy etcd that alone takes longer than callers wait.
+/// A client whose query goes on in the background when its caller stops waiting. Otherwise each attempt would have etcd
+/// check the password again, and on a busy etcd that alone takes longer than callers wait.
 #[derive(Default)]
 pub(super) struct StatusClient {
     client: Option<Client>,
@@ -25,8 +25,8 @@ impl std::fmt::Debug for StatusClient {
 }
 
 impl StatusClient {
-    /// Waits for at most `limit`. The answer may be that to the last call, if it came too late for that. `connect` is
-    /// used the first time, and after an error.
+    /// Waits at most `limit` for etcd's status. If the previous call has timed out, this one gets the answer to that
+    /// query. `connect` is used the first time, and after an error.
     pub(super) async fn status(
         &mut self,
         connect: impl Future<Output = Result<Client, EtcdError>> + Send + 'static,

@@ -1,4 +1,17 @@
-//! Tracks how far the member's Raft log is known to be stored. The heartbeat puts that index into the Lease.
+//! Decides up to which index the member's Raft log is known to be on disk. The heartbeat puts that index into the
+//! Lease. If the log ends before it at a later start, the volume was put back to an earlier state. See
+//! docs/design/0012-rejoin.md.
+//!
+//! # Invariants
+//!
+//! - The index never exceeds what is on disk. Otherwise a mere crash would make intact data look stale.
+//! - An index is never carried over to another log, such as that of a member that has rejoined or restored.
+//!
+//! # Example
+//!
+//! etcd reports the index 5. It may not have written that entry yet, so nothing counts as stored. When it reports 9,
+//! entry 5 is on disk, and 5 is published, for as long as etcd stays at 9. If the member then reports 3, or another ID,
+//! it has other data, and the tracker starts over.
 
 use api::v1alpha1::EtcdMemberStatus;
 use bootstrap_decision::facts::StoredIndex;
@@ -6,6 +19,7 @@ use bootstrap_decision::facts::StoredIndex;
 /// Derives the stored index from the indexes that etcd reports.
 #[derive(Debug, Default)]
 pub(super) struct StoredIndexTracker {
+    /// The newest index that etcd has reported, which may not be on disk yet.
     last: Option<StoredIndex>,
     stored: Option<StoredIndex>,
 }

@@ -1,5 +1,8 @@
-//! Explains why an etcd that runs doesn't answer: it waits for a quorum of the voters in its own data. etcd
-//! can't say so itself, because it answers no client before it knows a leader.
+//! The members as the database listed them when etcd was started. They serve two purposes:
+//!
+//! - They explain why an etcd that runs doesn't answer: it waits for a quorum of the voters in its own data. etcd can't
+//!   say so itself, because it answers no client before it knows a leader.
+//! - They show which entries an old release of etcd has left outdated in the database, for `peer_urls` to repair.
 
 use std::collections::BTreeSet;
 
@@ -36,14 +39,15 @@ impl StoredVoters {
         });
     }
 
-    /// For a start with other data.
+    /// Forgets the members, because etcd is started on other data.
     pub(crate) fn clear(&self) {
         self.0.send_replace(VoterList::default());
     }
 
-    /// Whether a voter that etcd lists would correct its record in the database. etcd 3.6 lists the outdated URLs, which
-    /// must not spread to the other members.
-    pub(super) fn is_corrected_by(&self, id: u64, listed_urls: &[String]) -> bool {
+    /// Whether an update with `listed_urls` would repair the database's entry for a voter: the entry still says
+    /// learner, or has former URLs. In the second case, `listed_urls` have to be the current ones. etcd 3.6 lists the
+    /// former URLs from its database, and an update would spread them to the other members.
+    pub(super) fn needs_rewrite(&self, id: u64, listed_urls: &[String]) -> bool {
         let list = self.0.borrow();
         let stored = list.outdated.iter().find(|member| member.id == id);
         stored.is_some_and(|member| member.is_learner || member.peer_urls == listed_urls)

@@ -1,11 +1,20 @@
-//! One view of a cluster's members, for all that take one of them out of service: restarts, defragmentations, removals and
-//! rejoins.
+//! Decides which members serve, whether a quorum remains without one of them, and who should lead next. Restarts,
+//! defragmentations, removals and rejoins all use this view before they take a member out of service.
 //!
-//! - A member **serves** if it votes in this cluster, and completes a linearizable read. That proves a leader with a quorum,
-//!   and that the member has applied all that was committed. Naming a leader proves neither: a follower that is cut off keeps
-//!   naming the one that it has lost.
-//! - The others **have a quorum without** a member if those that serve are a majority of the voters that remain.
-//! - Of the followers that serve, the one that has applied the most **leads next**.
+//! # Invariants
+//!
+//! - A member **serves** only if it votes in this cluster, and completes a linearizable read. That proves a leader with
+//!   a quorum, and that the member has applied all that was committed. Naming a leader proves neither: a follower that
+//!   is cut off keeps naming the leader that it has lost.
+//! - The others **have a quorum without** a member only if those that serve are a majority of the remaining voters. A
+//!   voter that doesn't answer still counts in that total, as it does for Raft.
+//! - A leadership transfer goes to the serving follower that has applied the most, which has the least to catch up.
+//!
+//! # Example
+//!
+//! Of three voters, main-0 leads, and main-2 is cut off. main-2 still names main-0 as its leader, but its linearizable
+//! read times out, so it doesn't serve. Without main-1, only one of the two remaining voters serves, and removing
+//! main-1 would cost the quorum. Without main-2, two of two serve, so main-2 may be removed.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -20,16 +29,16 @@ use crate::etcd::{CALL_TIMEOUT, Connector, EtcdError, call, hex_id};
 pub enum NotServing {
     NotStarted,
     Learner,
-    /// It knows no leader, or what answers at its address is of another cluster.
+    /// The member knows no leader, or a member of another cluster answers at its address.
     NoLeader,
-    /// It doesn't read its database for so long, as during a defragmentation.
+    /// Even a serializable read has timed out, after this long, as during a defragmentation.
     Busy(Duration),
-    /// It reads its database, but completes no linearizable read.
+    /// The member answers a serializable read, but no linearizable one: it lags, or has no quorum.
     Behind,
     Failed(EtcdError),
 }
 
-/// A connection to one member alone, and the member's status from when it was made.
+/// A connection to exactly one member, and that member's status at the time of connecting.
 pub struct ConnectedMember {
     pub name: String,
     pub id: u64,
@@ -70,12 +79,14 @@ impl ConnectedMember {
         })
     }
 
+    /// Makes a linearizable read to see whether the member serves, and a serializable one to tell why it doesn't.
     async fn check_reads(&self) -> Result<(), NotServing> {
         let linearizable = self.read(GetOptions::new());
         match tokio::join!(linearizable, self.read_database()) {
             (_, Err(EtcdError::Timeout { after, .. })) => Err(NotServing::Busy(after)),
             (Err(EtcdError::Timeout { .. }), _) => Err(NotServing::Behind),
-            // etcd checks rights and alarms only after the quorum has confirmed the read.
+            // etcd checks permissions and alarms only after the quorum has confirmed the read, so such a refusal still
+            // shows that the member serves.
             (Err(error), _) if !error.is_refusal_with_quorum() && !error.is_unauthenticated() => {
                 Err(NotServing::Failed(error))
             }
@@ -99,18 +110,19 @@ impl ConnectedMember {
     }
 }
 
-/// A member that was asked.
+/// A listed member, with its answers.
 #[derive(Debug)]
 pub struct Asked {
-    /// Its ID if it has never started.
+    /// The member's name, or its ID if it has never started.
     pub name: String,
     id: u64,
     is_voter: bool,
-    /// Also of a member that names a leader, but doesn't serve.
+    /// The status of a voter that names a leader in this cluster, even if it doesn't serve.
     pub status: Option<StatusResponse>,
     pub serving: Result<ConnectedMember, NotServing>,
 }
 
+/// The answers of a cluster's members at one moment.
 #[derive(Debug)]
 pub struct MemberView {
     pub members: Vec<Asked>,
@@ -165,13 +177,14 @@ async fn ask(connector: &Connector, cluster_id: u64, member: &Member) -> Asked {
     }
 }
 
-/// Who of these members, which serve, leads next. Names break ties, because scaling in removes the last ones.
+/// Chooses the target of a leadership transfer among the `serving` members: the follower that has applied the most. In
+/// a tie the lowest name wins, because a scale-in removes the last members.
 pub fn successor<'a>(serving: impl IntoIterator<Item = &'a ConnectedMember>) -> Option<&'a ConnectedMember> {
     let followers = serving.into_iter().filter(|member| !member.is_leader());
     followers.min_by_key(|member| (Reverse(member.status.raft_applied_index()), &member.name))
 }
 
-/// The ID of the cluster that a list of members is of.
+/// The ID of the cluster that has returned a member list.
 pub fn cluster_of(listed: &etcd_client::MemberListResponse) -> u64 {
     listed.header().map_or(0, ResponseHeader::cluster_id)
 }

@@ -47,7 +47,8 @@ impl Kubernetes {
             tokio::select! {
                 _ = ticks.tick() => {}
                 changed = alive_changes.changed() => if changed.is_err() { return },
-                // With the index that etcd starts from, the first heartbeat has a stored one, even if nobody writes.
+                // Tracking the index that etcd starts from gives the first heartbeat a stored index, even if no client
+                // writes.
                 Ok(()) = status_changes.changed(), if is_down => {
                     stored_index.observe(&status_changes.borrow());
                     continue;
@@ -83,7 +84,7 @@ impl Kubernetes {
         }
     }
 
-    /// `None` if the member has sent none.
+    /// The last heartbeat of `member`; `None` if it has sent none.
     pub async fn last_heartbeat(&self, member: &str) -> kube::Result<Option<Heartbeat>> {
         let lease = self.leases.get_opt(member).await?;
         Ok(lease.and_then(|lease| {
@@ -114,7 +115,8 @@ impl Kubernetes {
                 return None;
             }
         };
-        // A Lease that comes back from a backup of the namespace is seldom of the same moment as the volume.
+        // The index in a Lease that was restored from a backup of the namespace is ignored. That backup is seldom of
+        // the same moment as the volume, so the index could make good data look stale.
         let is_restored = if let Some(uid) = lease.annotations().get(labels::annotation::RAFT_INDEX_ETCD_UID)
         {
             Some(uid) != self.etcd.metadata.uid.as_ref()
@@ -138,8 +140,8 @@ impl Kubernetes {
     }
 }
 
-/// Four periods, so that a few late or lost heartbeats don't make the member look dead; but above one hour no
-/// more than 1.25 periods, so that a dead member doesn't look alive for hours.
+/// How long a heartbeat is valid: four periods, so that a few late or lost heartbeats don't make the member look dead.
+/// Above one hour it is at most 1.25 periods, so that a dead member doesn't look alive for hours.
 fn lease_duration_seconds(period: Duration) -> u64 {
     let period = period.as_secs().max(1);
     let longest = (period.saturating_mul(5) / 4).max(3600);

@@ -1,4 +1,20 @@
-//! Writes the member's status to its EtcdMember, or to its Lease.
+//! Writes the member's status to its EtcdMember, or to its Lease. Other members decide about their data from this
+//! record.
+//!
+//! # Invariants
+//!
+//! - The status of the previous process is read before the first write, which would otherwise erase what it recorded.
+//! - Each write uses an optimistic lock. A busy API server may carry out a write long after it has timed out here, and
+//!   must not replace a newer status with it.
+//! - A member without data of its recorded cluster never writes that cluster to a record that was deleted and created
+//!   again. Deleting the records is how a person allows a start without that data.
+//!
+//! # Example
+//!
+//! All data of cluster `a1` is lost, there is no backup, and the members refuse to start. A person deletes the
+//! EtcdMembers, and the etcd-controller creates them again. The next write of main-0 conflicts, and finds a new UID.
+//! Its volume is empty, so it clears `a1` from its status before it writes again. Once no record names a cluster, the
+//! members form an empty one.
 
 use std::{fmt::Debug, future::ready, time::Duration};
 
@@ -104,8 +120,8 @@ impl Kubernetes {
         Ok(status)
     }
 
-    /// Comes before each write to another object than the last one. A watch could be too late: other members act on what
-    /// they read in the new object.
+    /// Checks before a write whether the object was deleted and created again, and then applies [`forget_cluster`]. A
+    /// watch could report that too late: other members act on what they read in the new object.
     fn notice_recreation(&self, uid: Option<String>, status: &Status, report: &mut ReportState) {
         let Some(uid) = uid else { return };
         if report.uid.replace(uid.clone()).is_some_and(|last| last != uid) {
@@ -113,8 +129,7 @@ impl Kubernetes {
         }
     }
 
-    /// Without a status, removes the one that the Lease has. Only changes this version of the Lease, for the same reason as
-    /// `apply_status`.
+    /// Sets the status in the Lease, or removes it for `None`, with the version of `lease` as an optimistic lock.
     async fn set_status_in_lease(&self, lease: &Lease, status: Option<&str>) -> kube::Result<()> {
         let mut patch = json!({"metadata": {"annotations": {annotation::MEMBER_STATUS: status}}});
         if let Some(version) = lease.resource_version() {
@@ -131,8 +146,8 @@ impl Kubernetes {
         let stored = self.apply_status(status, report).await?;
         let leftovers = removed_conditions(status, stored);
         if !leftovers.is_empty() {
-            // The API server only removes conditions that it knows to be this steward's, and on a busy one, a condition was
-            // seen that belonged to nobody. This claims them first.
+            // Server-side apply removes only conditions that this steward owns, and a busy API server can leave one
+            // without an owner. So the leftovers are applied once to own them, and then left out again.
             let mut claimed = status.clone();
             claimed.conditions.extend(leftovers);
             self.apply_status(&claimed, report).await?;
@@ -141,8 +156,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Returns the EtcdMember as it is stored. Only changes the version that is known: a busy API server may carry out a write
-    /// long after it has timed out here, and must not replace a newer status by it.
+    /// Applies the status, with the last known version as an optimistic lock. Returns the EtcdMember as it is stored.
     async fn apply_status(
         &self,
         status: &EtcdMemberStatus,
@@ -241,13 +255,15 @@ where
     })
 }
 
-/// Somebody has deleted the record of this member. If it has no data of the recorded cluster, that allows it to start without.
-/// The others must go on to know of any other data.
+/// Clears the cluster from the status after somebody has deleted this member's record, unless the member may have data
+/// of that cluster. Without such data, the deletion allows a new start. With it, the other members still have to learn
+/// that the data exists.
 fn forget_cluster(status: &mut EtcdMemberStatus, contents: &VolumeContents) {
     let forgets = match contents {
         VolumeContents::Empty | VolumeContents::Damaged | VolumeContents::Outdated => true,
         VolumeContents::Intact(cluster) => status.cluster_id.as_ref() != Some(cluster),
-        // The volume has no more than the founders of a cluster, unless etcd was started on it.
+        // While the member waits, its data lists only the founders of a cluster. Once etcd is started, it may have
+        // more.
         VolumeContents::Starting => {
             find_condition(&status.conditions, condition::INITIALIZED).is_some_and(Condition::is_false)
         }
@@ -380,7 +396,7 @@ mod tests {
         assert_eq!(founder.cluster_id, None);
     }
 
-    /// No watch has told of the new object.
+    /// The write itself has to notice the new object, because no watch runs in this test.
     #[tokio::test]
     async fn a_forgotten_cluster_is_never_written_to_the_new_object() {
         for reports_in_lease in [false, true] {

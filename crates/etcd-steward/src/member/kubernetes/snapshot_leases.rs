@@ -28,9 +28,9 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, PartialEq)]
 struct Stored {
     full: SnapshotInfo,
-    /// The newest one after it.
+    /// The newest delta snapshot after `full`.
     delta: Option<SnapshotInfo>,
-    /// Of all delta snapshots after the full one, before compression.
+    /// The size of all delta snapshots after `full`, before compression.
     delta_size: Option<Quantity>,
 }
 
@@ -83,7 +83,7 @@ impl Kubernetes {
             .await
     }
 
-    /// Fails if somebody else has changed the Lease: a former backup owner may not know yet that it is none.
+    /// Applies `renewal` with an optimistic lock, because a former backup owner may not know yet that it was replaced.
     async fn renew(&self, lease: &Lease, renewal: Option<Value>) -> kube::Result<()> {
         let Some(mut patch) = renewal else {
             return Ok(());
@@ -95,8 +95,8 @@ impl Kubernetes {
     }
 }
 
-/// The revision that a Lease has as its holder, unless it is of an earlier cluster: then `full` was taken later, and ends
-/// before it.
+/// The revision that a Lease has as its holder. `None` if it is left from an earlier cluster, which shows in that
+/// `full` was taken after the renewal, and yet ends at a lower revision.
 fn recorded_revision(lease: &Lease, full: &SnapshotInfo) -> Option<i64> {
     let spec = lease.spec.as_ref()?;
     let revision = spec.holder_identity.as_ref()?.parse().ok()?;
@@ -105,7 +105,7 @@ fn recorded_revision(lease: &Lease, full: &SnapshotInfo) -> Option<i64> {
     (!is_older || revision <= full.end_revision).then_some(revision)
 }
 
-/// `None` if the Lease is up to date, or has a later revision.
+/// The patch for the Lease of full snapshots. `None` if the Lease is up to date, or has a later revision.
 fn renewal_by_full(lease: &Lease, full: &SnapshotInfo) -> Option<Value> {
     let taken = full.timestamp.as_ref()?.0;
     let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref());
@@ -116,7 +116,8 @@ fn renewal_by_full(lease: &Lease, full: &SnapshotInfo) -> Option<Value> {
     }
 }
 
-/// Without a delta snapshot, the first revision is 0. Later, the revision only rises.
+/// The patch for the Lease of delta snapshots, if it needs one. The revision is 0 before the first delta snapshot, and
+/// only rises afterwards.
 fn renewal_by_delta(lease: &Lease, stored: &Stored, now: Timestamp) -> Option<Value> {
     let recorded = recorded_revision(lease, &stored.full);
     let revision = match &stored.delta {
@@ -156,7 +157,7 @@ mod tests {
         renewal?["spec"]["holderIdentity"].as_str()
     }
 
-    /// As in etcd-backup-restore: tools of others read them.
+    /// etcd-backup-restore behaves this way, and other tools read these Leases.
     #[test]
     fn revisions_in_leases_only_rise() {
         let earlier = Some("2025-12-31T00:00:00.000000Z");

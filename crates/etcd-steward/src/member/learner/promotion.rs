@@ -1,8 +1,19 @@
-//! Promotes this member from learner to voter. It asks for the promotion only when its own etcd serves and
-//! has applied nearly all entries: etcd itself checks only what the leader has sent, and a voter that doesn't
-//! serve may cost the quorum.
+//! Decides when this member asks to be promoted from learner to voter, and when the promotion is complete.
 //!
-//! Once the promotion is confirmed, the learner annotation and the protection of the old data are removed.
+//! # Invariants
+//!
+//! - The member asks only when its own etcd answers, and has applied nearly all entries. etcd itself checks only what
+//!   the leader has sent, and a voter that can't serve may cost the quorum. If authentication hides the learner's
+//!   index, an answer has to suffice.
+//! - After a promotion, the old data stays protected, and the learner annotation stays set, until a majority lists the
+//!   member as a voter and nobody contradicts. Each member applies the promotion in its own time.
+//!
+//! # Example
+//!
+//! The learner main-2 has applied index 90,000, and main-0 has applied 100,000, so main-2 doesn't ask yet. When it is
+//! at most 5,000 entries behind, it asks main-0, which promotes it. main-1 still lists it as a learner for a moment,
+//! and the steward waits. Once main-1 agrees or doesn't answer, the steward ends the protection of the data that was
+//! moved aside, and removes the annotation.
 
 mod confirmation;
 
@@ -28,7 +39,7 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The largest lag, in Raft entries, at which a learner is promoted. With more to apply, etcd refuses
+/// The largest lag, in Raft entries, at which a learner is promoted. An etcd with more entries to apply refuses
 /// requests.
 const MAX_ENTRIES_BEHIND: u64 = 5000;
 /// etcd's message, on a learner, for calls that only voters answer.
@@ -48,6 +59,7 @@ impl Promotion {
         }
     }
 
+    /// Asks for the promotion while the member is a learner, and cleans up whenever it has become a voter.
     async fn follow_role(&self) {
         let is_learner = |status: &EtcdMemberStatus| status.role == Some(MemberRole::Learner);
         let status = &self.context.status;
@@ -91,7 +103,7 @@ impl Promotion {
         let applied_index = match self.own_status().await {
             Ok(own) if own.is_learner() => Some(own.raft_applied_index()),
             Ok(_) => return,
-            // With authentication, etcd answers no more than this while it is a learner.
+            // With authentication, a learner answers only with this error. It runs, but its index is unknown.
             Err(error) if error.message().contains(LEARNER_MESSAGE) => None,
             Err(error) => {
                 debug!(%error, "not asking for the promotion: its own etcd doesn't answer");
@@ -186,7 +198,7 @@ impl Promotion {
         })
     }
 
-    /// The role of member `id` in the local member list of the etcd at `urls`.
+    /// The role of member `id` in the local member list of `voter`.
     async fn role_listed_by(&self, voter: &etcd_client::Member, id: u64) -> Result<ReportedRole, EtcdError> {
         let mut client = self.context.connector.member(voter).await?;
         let listed = list_members(&mut client, Consistency::Local).await?;

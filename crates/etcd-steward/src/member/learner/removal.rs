@@ -1,6 +1,16 @@
-//! Removes learners that never started and that can't be reached. etcd accepts only one learner at a time, so
-//! such a learner keeps all other members from joining. The steward beside the leader does this. If the
-//! removed member is still wanted, it joins again when its pod runs.
+//! Decides when the leader's steward removes a learner that has never started. etcd accepts only one learner at a time,
+//! so such a learner keeps all other members from joining.
+//!
+//! # Invariants
+//!
+//! - Only a learner that has never started is removed. It has no vote, so the removal can't cost the quorum.
+//! - Nothing may have listened at its peer URLs at any check during the timeout. A learner whose etcd runs may only be
+//!   slow, and a removal would make it start over.
+//!
+//! # Example
+//!
+//! main-3 adds itself as a learner, and its node fails before etcd starts. main-4 can't join. After the timeout, the
+//! leader's steward removes the learner, and main-4 joins. When the pod of main-3 runs again, it joins anew.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -54,7 +64,7 @@ impl LearnerRemoval {
             if changes.wait_for(is_leader).await.is_err() {
                 return;
             }
-            // A new leader measures from its own start.
+            // The timeout starts over with each leadership, since this steward hasn't checked in between.
             let mut unreachable = UnreachableSince::new();
             let session = Session::new(&self.context.connector);
             while self.context.status.read(is_leader) {
@@ -66,6 +76,7 @@ impl LearnerRemoval {
         }
     }
 
+    /// Dials each learner that has never started, and removes those that have been unreachable for the timeout.
     async fn remove_overdue(
         &self,
         session: &Session,
@@ -118,8 +129,8 @@ impl LearnerRemoval {
     }
 }
 
-/// Starts or continues to measure for the learners that are unreachable now, stops for all others, and returns
-/// the IDs of those that have been unreachable for `timeout`.
+/// Starts or continues the timer of each learner that is `unreachable`, and drops all other timers. Returns the IDs of
+/// the learners that have been unreachable for `timeout`.
 fn update_overdue(
     since: &mut UnreachableSince,
     unreachable: &HashSet<u64>,

@@ -77,12 +77,13 @@ impl Monitor {
             self.context.metrics.set_caught_up(100);
             self.report_ready(answer, role.as_ref(), quorum_lost);
         }
-        // Last: whoever waits for it relies on the IDs in the status.
+        // `alive` is set last, because tasks that wait for it rely on the IDs in the status.
         self.alive.send_if_modified(|alive| !mem::replace(alive, true));
     }
 
     fn quota_expected_at(&mut self, answer: &StatusResponse) -> Option<Time> {
-        // A learner grows by catching up. And the peak of a full database would hide that it fills again after a cleanup.
+        // The forecast starts over in two cases. A learner grows by catching up, not by writes. And the peak of a full
+        // database would hide that it fills again after a cleanup.
         if answer.is_learner() || alarms(answer).any(|(_, alarm)| alarm == Alarm::NoSpace) {
             self.forecast = Forecast::default();
             return None;

@@ -1,24 +1,26 @@
-//! When the database reaches its quota, if it keeps growing as it does. Pure.
+//! Predicts when the database reaches its quota, if it keeps growing as it does. The code has no side effects.
 //!
-//! The size in use is a sawtooth: the history grows until etcd compacts it. So growth is measured between two successive
-//! windows, and counts only as far as both their peaks and their troughs rise. A single large write raises one after the other,
-//! never both. The alert `EtcdQuotaForecast` has the same rule for the longest window.
+//! The size in use is a sawtooth: the MVCC history grows until etcd compacts it. So growth is measured between two
+//! successive windows, and counts only as far as both their peaks and their troughs rise. A single large write raises
+//! the peak in one window and the trough in the next, never both at once. The alert `EtcdQuotaForecast` has the same
+//! rule for the longest window.
 
 use std::{collections::VecDeque, ops::Range};
 
 use jiff::{SignedDuration, Timestamp};
 
 const SAMPLE_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
-/// etcd compacts at least once an hour, so this holds a whole tooth.
+/// etcd compacts at least once an hour, so this window spans a whole period of the sawtooth.
 const LONGEST_WINDOW: SignedDuration = SignedDuration::from_hours(1);
-/// Each window, with how far it looks ahead. The short ones notice a runaway client early, but may see just one flank.
+/// The length of each window, and its horizon: how far it looks ahead. Short windows notice a runaway client early, but
+/// may see only one rising flank of the sawtooth, so their horizon is short too.
 const WINDOWS: [(SignedDuration, SignedDuration); 3] = [
     (SignedDuration::from_secs(30), SignedDuration::from_mins(30)),
     (SignedDuration::from_mins(10), SignedDuration::from_hours(6)),
     (LONGEST_WINDOW, SignedDuration::from_hours(7 * 24)),
 ];
-/// How far all windows look ahead as long as no compaction has given anything back.
-const HORIZON_WITHOUT_TEETH: SignedDuration = SignedDuration::from_hours(24);
+/// The least horizon of all windows as long as no compaction has been seen to free any space.
+const HORIZON_WITHOUT_COMPACTION: SignedDuration = SignedDuration::from_hours(24);
 
 #[derive(Debug, Default)]
 pub(super) struct Forecast {
@@ -50,6 +52,7 @@ impl Forecast {
         self.expected_at
     }
 
+    /// The shortest time until the quota that any window predicts within its horizon.
     fn time_left(&self, now: Timestamp, quota: u64) -> Option<SignedDuration> {
         let by_window = WINDOWS.into_iter().filter_map(|(window, horizon)| {
             let [earlier, latest] = [window * 2, window].map(|age| self.first_after(now - age));
@@ -58,7 +61,7 @@ impl Forecast {
             let growth = peak
                 .checked_sub(earlier_peak)?
                 .min(trough.checked_sub(earlier_trough)?);
-            // Up to the height of an older peak, this may be the flank of a tooth like the others.
+            // Growth up to the height of an older peak may be just another flank of the sawtooth.
             let is_flank = self
                 .extremes(0..earlier)
                 .is_some_and(|(_, highest)| earlier_peak <= highest);
@@ -70,7 +73,8 @@ impl Forecast {
                 .saturating_mul(window.as_secs().unsigned_abs())
                 .checked_div(growth)?;
             let left = SignedDuration::from_secs(seconds.try_into().ok()?);
-            (left <= horizon || (left <= HORIZON_WITHOUT_TEETH && !self.has_teeth())).then_some(left)
+            (left <= horizon || (left <= HORIZON_WITHOUT_COMPACTION && !self.has_seen_compaction()))
+                .then_some(left)
         });
         by_window.min()
     }
@@ -95,7 +99,7 @@ impl Forecast {
     }
 
     /// Whether the size has ever fallen by more than etcd's pending pages explain.
-    fn has_teeth(&self) -> bool {
+    fn has_seen_compaction(&self) -> bool {
         let mut highest = 0;
         self.samples.iter().any(|&(_, size)| {
             highest = size.max(highest);

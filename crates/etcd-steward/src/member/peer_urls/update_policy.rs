@@ -25,7 +25,8 @@ pub(super) enum Refusal {
     /// The member is a learner, and a member runs this version, which has the bug. Empty if that member
     /// doesn't answer.
     ForgetsLearner(String),
-    /// Peers with TLS and peers without can't reach one another, so the members can't be switched one by one.
+    /// The scheme differs. An update alone would cut off peers without certificates, so a switch of peer TLS is left to
+    /// `rollout`.
     SchemeChange,
 }
 
@@ -79,12 +80,13 @@ pub(super) fn check_learner_update(versions: &[String]) -> PeerUrlUpdate {
     }
 }
 
-/// Whether this version writes an updated member to its database. True as well for one that can't be parsed.
+/// Whether this version writes an updated member to its database. A version that can't be parsed is assumed to.
 pub(super) fn stores_updates(version: &str) -> bool {
     !Version::parse(version).is_ok_and(|version| version < Version::new(3, 5, 20))
 }
 
-/// True as well for a version that can't be parsed.
+/// Whether this version has the bug that turns an updated learner into a voter. A version that can't be parsed counts
+/// as having it.
 fn forgets_learners(version: &str) -> bool {
     let Ok(version) = Version::parse(version) else {
         return true;

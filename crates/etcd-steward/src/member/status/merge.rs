@@ -17,11 +17,11 @@ pub(super) fn without_process_state(mut status: EtcdMemberStatus) -> EtcdMemberS
     for mismatch in status.open_volume_mismatches() {
         mismatch.num_restarts += 1;
     }
-    // etcd 3.5 doesn't report them.
+    // etcd 3.5 doesn't report these two fields.
     status.storage_version = None;
     status.downgrade_target = None;
     status.conditions.retain(|old| {
-        // Its transition time has to be that of this process: the volume may be another one.
+        // A wait has to get its transition time from this process, because the volume may be another one.
         let has_waited = old.type_ == condition::INITIALIZED && !old.is_true();
         // The member may have lost the leadership since.
         let was_of_leader = condition::OF_LEADER.contains(&old.type_.as_str());
@@ -110,7 +110,7 @@ mod tests {
         }
     }
 
-    /// A steward that couldn't read its EtcdMember at the start must not erase the member's history when it
+    /// A steward that couldn't read its EtcdMember at the start must not erase the member's past transitions when it
     /// can write again.
     #[test]
     fn keeps_old_transitions_and_prefers_new_values() {
