@@ -43,7 +43,7 @@ use self::{
     live::LiveKeys,
     report::Report,
     source::Source,
-    verdict::{Entry, Terms, Verdict},
+    verdict::{Entry, KeyPolicy, Verdict},
 };
 use crate::{
     backup_handle::BackupHandle, etcd_config::running::RunningConfig, member::MemberContext,
@@ -79,16 +79,16 @@ impl KeyRestore {
         live.check_room(limits, 0).await?;
         let mut source =
             Source::read(&self.context, &self.backups, &self.prefix, self.point(), progress).await?;
-        let (revision, started) = match &self.consent {
+        let (revision, start_revision) = match &self.consent {
             Some(consent) => (consent.revision, self.start_revision.max(consent.revision)),
             // A preview has no earlier attempt, so no write may be attributed to one.
             None => (live.revision().await?, i64::MAX),
         };
         let mut pass = Pass {
-            terms: Terms {
+            policy: KeyPolicy {
                 overwrite: self.overwrite,
-                previewed: revision,
-                started,
+                preview_revision: revision,
+                start_revision,
             },
             deletions: Deletions::after(revision, &self.prefix, &self.context, &self.backups, progress),
             live,
@@ -129,7 +129,7 @@ impl KeyRestore {
 
 /// Goes through the keys of the backups, one transaction's worth at a time.
 struct Pass<'a> {
-    terms: Terms,
+    policy: KeyPolicy,
     live: LiveKeys,
     deletions: Deletions<'a>,
     limits: Limits,
@@ -141,7 +141,7 @@ impl Pass<'_> {
     async fn compare(&mut self, source: &mut Source) -> Result<Report, KeyRestoreError> {
         let mut report = Report::default();
         while let Some(batch) = source.next_batch(self.limits).await? {
-            for (entry, verdict) in batch.iter().zip(self.judge(&batch).await?) {
+            for (entry, verdict) in batch.iter().zip(self.decide(&batch).await?) {
                 if verdict.expected_revision().is_some() && !self.limits.allow_request(entry.request_bytes())
                 {
                     return Err(KeyRestoreError::RequestTooLarge(report::name(&entry.key)));
@@ -174,7 +174,7 @@ impl Pass<'_> {
         loop {
             // Other clients fill the database too.
             self.live.check_room(self.limits, 0).await?;
-            let verdicts = self.judge(batch).await?;
+            let verdicts = self.decide(batch).await?;
             let writes: Vec<_> = batch
                 .iter()
                 .zip(&verdicts)
@@ -194,12 +194,12 @@ impl Pass<'_> {
 
     /// Reads the batch's keys from the cluster, and decides about each. Deletions are brought up to the revision of
     /// that read, so that a missing key can be told from one that was deleted after the preview.
-    async fn judge(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
+    async fn decide(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
         let (found, revision) = self.live.read(batch).await?;
         self.deletions.catch_up(revision).await?;
         let verdicts = batch.iter().zip(found).map(|(entry, found)| {
             let was_deleted = self.deletions.contains(&entry.key);
-            self.terms.judge(entry.had_lease, found, was_deleted)
+            self.policy.decide(entry.had_lease, found, was_deleted)
         });
         Ok(verdicts.collect())
     }

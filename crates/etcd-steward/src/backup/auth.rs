@@ -82,7 +82,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             .auth_state()
             .filter(|current| *current != AuthState::INITIAL);
         let Some(current) = current else { continue };
-        let Some(stored) = stored(context, &mut known).await else {
+        let Some(stored) = stored_auth(context, &mut known).await else {
             continue;
         };
         let now = Instant::now();
@@ -103,7 +103,10 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
 /// The state of authentication in the newest full snapshot, or [`AuthState::INITIAL`] if no manifest tells. Returns
 /// `None` while a full snapshot is due anyway, or if the store fails. `known` caches the result, so that each manifest
 /// is read once.
-async fn stored(context: &BackupContext, known: &mut Option<(SnapshotName, AuthState)>) -> Option<AuthState> {
+async fn stored_auth(
+    context: &BackupContext,
+    known: &mut Option<(SnapshotName, AuthState)>,
+) -> Option<AuthState> {
     let state = context.state();
     let full = state.chain.full.filter(|_| !state.awaits_full)?;
     if known.as_ref().is_none_or(|(name, _)| *name != full.name) {

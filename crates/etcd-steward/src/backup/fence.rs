@@ -49,7 +49,7 @@ impl Fence {
     /// A fence for the current term. Fails unless this member leads.
     pub(super) async fn new(connector: &Connector) -> Result<Self, BackupError> {
         let session = Session::local(connector).await?;
-        let (term, _) = read_term(&session).await?;
+        let term = confirm_leadership(&session).await?.term;
         Ok(Self::Term {
             session,
             term,
@@ -74,17 +74,24 @@ impl Fence {
             } => (session, term, final_revision),
             Self::Stopped(database) => return Ok(database.revision),
         };
-        let (current_term, cluster) = read_term(&session).await?;
+        let current = confirm_leadership(&session).await?;
+        let cluster = current.revision;
         match final_revision {
-            _ if current_term != term => Err(BackupError::NotLeader),
+            _ if current.term != term => Err(BackupError::NotLeader),
             Some(snapshot) if cluster > snapshot => Err(BackupError::StillWritten { snapshot, cluster }),
             _ => Ok(cluster),
         }
     }
 }
 
+/// The Raft term in which this member leads, and the cluster's revision.
+struct Leadership {
+    term: u64,
+    revision: i64,
+}
+
 /// Confirms with a linearizable read that there is a quorum, and then that this member leads it.
-async fn read_term(session: &Session) -> Result<(u64, i64), BackupError> {
+async fn confirm_leadership(session: &Session) -> Result<Leadership, BackupError> {
     let read = session.request(|mut client| async move {
         let revision = revision(&mut client).await?;
         // The order matters: a status from before the read could show a term that was already over when the quorum
@@ -95,7 +102,10 @@ async fn read_term(session: &Session) -> Result<(u64, i64), BackupError> {
     let (revision, status) = read.await?;
     let own = status.header().map_or(0, ResponseHeader::member_id);
     if own != 0 && status.leader() == own {
-        Ok((status.raft_term(), revision))
+        Ok(Leadership {
+            term: status.raft_term(),
+            revision,
+        })
     } else {
         Err(BackupError::NotLeader)
     }

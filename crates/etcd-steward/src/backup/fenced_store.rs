@@ -19,7 +19,7 @@ use super::fence::Fence;
 pub(super) struct FencedStore<'a> {
     objects: &'a dyn ObjectStore,
     fence: &'a Fence,
-    is_closed: AtomicBool,
+    has_refused: AtomicBool,
 }
 
 impl<'a> FencedStore<'a> {
@@ -27,24 +27,24 @@ impl<'a> FencedStore<'a> {
         Self {
             objects: store.objects(),
             fence,
-            is_closed: AtomicBool::new(false),
+            has_refused: AtomicBool::new(false),
         }
     }
 
     /// Whether the fence has refused a deletion: another member leads, or etcd didn't answer.
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
+    pub(super) fn has_refused(&self) -> bool {
+        self.has_refused.load(Ordering::Relaxed)
     }
 
     async fn check_fence(&self, action: &str) -> Result<(), Error> {
         let refused = |why: String| Err(Error::new(ErrorKind::SourceFailed, action, why));
-        if self.is_closed() {
+        if self.has_refused() {
             return refused("this member doesn't own the backups any more".to_owned());
         }
         match self.fence.check().await {
             Ok(_) => Ok(()),
             Err(error) => {
-                self.is_closed.store(true, Ordering::Relaxed);
+                self.has_refused.store(true, Ordering::Relaxed);
                 refused(error_chain(&error))
             }
         }

@@ -65,7 +65,7 @@ impl BackupOwner {
                 self.forget_state();
                 backoff.reset();
             }
-            if !self.wait_for_leadership(true, &shutdown).await {
+            if !self.wait_until(is_leader, &shutdown).await {
                 return;
             }
             let start = Instant::now();
@@ -82,7 +82,7 @@ impl BackupOwner {
                         debug!(reason = error.reason(), error = error_chain(&error), "the backup owner has to start again");
                     }
                 }
-                lost = self.wait_for_leadership(false, &shutdown) => {
+                lost = self.wait_until(|status| !is_leader(status), &shutdown) => {
                     self.resign();
                     if !lost {
                         return;
@@ -93,7 +93,7 @@ impl BackupOwner {
             }
             tokio::select! {
                 () = sleep(backoff.next_wait()) => {}
-                lost = self.wait_for_leadership(false, &shutdown) => if !lost { return },
+                lost = self.wait_until(|status| !is_leader(status), &shutdown) => if !lost { return },
             }
         }
     }
@@ -109,11 +109,11 @@ impl BackupOwner {
         });
     }
 
-    /// Waits until this member leads, or until it doesn't. Returns false if the process ends before.
-    async fn wait_for_leadership(&self, leads: bool, shutdown: &CancellationToken) -> bool {
+    /// Waits until the member's status meets `is_met`. Returns false if the process shuts down first.
+    async fn wait_until(&self, is_met: fn(&EtcdMemberStatus) -> bool, shutdown: &CancellationToken) -> bool {
         let mut changes = self.context.status.subscribe();
         tokio::select! {
-            changed = changes.wait_for(|status| is_leader(status) == leads) => changed.is_ok(),
+            changed = changes.wait_for(is_met) => changed.is_ok(),
             () = shutdown.cancelled() => false,
         }
     }

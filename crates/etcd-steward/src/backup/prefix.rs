@@ -21,7 +21,7 @@ use crate::backup_handle::BackupError;
 /// The store is listed at least this often.
 pub(super) const MAX_LISTING_INTERVAL: Duration = Duration::from_mins(1);
 /// The words that messages use for the cluster of unattributed snapshots.
-pub(super) const UNNAMED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
+pub(super) const UNATTRIBUTED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
 
 /// The clusters that have snapshots in one listing.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl PrefixClusters {
     /// - Returns true if the delta is of another cluster that came later than this one.
     /// - Fails with `PrefixInUse` if it is of another cluster that came first: this cluster has no snapshots yet, or an
     ///   unattributed snapshot is older than its first.
-    pub(super) async fn check_unnamed(
+    pub(super) async fn check_unattributed(
         &self,
         context: &BackupContext,
         listing: &Listing,
@@ -95,22 +95,23 @@ impl PrefixClusters {
         }
         let first = self.own.as_ref().map(|own| own.first_stored);
         let is_earlier = |stored: &StoredSnapshot| {
-            context.origins.is_unnamed(&stored.name) && first.is_none_or(|first| stored_at(stored) < first)
+            context.origins.is_unattributed(&stored.name)
+                && first.is_none_or(|first| stored_at(stored) < first)
         };
         if !listing.snapshots.iter().any(is_earlier) {
             return Ok(true);
         }
         Err(BackupError::PrefixInUse {
-            cluster: UNNAMED_CLUSTER.to_owned(),
+            cluster: UNATTRIBUTED_CLUSTER.to_owned(),
             location: context.store.location().to_owned(),
             newest: delta.name.to_string(),
             at: stored_at(delta),
         })
     }
 
-    /// Runs [`Self::check_unnamed`] on the newest delta without a manifest, if the delta is so recent that
+    /// Runs [`Self::check_unattributed`] on the newest delta without a manifest, if the delta is so recent that
     /// its cluster must be assumed to exist.
-    pub(super) async fn check_recent_unnamed(
+    pub(super) async fn check_recent_unattributed(
         &self,
         context: &BackupContext,
         listing: &Listing,
@@ -118,11 +119,11 @@ impl PrefixClusters {
         let (period, now) = (delta_period(&context.settings), Timestamp::now());
         let is_recent_delta = |stored: &&StoredSnapshot| {
             stored.name.kind == SnapshotKind::Delta
-                && context.origins.is_unnamed(&stored.name)
+                && context.origins.is_unattributed(&stored.name)
                 && is_recent(stored.name.created_on, period, now)
         };
         match listing.snapshots.iter().rfind(is_recent_delta) {
-            Some(delta) => self.check_unnamed(context, listing, delta).await.map(drop),
+            Some(delta) => self.check_unattributed(context, listing, delta).await.map(drop),
             None => Ok(()),
         }
     }

@@ -49,7 +49,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
         }
         // A failed fence is no fault of retention, and isn't reported. Either another member leads, and this task is
         // canceled soon, or etcd didn't answer, and the run is repeated early.
-        if store.is_closed() {
+        if store.has_refused() {
             delay = period.min(MAX_FIRST_DELAY);
             continue;
         }

@@ -69,7 +69,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
             backoff.next_wait()
         };
         sync.report(context, result).await;
-        let _ = timeout(delay, superseded(context, chain.as_ref())).await;
+        let _ = timeout(delay, wait_for_key_change(context, chain.as_ref())).await;
     }
 }
 
@@ -83,7 +83,7 @@ fn identity_of_copy(context: &BackupContext) -> Option<ChainIdentity> {
 
 /// Waits until a change of the Secrets calls for an early copy: they don't open the `copied` chain, but would open a
 /// copy of the newest chain.
-async fn superseded(context: &BackupContext, copied: Option<&ChainIdentity>) {
+async fn wait_for_key_change(context: &BackupContext, copied: Option<&ChainIdentity>) {
     loop {
         sleep(secrets::CHECK_INTERVAL).await;
         if let Some(access) = context.settings.mounts.secondary()
@@ -163,7 +163,7 @@ impl SecondarySync {
         let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
         let collected = collect(&store, &decisions, Timestamp::now()).await;
         match collected.failed.first() {
-            Some(failed) if !store.is_closed() => {
+            Some(failed) if !store.has_refused() => {
                 let action = format!("delete {} in the second store", failed.key);
                 Err(SyncFailure::new(&action, &failed.error))
             }

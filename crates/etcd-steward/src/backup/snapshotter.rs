@@ -87,8 +87,8 @@ pub(super) struct Snapshotter {
     ends_with_final: bool,
     /// The time since which the watch has been behind the cluster's revision without delivering anything.
     watch_behind_since: Option<Instant>,
-    /// [`OwnChain::unnamed_fulls`] at the start.
-    unnamed_fulls: Arc<[SnapshotName]>,
+    /// [`OwnChain::unattributed_fulls`] at the start.
+    unattributed_fulls: Arc<[SnapshotName]>,
 }
 
 impl Snapshotter {
@@ -115,7 +115,7 @@ impl Snapshotter {
         let gap = (full.is_none() || stored.is_restored).then_some(current);
         let base = gap.unwrap_or(stored.last_revision);
         let since = stored.chain.newest().filter(|_| gap.is_none());
-        let since = since.map_or(now, |newest| written_after(newest, settings));
+        let since = since.map_or(now, |newest| complete_until(newest, settings));
         let collector = Collector::watch(&context.connector, base, since, settings.compression).await?;
         let is_delta_due = stored.last_revision != current && settings.delta_period.is_some();
         context.update_state(|state| {
@@ -139,7 +139,7 @@ impl Snapshotter {
             gap,
             ends_with_final,
             watch_behind_since: None,
-            unnamed_fulls: stored.unnamed_fulls,
+            unattributed_fulls: stored.unattributed_fulls,
         };
         // A failure from before this start is cleared only by a stored snapshot of its kind, so it is dropped unless
         // one is sure to come. After a gap, the full snapshot may leave nothing for a delta.
@@ -175,14 +175,14 @@ impl Snapshotter {
                 finished = self.jobs.finished() => self.finish(finished).await?,
                 request = requests.recv() => self.accept(request.ok_or(BackupError::NotLeader)?).await?,
                 due = self.schedule.next_due() => self.handle_due(due).await?,
-                Some(full) = external_snapshots.recv() => self.adopt(&full),
-                _ = secret_checks.tick() => self.follow_secrets(),
+                Some(full) = external_snapshots.recv() => self.continue_from(&full),
+                _ = secret_checks.tick() => self.check_keys(),
             }
         }
     }
 
     /// Makes a full snapshot due if the mounted keys don't open the newest chain, but would open a new one.
-    fn follow_secrets(&mut self) {
+    fn check_keys(&mut self) {
         if !self.jobs.fulls.is_running() && self.status.needs_new_chain() {
             self.jobs.fulls.set_due();
         }
@@ -241,7 +241,7 @@ impl Snapshotter {
             );
             self.set_gap(None);
             self.jobs.deltas.succeeded(full, None);
-            since = newest.map_or(since, |full| written_after(&full, &self.context.settings));
+            since = newest.map_or(since, |full| complete_until(&full, &self.context.settings));
             full
         } else {
             warn!(
@@ -294,7 +294,7 @@ impl Snapshotter {
             && let Some(delta) = self.backlog.pop()
         {
             let (context, fence) = (self.context.clone(), self.fence.clone());
-            let upload = store_delta(context, fence, delta, Arc::clone(&self.unnamed_fulls));
+            let upload = store_delta(context, fence, delta, Arc::clone(&self.unattributed_fulls));
             self.jobs.deltas.start(upload);
         }
         Ok(())
@@ -424,7 +424,7 @@ impl Snapshotter {
 
     /// Makes a newer full snapshot that something else has stored the start of the chain. The snapshot is ignored while
     /// the owner takes or needs one of its own, which will be newer still.
-    fn adopt(&mut self, full: &StoredSnapshot) {
+    fn continue_from(&mut self, full: &StoredSnapshot) {
         let newest = self.context.state().chain.full;
         let is_newer = newest.is_some_and(|newest| newest.name < full.name);
         if is_newer && !self.jobs.fulls.is_running() && self.gap.is_none() {
@@ -460,7 +460,7 @@ impl Snapshotter {
 }
 
 /// A time such that the snapshot has everything that was written before it.
-fn written_after(snapshot: &StoredSnapshot, settings: &BackupSettings) -> Timestamp {
+fn complete_until(snapshot: &StoredSnapshot, settings: &BackupSettings) -> Timestamp {
     let taken = snapshot.name.created_on;
     match snapshot.name.kind {
         SnapshotKind::Delta => taken,

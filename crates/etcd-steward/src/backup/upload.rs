@@ -229,7 +229,7 @@ pub(super) async fn store_delta(
     context: BackupContext,
     fence: Fence,
     delta: Delta,
-    unnamed_fulls: Arc<[SnapshotName]>,
+    unattributed_fulls: Arc<[SnapshotName]>,
 ) -> UploadResult {
     let (start, last) = (delta.start, delta.summary.last_revision);
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
@@ -248,7 +248,13 @@ pub(super) async fn store_delta(
     let (snapshot, identity) = context.settings.mounts.identify(uploading).await?;
     // After a slow upload, the check for the full snapshot is stale, and is repeated.
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
-        Box::pin(remove_if_orphaned(&context, &fence, &snapshot, &unnamed_fulls)).await?;
+        Box::pin(remove_if_orphaned(
+            &context,
+            &fence,
+            &snapshot,
+            &unattributed_fulls,
+        ))
+        .await?;
     }
     Ok(Uploaded {
         snapshot,
@@ -265,12 +271,12 @@ async fn remove_if_orphaned(
     context: &BackupContext,
     fence: &Fence,
     delta: &StoredSnapshot,
-    unnamed_fulls: &[SnapshotName],
+    unattributed_fulls: &[SnapshotName],
 ) -> Result<(), BackupError> {
     let Err(missing @ BackupError::SnapshotMissing(_)) = full_presence::check_newest(context).await else {
         return Ok(());
     };
-    let removed = match full_presence::lists_usable_full(context, unnamed_fulls).await {
+    let removed = match full_presence::lists_usable_full(context, unattributed_fulls).await {
         Ok(true) => Ok(()),
         Ok(false) => read_back::delete(context, fence, delta).await,
         Err(error) => Err(error.to_string()),
@@ -308,7 +314,7 @@ where
     loop {
         let put = match body().await {
             Ok(body) => {
-                let body = guarded(body, fence, &object.metadata).with_token(&token);
+                let body = fenced_body(body, fence, &object.metadata).with_token(&token);
                 Box::pin(put(context, fence, &name, body, &sent, object.read_back)).await
             }
             Err(BackupError::Store { source, .. }) => Err(source),
@@ -361,7 +367,7 @@ async fn put(
 
 /// Attaches `metadata` for the manifest to `body`, and a guard that cancels the upload unless the fence holds after the
 /// last byte.
-fn guarded(body: Body, fence: &Fence, metadata: &SnapshotMetadata) -> Body {
+fn fenced_body(body: Body, fence: &Fence, metadata: &SnapshotMetadata) -> Body {
     let (fence, metadata) = (fence.clone(), metadata.clone());
     body.with_metadata(move || metadata).with_guard(async move {
         let checked = fence.check().await;

@@ -12,8 +12,8 @@
 //!
 //! # Example
 //!
-//! The chain has a full snapshot at revision 100, and the deltas 101-120 and 121-140. A new backup owner reads all
-//! three, and finds the first delta truncated. `BackupVerified` becomes false, and a full snapshot at revision 150
+//! The chain has a full snapshot at revision 100, and the deltas 101-120 and 121-140. A new backup owner reads the
+//! chain, and finds the first delta truncated. `BackupVerified` becomes false, and a full snapshot at revision 150
 //! begins a new chain. That snapshot is verified at once, and the condition becomes true again.
 
 pub(super) mod key_counts;
@@ -138,7 +138,8 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
     if NewestChain::new(&listing).full.is_none() {
         return ChainVerdict::NoChain;
     }
-    judge(context, listing).await.unwrap_or_else(|refusal| {
+    let checked = check_restorable(context, listing).await;
+    checked.unwrap_or_else(|refusal| {
         let why = error_chain(&refusal);
         match (refusal.missing_setting(), refusal) {
             (Some(kind), _) => ChainVerdict::NeedsSetting(kind, why),
@@ -150,7 +151,7 @@ async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
 
 /// Checks the encryption, the content and the authentication of the newest chain in `listing`. The content of each
 /// snapshot is read only once, but manifests are checked each time, because the signing keys may have changed.
-async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict, Refusal> {
+async fn check_restorable(context: &BackupContext, listing: Listing) -> Result<ChainVerdict, Refusal> {
     let rules = Rules {
         on_damage: OnDamage::Refuse,
         ..Rules::newest(Purpose::Check, None)
@@ -172,7 +173,7 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
     let data_dir = context.settings.data_dir.clone();
     let verdict = spawn_blocking(move || {
         let accounts = data_dir.and_then(|data_dir| Accounts::of_data_dir(&data_dir).ok());
-        admit(destination, &plan, accounts)
+        check_authentication(destination, &plan, accounts)
             .map_or_else(ChainVerdict::Refused, |()| ChainVerdict::Intact(plan.revision))
     });
     Ok(verdict
@@ -185,7 +186,11 @@ async fn judge(context: &BackupContext, listing: Listing) -> Result<ChainVerdict
 /// `accounts` are the users and roles of the running database. They stand in for those of the full snapshot if both
 /// have the same state of authentication. Otherwise a new full snapshot is due anyway, and only the kind of the
 /// credentials is checked.
-fn admit(mut destination: Destination, plan: &Plan, accounts: Option<Accounts>) -> Result<(), Refusal> {
+fn check_authentication(
+    mut destination: Destination,
+    plan: &Plan,
+    accounts: Option<Accounts>,
+) -> Result<(), Refusal> {
     match accounts.filter(|accounts| Some(accounts.state) == plan.auth()) {
         // A restore creates the stewards' own user, so its login can't fail.
         _ if destination.credentials == Some(Credentials::Own) => {}

@@ -66,9 +66,9 @@ impl BackupFailures {
 
     /// Keeps the failure of each kind only if its flag is set. A kind of which no snapshot is due would otherwise never
     /// have its failure cleared.
-    pub(crate) fn retain(&mut self, full: bool, delta: bool) {
-        self.full = self.full.take().filter(|_| full);
-        self.delta = self.delta.take().filter(|_| delta);
+    pub(crate) fn retain(&mut self, keep_full: bool, keep_delta: bool) {
+        self.full = self.full.take().filter(|_| keep_full);
+        self.delta = self.delta.take().filter(|_| keep_delta);
     }
 }
 

@@ -139,7 +139,7 @@ impl<'a> Deletions<'a> {
         let (query, _stop_on_drop) = source::query(self.context, self.prefix, self.progress);
         let read = spawn_blocking(move || {
             let (mut logged, span) = (
-                Logged::default(),
+                LoggedDeletions::default(),
                 Span {
                     since: RestoreTarget::Revision(since),
                     ..Span::default()
@@ -149,7 +149,7 @@ impl<'a> Deletions<'a> {
                 logged.add(item);
                 Ok::<_, Refusal>(())
             });
-            read.map(|()| logged).map_err(source::of_reader)
+            read.map(|()| logged).map_err(source::reader_error)
         });
         let logged = read.await.map_err(io::Error::from)??;
         // A gap is permanent. So are missing revisions at the end, if this steward has just stored all that it can. If
@@ -195,23 +195,23 @@ enum Watched {
 
 /// The deletions that the backups have for the running cluster. The log is read from the newest change to the oldest.
 #[derive(Default)]
-struct Logged {
+struct LoggedDeletions {
     deleted: HashSet<KeyHash>,
     /// The last revision in the backups.
     end: i64,
     has_gap: bool,
     /// Whether the log has reached the timeline of a replaced cluster, whose changes are ignored.
-    is_complete: bool,
+    reached_replaced_cluster: bool,
 }
 
-impl Logged {
+impl LoggedDeletions {
     fn add(&mut self, item: LogItem) {
         match item {
-            _ if self.is_complete => {}
+            _ if self.reached_replaced_cluster => {}
             LogItem::Change(change) if change.is_deletion => self.deleted.extend([hash(&change.key)]),
             LogItem::Note(Note::End { revision, .. }) => self.end = revision,
             LogItem::Note(Note::Gap(_) | Note::Beginning { .. }) => self.has_gap = true,
-            LogItem::Note(Note::Abandoned { .. }) => self.is_complete = true,
+            LogItem::Note(Note::Abandoned { .. }) => self.reached_replaced_cluster = true,
             _ => {}
         }
     }

@@ -10,7 +10,7 @@ use steward_proto::v1::KeysPreview;
 use super::{
     error::KeyRestoreError,
     limits::Limits,
-    verdict::{Entry, Found},
+    verdict::{Entry, LiveKey},
 };
 use crate::{
     etcd::{self, CALL_TIMEOUT, EtcdError, call, hex_id, session::Session},
@@ -88,7 +88,7 @@ impl LiveKeys {
     }
 
     /// What the cluster has for each of the keys, and the revision of the last read.
-    pub(super) async fn read(&self, batch: &[Entry]) -> Result<(Vec<Option<Found>>, i64), KeyRestoreError> {
+    pub(super) async fn read(&self, batch: &[Entry]) -> Result<(Vec<Option<LiveKey>>, i64), KeyRestoreError> {
         match self.read_at_once(batch, MAX_ANSWER_BYTES).await {
             Err(KeyRestoreError::Etcd(error)) if error.is_answer_too_large() => {}
             read => return read,
@@ -106,7 +106,7 @@ impl LiveKeys {
         &self,
         batch: &[Entry],
         max_bytes: usize,
-    ) -> Result<(Vec<Option<Found>>, i64), KeyRestoreError> {
+    ) -> Result<(Vec<Option<LiveKey>>, i64), KeyRestoreError> {
         let read = self.session.request(|client| async move {
             let gets: Vec<_> = batch
                 .iter()
@@ -125,7 +125,7 @@ impl LiveKeys {
             let TxnOpResponse::Get(range) = answer else {
                 return None;
             };
-            range.kvs().first().map(|live| Found {
+            range.kvs().first().map(|live| LiveKey {
                 has_stored_value: live.value() == entry.value,
                 has_lease: live.lease() != 0,
                 create_revision: live.create_revision(),

@@ -39,7 +39,7 @@ impl Source {
             .map_err(io::Error::other)?;
         let (query, _stop_on_drop) = query(context, prefix, progress);
         let mut backups = Backups::open(&backups.store, rules).await?;
-        let (plan, keys) = keys::at(&mut backups, &query).await.map_err(of_reader)?;
+        let (plan, keys) = keys::at(&mut backups, &query).await.map_err(reader_error)?;
         let caveats = keys::caveats(&backups, &point, &plan, keys.revision());
         Ok(Self {
             revision: keys.revision(),
@@ -122,7 +122,7 @@ pub(super) fn query(
 }
 
 /// Converts an error of a [`query`]. A full volume gets an error of its own, because a retry doesn't help.
-pub(super) fn of_reader(refusal: Refusal) -> KeyRestoreError {
+pub(super) fn reader_error(refusal: Refusal) -> KeyRestoreError {
     if volume::is_full(&refusal) {
         return Refusal::VolumeTooSmall("a copy of the backups beside the database".to_owned()).into();
     }

@@ -20,18 +20,18 @@ impl Entry {
 
 /// What the user has asked for, and the revisions by which later writes are recognized.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct KeyPolicy {
     pub(super) overwrite: bool,
     /// The cluster's revision at the preview.
-    pub(super) previewed: i64,
+    pub(super) preview_revision: i64,
     /// The cluster's revision before the first attempt to write. A key that has received the stored value after this
     /// revision counts as written by the restore.
-    pub(super) started: i64,
+    pub(super) start_revision: i64,
 }
 
 /// A key as the cluster has it now.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct LiveKey {
     /// Whether the key has the same value as in the backups.
     pub(super) has_stored_value: bool,
     pub(super) has_lease: bool,
@@ -44,9 +44,7 @@ pub(super) enum Verdict {
     /// The key is missing, and is to be created.
     Create,
     /// The key has another value, and is to be overwritten if it still has this modification revision.
-    Overwrite {
-        mod_revision: i64,
-    },
+    Overwrite { mod_revision: i64 },
     /// An earlier attempt has created the key.
     Created,
     /// An earlier attempt has overwritten the key.
@@ -73,10 +71,10 @@ impl Verdict {
     }
 }
 
-impl Terms {
+impl KeyPolicy {
     /// Decides about one key. `had_lease` says whether it has a lease in the backups, `found` is its state in the
     /// cluster, and `was_deleted` says whether a client has deleted it since the preview.
-    pub(super) fn judge(self, had_lease: bool, found: Option<Found>, was_deleted: bool) -> Verdict {
+    pub(super) fn decide(self, had_lease: bool, found: Option<LiveKey>, was_deleted: bool) -> Verdict {
         // A leased key can't be restored. Without its lease it would never expire, and with the lease it would claim
         // that an owner is alive that may be gone.
         if had_lease {
@@ -90,15 +88,16 @@ impl Terms {
             };
         };
         let is_restored = found.has_stored_value && !found.has_lease;
-        let is_recent = found.mod_revision > self.started;
+        let is_recent = found.mod_revision > self.start_revision;
         // The first two cases recognize the writes of an earlier attempt, so that a retry reports the same counts.
         if is_restored && is_recent && found.create_revision == found.mod_revision {
             Verdict::Created
-        } else if is_restored && is_recent && self.overwrite && found.create_revision <= self.previewed {
+        } else if is_restored && is_recent && self.overwrite && found.create_revision <= self.preview_revision
+        {
             Verdict::Overwritten
         } else if is_restored {
             Verdict::Identical
-        } else if found.mod_revision > self.previewed {
+        } else if found.mod_revision > self.preview_revision {
             Verdict::Changed
         } else if found.has_lease {
             Verdict::Leased
@@ -116,15 +115,15 @@ impl Terms {
 mod tests {
     use super::{Verdict::*, *};
 
-    /// The preview was at revision 10, and the first attempt began at 20.
-    fn verdicts(had_lease: bool, found: Option<Found>, was_deleted: bool) -> [Verdict; 2] {
+    /// The verdicts without and with `overwrite`. The preview was at revision 10, and the first attempt began at 20.
+    fn verdicts(had_lease: bool, found: Option<LiveKey>, was_deleted: bool) -> [Verdict; 2] {
         [false, true].map(|overwrite| {
-            let terms = Terms {
+            let policy = KeyPolicy {
                 overwrite,
-                previewed: 10,
-                started: 20,
+                preview_revision: 10,
+                start_revision: 20,
             };
-            terms.judge(had_lease, found, was_deleted)
+            policy.decide(had_lease, found, was_deleted)
         })
     }
 
@@ -137,26 +136,35 @@ mod tests {
 
     #[test]
     fn an_existing_key_is_written_only_as_the_preview_has_seen_it() {
-        for (has_stored_value, has_lease, create_revision, mod_revision, expected) in [
-            (false, false, 2, 10, [Different, Overwrite { mod_revision: 10 }]),
-            (false, false, 2, 11, [Changed; 2]),
-            (false, false, 11, 11, [Changed; 2]),
-            (false, false, 21, 22, [Changed; 2]),
-            (false, true, 2, 5, [Leased; 2]),
-            (true, true, 2, 5, [Leased; 2]),
-            (true, true, 21, 21, [Changed; 2]),
-            (true, false, 2, 5, [Identical; 2]),
-            (true, false, 20, 20, [Identical; 2]),
-            (true, false, 21, 21, [Created; 2]),
-            (true, false, 2, 21, [Identical, Overwritten]),
-            (true, false, 11, 21, [Identical; 2]),
+        // Each key is given by the revisions of its creation and of its last modification.
+        let other_value = |create_revision, mod_revision| LiveKey {
+            has_stored_value: false,
+            has_lease: false,
+            create_revision,
+            mod_revision,
+        };
+        let stored_value = |create_revision, mod_revision| LiveKey {
+            has_stored_value: true,
+            ..other_value(create_revision, mod_revision)
+        };
+        let leased = |key: LiveKey| LiveKey {
+            has_lease: true,
+            ..key
+        };
+        for (found, expected) in [
+            (other_value(2, 10), [Different, Overwrite { mod_revision: 10 }]),
+            (other_value(2, 11), [Changed; 2]),
+            (other_value(11, 11), [Changed; 2]),
+            (other_value(21, 22), [Changed; 2]),
+            (leased(other_value(2, 5)), [Leased; 2]),
+            (leased(stored_value(2, 5)), [Leased; 2]),
+            (leased(stored_value(21, 21)), [Changed; 2]),
+            (stored_value(2, 5), [Identical; 2]),
+            (stored_value(20, 20), [Identical; 2]),
+            (stored_value(21, 21), [Created; 2]),
+            (stored_value(2, 21), [Identical, Overwritten]),
+            (stored_value(11, 21), [Identical; 2]),
         ] {
-            let found = Found {
-                has_stored_value,
-                has_lease,
-                create_revision,
-                mod_revision,
-            };
             assert_eq!(verdicts(false, Some(found), false), expected, "{found:?}");
             assert_eq!(verdicts(true, Some(found), false), [Leased; 2], "{found:?}");
         }

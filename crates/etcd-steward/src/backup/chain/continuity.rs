@@ -176,7 +176,7 @@ async fn compare_full(
         )));
     }
     let Some(event) = metadata.last_event.as_ref() else {
-        if metadata.keys.is_some() && begins_at(context, revision).await? {
+        if metadata.keys.is_some() && history_begins_at(context, revision).await? {
             return Ok(Continuity::Own);
         }
         let why = format!("the manifest of {name} names no event");
@@ -195,7 +195,7 @@ async fn compare_full(
 
 /// Whether this cluster was restored, and its history begins at `revision`. A restore raises the revision without an
 /// event, and compacts all earlier ones, so a full snapshot at that revision has no last event to compare.
-async fn begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdError> {
+async fn history_begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdError> {
     let connector = &context.connector;
     Ok(revision > MIN_REVISION_BUMP
         && unless_compacted(connector.count_keys(revision - 1).await)?.is_none()
@@ -237,7 +237,7 @@ async fn read_last_event(context: &BackupContext, delta: &StoredSnapshot) -> Res
 
 /// Whether `full` ends with the same event as `other`, a snapshot that ends at the same revision. If `other` is known
 /// to be this cluster's, this proves the same of `full`, even after etcd has compacted the revision.
-pub(in crate::backup) async fn ends_like(
+pub(in crate::backup) async fn ends_with_same_event(
     context: &BackupContext,
     full: &StoredSnapshot,
     other: &StoredSnapshot,

@@ -86,7 +86,9 @@ async fn check_continuity(
     let chain = &state.chain;
     let mut own = chain.deltas.iter().chain(&chain.full);
     match own.find(|stored| stored.name.last_revision == end) {
-        Some(own) if Box::pin(continuity::ends_like(context, full, own)).await? => Ok(Continuity::Own),
+        Some(own) if Box::pin(continuity::ends_with_same_event(context, full, own)).await? => {
+            Ok(Continuity::Own)
+        }
         _ => Ok(continuity),
     }
 }

@@ -68,7 +68,7 @@ pub(in crate::backup) async fn is_missing(
 /// owner started.
 pub(in crate::backup) async fn lists_usable_full(
     context: &BackupContext,
-    unnamed: &[SnapshotName],
+    unattributed: &[SnapshotName],
 ) -> Result<bool, snapstore::Error> {
     let mut fulls = context.store.list().await?.snapshots;
     fulls.retain(|stored| stored.name.kind == SnapshotKind::Full);
@@ -76,7 +76,7 @@ pub(in crate::backup) async fn lists_usable_full(
     let own = context.cluster_id();
     Ok(fulls.iter().any(|full| match context.origins.get(&full.name) {
         Some(origin) => Some(origin.cluster) == own,
-        None => unnamed.contains(&full.name),
+        None => unattributed.contains(&full.name),
     }))
 }
 

@@ -70,7 +70,7 @@ impl Origins {
 
     /// Whether the snapshot is *unattributed*: no manifest names its cluster, as with snapshots of etcd-backup-restore.
     /// False if the snapshot wasn't looked up yet.
-    pub(in crate::backup) fn is_unnamed(&self, name: &SnapshotName) -> bool {
+    pub(in crate::backup) fn is_unattributed(&self, name: &SnapshotName) -> bool {
         matches!(self.lock().get(name), Some(None))
     }
 
@@ -129,7 +129,7 @@ impl Origins {
             .clusters(listing)
             .iter()
             .any(|backups| backups.origin.cluster != own_cluster)
-            || all().any(|stored| self.is_unnamed(&stored.name));
+            || all().any(|stored| self.is_unattributed(&stored.name));
         if has_others {
             self.read(store, all()).await?;
         }

@@ -13,7 +13,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{MAX_LISTING_INTERVAL, PrefixClusters, UNNAMED_CLUSTER, describe};
+use super::{MAX_LISTING_INTERVAL, PrefixClusters, UNATTRIBUTED_CLUSTER, describe};
 use crate::{
     backup::{
         chain::{alterations::Alterations, external_snapshots::ExternalSnapshots},
@@ -95,7 +95,7 @@ impl PrefixWatch {
         read.await.map_err(store_error)?;
         let clusters = PrefixClusters::read(context, &listing).await?;
         clusters.check_precedence(context)?;
-        self.check_unnamed(context, &clusters, &listing, &new_deltas)
+        self.check_unattributed(context, &clusters, &listing, &new_deltas)
             .await?;
         notify_unaware(context, &clusters).await;
         let cluster = &clusters.origin.cluster;
@@ -146,26 +146,26 @@ impl PrefixWatch {
 
     /// Checks the newest of the new unattributed deltas. It needn't be of another cluster: during a takeover,
     /// etcd-backup-restore may store deltas of this one.
-    async fn check_unnamed(
+    async fn check_unattributed(
         &mut self,
         context: &BackupContext,
         clusters: &PrefixClusters,
         listing: &Listing,
         new_deltas: &[StoredSnapshot],
     ) -> Result<(), BackupError> {
-        let unnamed = new_deltas
+        let unattributed = new_deltas
             .iter()
-            .filter(|stored| context.origins.is_unnamed(&stored.name));
-        let unnamed: Vec<_> = unnamed.collect();
-        let Some(newest) = unnamed.last() else {
+            .filter(|stored| context.origins.is_unattributed(&stored.name));
+        let unattributed: Vec<_> = unattributed.collect();
+        let Some(newest) = unattributed.last() else {
             return Ok(());
         };
-        let is_later_cluster = clusters.check_unnamed(context, listing, newest).await?;
+        let is_later_cluster = clusters.check_unattributed(context, listing, newest).await?;
         if let Some(seen) = &mut self.seen_deltas {
-            seen.extend(unnamed.iter().map(|stored| stored.name.clone()));
+            seen.extend(unattributed.iter().map(|stored| stored.name.clone()));
         }
         if is_later_cluster {
-            report_shared(context, UNNAMED_CLUSTER, &newest.name.to_string()).await;
+            report_shared(context, UNATTRIBUTED_CLUSTER, &newest.name.to_string()).await;
         }
         Ok(())
     }

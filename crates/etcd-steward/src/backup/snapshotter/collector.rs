@@ -30,14 +30,14 @@ const MAX_CACHED_LEASES: usize = 10_000;
 
 /// Describes the events that the watch reads late, because they were written before it started or while it was paused.
 #[derive(Debug, Clone, Copy)]
-struct Delay {
+struct WatchLag {
     /// The late events were written after this time.
     since: Timestamp,
     /// The revision of the last late event. While it is `None`, all events count as late.
     until: Option<i64>,
 }
 
-impl Delay {
+impl WatchLag {
     /// The earliest time at which the event at `revision` can have been written, or `None` if it isn't late.
     fn not_before(self, revision: i64) -> Option<Timestamp> {
         self.until
@@ -54,7 +54,7 @@ impl Delay {
 pub(super) struct Collector {
     session: Session,
     watch: Watch,
-    delay: Delay,
+    lag: WatchLag,
     pub(super) delta: NextDelta,
     lease_ttls: HashMap<i64, Option<i64>>,
 }
@@ -78,11 +78,11 @@ impl Collector {
         let mut collector = Self {
             session: Session::local(connector).await?,
             watch: Watch::batched(connector, base + 1).await?,
-            delay: Delay { since, until: None },
+            lag: WatchLag { since, until: None },
             delta: NextDelta::new(base, compression),
             lease_ttls: HashMap::new(),
         };
-        collector.end_delay().await;
+        collector.mark_end_of_lag().await;
         Ok(collector)
     }
 
@@ -104,28 +104,28 @@ impl Collector {
     /// from an earlier pause, the earlier lower bound stays.
     pub(super) fn pause(&mut self) {
         if self
-            .delay
+            .lag
             .until
             .take()
             .is_some_and(|until| until <= self.delta.last())
         {
-            self.delay.since = Timestamp::now();
+            self.lag.since = Timestamp::now();
         }
     }
 
     /// Completes the next delta. `None` if it has no events.
     pub(super) fn finish_delta(&mut self) -> Result<Option<Delta>, BackupError> {
-        let closed_at = self.delay.read_until(self.delta.last());
+        let closed_at = self.lag.read_until(self.delta.last());
         self.delta.finish(closed_at)
     }
 
     /// Takes the cluster's current revision as the last late one. Later events are read as they are written.
-    async fn end_delay(&mut self) {
+    async fn mark_end_of_lag(&mut self) {
         let read = self
             .session
             .request(|mut client| async move { revision(&mut client).await });
         match read.await {
-            Ok(current) => self.delay.until = Some(current),
+            Ok(current) => self.lag.until = Some(current),
             Err(error) => debug!(%error, "it isn't known yet which events are late"),
         }
     }
@@ -133,8 +133,8 @@ impl Collector {
     /// Adds the events of a response. A delta never ends within a revision, so the last revision of a
     /// fragment is added when it is complete.
     pub(super) async fn add(&mut self, response: WatchResponse) -> Result<(), BackupError> {
-        if self.delay.until.is_none() {
-            self.end_delay().await;
+        if self.lag.until.is_none() {
+            self.mark_end_of_lag().await;
         }
         let is_fragment = response.0.fragment;
         for event in response.0.events {
@@ -145,7 +145,7 @@ impl Collector {
             };
             let Some(kv) = event.kv else { continue };
             let lease_ttl = self.lease_ttl(kv.lease).await;
-            let not_before = self.delay.not_before(kv.mod_revision);
+            let not_before = self.lag.not_before(kv.mod_revision);
             self.delta.add(Event {
                 not_before,
                 ..new_event(kind, kv, lease_ttl)
@@ -213,17 +213,17 @@ mod tests {
     /// Otherwise a restore to a time during an outage of the store would return an older state.
     #[test]
     fn a_delta_does_not_cover_the_time_of_events_that_are_not_read_yet() {
-        for (until, is_delayed) in [
+        for (until, is_late) in [
             (None, true),
             (Some(11), true),
             (Some(10), false),
             (Some(9), false),
         ] {
-            let delay = Delay {
+            let lag = WatchLag {
                 since: second(1_700_000_000),
                 until,
             };
-            assert_eq!(delay.read_until(10) == delay.since, is_delayed, "{until:?}");
+            assert_eq!(lag.read_until(10) == lag.since, is_late, "{until:?}");
         }
     }
 }

@@ -148,8 +148,8 @@ impl FullJobs {
 
     /// Returns the marks of the next snapshot if it has to start now, and makes the requests that it serves its
     /// waiters. `has_gap` says that no delta can be stored before a full snapshot.
-    pub(super) fn next(&mut self, is_needed: bool) -> Option<SnapshotMarks> {
-        let is_due = (self.due.is_some() || is_needed) && self.retry_at.is_none();
+    pub(super) fn next(&mut self, has_gap: bool) -> Option<SnapshotMarks> {
+        let is_due = (self.due.is_some() || has_gap) && self.retry_at.is_none();
         if self.job.is_some() || (!is_due && self.requests.is_empty()) {
             return None;
         }
@@ -229,7 +229,7 @@ impl FullJobs {
 pub(super) struct DeltaJobs {
     job: Option<Job>,
     /// The store has all revisions up to this one.
-    end: i64,
+    stored_until: i64,
     is_due: bool,
     /// The waiting callers, each with the revision that the store has to reach.
     waiters: Vec<(i64, Waiter)>,
@@ -240,10 +240,10 @@ pub(super) struct DeltaJobs {
 
 impl DeltaJobs {
     /// The store has all revisions up to `stored_until`.
-    pub(super) fn new(end: i64) -> Self {
+    pub(super) fn new(stored_until: i64) -> Self {
         Self {
             job: None,
-            end,
+            stored_until,
             is_due: false,
             waiters: Vec::new(),
             current: watch::Sender::new(0),
@@ -292,7 +292,7 @@ impl DeltaJobs {
     /// Records that the store has all revisions up to `revision`, and answers the callers that waited for them.
     /// `snapshot` is the delta that has achieved this, if any.
     pub(super) fn succeeded(&mut self, revision: i64, snapshot: Option<&StoredSnapshot>) {
-        self.end = self.end.max(revision);
+        self.stored_until = self.stored_until.max(revision);
         self.answer(snapshot);
     }
 
@@ -303,7 +303,7 @@ impl DeltaJobs {
     }
 
     fn answer(&mut self, snapshot: Option<&StoredSnapshot>) {
-        let end = self.end;
+        let end = self.stored_until;
         let snapshot = snapshot.filter(|snapshot| snapshot.name.kind == SnapshotKind::Delta);
         for (_, waiter) in self.waiters.extract_if(.., |(revision, _)| *revision <= end) {
             let _ = waiter.send(Ok(snapshot.cloned()));

@@ -40,7 +40,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use super::{next_delta::NextDelta, own_chain::without_unrestorable, status::snapshot_info, written_after};
+use super::{complete_until, next_delta::NextDelta, own_chain::without_unrestorable, status::snapshot_info};
 use crate::{
     backup::{
         context::BackupContext,
@@ -309,7 +309,7 @@ fn read_delta(
         } else {
             delta.add(Event {
                 time: Some(now),
-                not_before: Some(written_after(newest, settings)),
+                not_before: Some(complete_until(newest, settings)),
                 ..event
             })
         }

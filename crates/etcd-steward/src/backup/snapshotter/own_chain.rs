@@ -54,7 +54,7 @@ pub(super) struct OwnChain {
     /// counts as a backup of the data, but no delta may continue it.
     pub(super) is_restored: bool,
     /// The full snapshots in the store whose cluster no manifest names. They may be this cluster's.
-    pub(super) unnamed_fulls: Arc<[SnapshotName]>,
+    pub(super) unattributed_fulls: Arc<[SnapshotName]>,
 }
 
 impl OwnChain {
@@ -66,42 +66,42 @@ impl OwnChain {
         let newest = NewestChain::new(&listing);
         let clusters = PrefixClusters::read(context, &listing).await?;
         let is_same_etcd = is_of_same_etcd(context, &newest);
-        let restored_at = context.status.read(|status| {
-            let database = || restored_beyond(status, &newest).filter(|_| is_same_etcd);
-            restored_at(status, &newest).or_else(database)
+        let covered_by_restore = context.status.read(|status| {
+            let database = || restored_from_database(status, &newest).filter(|_| is_same_etcd);
+            restored_from_chain(status, &newest).or_else(database)
         });
         clusters.check_precedence(context)?;
-        clusters.check_recent_unnamed(context, &listing).await?;
+        clusters.check_recent_unattributed(context, &listing).await?;
         final_request::resume(context, listing.clone()).await?;
         let names = listing.snapshots.iter().map(|stored| &stored.name);
-        let unnamed =
+        let unattributed =
             names.filter(|name| name.kind == SnapshotKind::Full && context.origins.get(name).is_none());
-        let unnamed_fulls = unnamed.cloned().collect();
-        if let Some(last_revision) = restored_at {
+        let unattributed_fulls = unattributed.cloned().collect();
+        if let Some(last_revision) = covered_by_restore {
             return Ok(Self {
                 chain: newest,
                 last_revision,
                 is_restored: true,
-                unnamed_fulls,
+                unattributed_fulls,
             });
         }
         let newest = NewestChain::new(&clusters.own_snapshots(context, listing));
-        let mut chain = check_history(context, newest, current).await?;
-        if chain.full.is_some() && !Box::pin(fits_keys(context, &chain)).await {
+        let mut chain = continuable_chain(context, newest, current).await?;
+        if chain.full.is_some() && !Box::pin(opens_with_pod_keys(context, &chain)).await {
             chain = NewestChain::default();
         }
         Ok(Self {
             last_revision: chain.last_revision(),
             chain,
             is_restored: false,
-            unnamed_fulls,
+            unattributed_fulls,
         })
     }
 }
 
 /// Returns the restorable part of the chain if it passes the continuity check, and an empty chain otherwise. Fails if
 /// the chain is ahead of the cluster's revision `current`.
-async fn check_history(
+async fn continuable_chain(
     context: &BackupContext,
     chain: NewestChain,
     current: i64,
@@ -146,7 +146,7 @@ fn is_of_replaced_cluster(context: &BackupContext, full: &StoredSnapshot) -> boo
 /// Whether the pod's keys open the chain, and the chain is encrypted if there are encryption keys. The owner is about
 /// to report in its status that they do. A transient error counts as yes, because verification checks the same a moment
 /// later.
-async fn fits_keys(context: &BackupContext, chain: &NewestChain) -> bool {
+async fn opens_with_pod_keys(context: &BackupContext, chain: &NewestChain) -> bool {
     let keys = context.settings.mounts.secrets().keys;
     if keys == BackupKeys::default() {
         return true;
@@ -184,7 +184,7 @@ pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
     };
     let mut end = full.name.last_revision;
     chain.deltas.retain(|delta| {
-        let follows = chain::continues(&link(delta), end, Some(OWN_CLUSTER));
+        let follows = chain::continues(&snapshot_ref(delta), end, Some(OWN_CLUSTER));
         if follows {
             end = end.max(delta.name.last_revision);
         } else {
@@ -204,7 +204,7 @@ pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
 /// cluster.
 const OWN_CLUSTER: u64 = 0;
 
-fn link(delta: &StoredSnapshot) -> SnapshotRef {
+fn snapshot_ref(delta: &StoredSnapshot) -> SnapshotRef {
     SnapshotRef {
         kind: SnapshotKind::Delta,
         start: delta.name.start_revision,
@@ -217,7 +217,7 @@ fn link(delta: &StoredSnapshot) -> SnapshotRef {
 
 /// The cluster's first revision, if it was restored from exactly this chain, up to its end. The chain then has the
 /// cluster's data at that revision, although the restore may have raised the number.
-fn restored_at(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
+fn restored_from_chain(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     let last = completed_restoration(status)?;
     let full = chain.full.as_ref()?.name.to_string();
     let is_newest = last.snapshot.as_ref() == Some(&full) && last.revision == Some(chain.last_revision());
@@ -227,7 +227,7 @@ fn restored_at(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
 /// The revision that counts as stored if the cluster was restored from a member's database that was ahead of the chain.
 /// It is the cluster's first revision, minus the number of revisions that the chain lacks, so that exactly those are
 /// reported as uncovered.
-fn restored_beyond(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
+fn restored_from_database(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
     let last = completed_restoration(status).filter(|last| last.snapshot.is_none())?;
     let revision = last.revision?;
     let unstored = revision - chain.last_revision();
@@ -339,7 +339,7 @@ mod tests {
             (status(success.clone(), FULL, 14, None), None),
             (status(failed.clone(), "", 14, None), None),
         ] {
-            assert_eq!(restored_beyond(&status, &chain), expected);
+            assert_eq!(restored_from_database(&status, &chain), expected);
         }
         for (status, expected) in [
             (EtcdMemberStatus::default(), None),
@@ -355,7 +355,7 @@ mod tests {
             ),
             (status(failed, FULL, 11, Some(7)), None),
         ] {
-            assert_eq!(restored_at(&status, &chain), expected);
+            assert_eq!(restored_from_chain(&status, &chain), expected);
         }
     }
 }
