@@ -1,4 +1,5 @@
-//! Which installation carries out a task: that of its Etcd. Without an Etcd, the task's own label decides.
+//! Decides which installation of Druid carries out a task: the one whose class the task's Etcd has. Without an Etcd,
+//! the task's own label decides.
 
 use api::{
     Namespaced,
@@ -13,7 +14,8 @@ use kube::{
 use operator::{Context, RequestError, cache, reconcile::Guarded, request_error};
 use serde_json::json;
 
-/// The class of a task. A cache could lack an Etcd that was created together with it.
+/// The class of a task. The Etcd is read from the API server, because a cache could lack one that was created together
+/// with the task.
 pub(crate) async fn of_task(client: &Client, task: &Guarded<EtcdOpsTask>) -> Result<String, RequestError> {
     if let Some(name) = etcd_name(task) {
         let etcds = Api::<Guarded<Etcd>>::namespaced(client.clone(), &task.namespace_any());

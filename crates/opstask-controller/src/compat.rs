@@ -2,7 +2,8 @@
 
 use api::v1alpha1::{BackupProof, ChainIdentity, MaintenanceResult};
 
-/// The chain that a proof has restored. Releases up to 0.2.0 have recorded none, so the one `in_store` stands in for it.
+/// The chain that a proof has restored. Releases up to 0.2.0 didn't record it, so for their proofs the chain that is
+/// `in_store` is assumed.
 pub(crate) fn proven_chain(proof: &BackupProof, in_store: Option<ChainIdentity>) -> Option<ChainIdentity> {
     proof
         .chain

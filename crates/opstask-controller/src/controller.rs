@@ -1,4 +1,22 @@
-//! The driver: read → admit → execute → report; then expiry, or cancellation when a task is deleted.
+//! The driver that all types of tasks share. It decides when a task starts, is retried, times out and is cleaned up.
+//! The task's [`Handler`] does the work in between.
+//!
+//! # Invariants
+//!
+//! - Each reconcile begins with an uncached read of the task. The cache may lack the last status, and a step that was
+//!   completed would run again.
+//! - A task starts only under its queue's admission lock, after an uncached list of the queue. Otherwise two reconciles
+//!   could race, and each start a task.
+//! - A task has its finalizer before it starts, and keeps it until its work is cancelled or [`CANCEL_TIMEOUT`] is over.
+//!   The next task of the queue waits for the finalizer, so that it doesn't run beside that work.
+//! - Preconditions are checked when it is the task's turn, not when it is created. The tasks before it may change them.
+//!
+//! # Example
+//!
+//! A snapshot task is created while a defragmentation of the same Etcd runs, and stays `Pending`. When the
+//! defragmentation has ended and lost its finalizer, the snapshot task's preconditions are checked, and it becomes
+//! `InProgress`. Its handler is called until it reports `Done` or a permanent error, or the deadline passes. The next
+//! reconcile removes the finalizer, and the task is deleted after its time to live.
 
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -34,10 +52,9 @@ use crate::{
     work::watch::{OperationWatcher, task_ref},
 };
 
-/// The end of a task triggers a reconcile of those that wait for it. This is for an event that the watch
-/// missed.
+/// How often a waiting task is reconciled, in case the watch has missed the end of the task ahead of it.
 const WAITING_RESYNC: Duration = Duration::from_mins(1);
-/// A change of an operation triggers a reconcile of its task. This is for a stream that hangs.
+/// How often a task with a running operation is reconciled, in case the stream of the operation's changes hangs.
 const RUNNING_RESYNC: Duration = Duration::from_secs(30);
 /// How long a task that has failed or is being deleted waits for its operation to be cancelled. A steward that can't be
 /// reached for so long has most likely stopped, and the operation with it.
@@ -82,9 +99,10 @@ pub(crate) struct TaskController {
     pub(crate) members: Cache<EtcdMember>,
     pub(crate) operations: OperationWatcher,
     pub(crate) metrics: TaskMetrics,
-    /// By queue. Held while a task is admitted, so that two tasks of one queue never start at the same time.
+    /// One mutex per queue. It is locked while a task is admitted, so that two tasks of a queue never start at once.
     pub(crate) admission: KeyedMutex,
-    /// By namespace. Held while the records of [`intents`] are read and written, which several queues share.
+    /// One mutex per namespace. It is locked while the records of [`intents`] are read and written, because the queues
+    /// of a namespace share them.
     pub(crate) intents: KeyedMutex,
 }
 
@@ -143,7 +161,9 @@ impl TaskController {
         Ok(Action::requeue(Duration::ZERO))
     }
 
-    /// Starts a pending task if nothing is in its way, and passes on one that has started before.
+    /// Starts a pending task if it is first in its queue and its preconditions are met.
+    ///
+    /// Returns `Continue` with a task that runs, and `Break` if the task waits or was rejected.
     async fn admit(&self, task: EtcdOpsTask) -> Result<ControlFlow<Action, EtcdOpsTask>, ReconcileError> {
         if lifecycle::is_running(&task) {
             return Ok(ControlFlow::Continue(task));
@@ -152,7 +172,7 @@ impl TaskController {
             Ok(handler) => handler,
             Err(error) => return self.reject(&task, condition::UNSUPPORTED, vec![error]).await,
         };
-        // Only a task that may be able to start holds up others.
+        // The cache is asked first, so that a task that is blocked anyway neither takes the lock nor lists its queue.
         if let Some(blocked_by) = self.blocked_by_cached(&task) {
             return self.wait_for(&task, blocked_by).await;
         }
@@ -173,8 +193,8 @@ impl TaskController {
                 preconditions::FORMATION_INTERVAL,
             )));
         }
-        // A task that is rejected below has had its turn too. Otherwise it would start on some later day, when its
-        // preconditions are met.
+        // The intent is recorded before the preconditions are checked, so a rejected task has used its turn too.
+        // Otherwise a GitOps tool could create it again, and it would start on some later day, when nobody expects it.
         if let Some(error) = intents::take_turn(&self.context.client, &context).await? {
             return self
                 .reject(&context.task, condition::ALREADY_RUN, vec![error])
@@ -225,7 +245,9 @@ impl TaskController {
         self.finish(task, None, rejection).await.map(ControlFlow::Break)
     }
 
-    /// Calls the handler, and writes down what came of it.
+    /// Calls the handler once, and records the outcome in the task's status.
+    ///
+    /// The deadline is checked after the call, so work that is found complete counts as a success even if it is late.
     async fn execute(&self, task: EtcdOpsTask) -> Result<Action, ReconcileError> {
         let handler = match self.handlers.of(&task) {
             Ok(handler) => handler,
@@ -277,12 +299,13 @@ impl TaskController {
         self.operations.stop(&task_ref(task));
         self.metrics.task_finished(&finished, clock::now());
         report::publish_end(&self.context, &finished, etcd).await;
-        // The next reconcile lets the task go.
+        // The next reconcile cancels what still runs, and removes the finalizer.
         Ok(Action::requeue(Duration::ZERO))
     }
 
-    /// Lets a finished task go, and deletes it when its time to live is over. With the finalizer, its namespace
-    /// couldn't be deleted once Druid is uninstalled.
+    /// Releases a finished task, and deletes it when its time to live is over.
+    ///
+    /// The finalizer is removed at once. If it stayed, the namespace couldn't be deleted once Druid is uninstalled.
     async fn expire(&self, task: &EtcdOpsTask, expiry: Timestamp) -> Result<Action, ReconcileError> {
         self.release(task).await?;
         if lifecycle::is_kept_applied(task) {
@@ -301,6 +324,7 @@ impl TaskController {
     /// Stops what still runs for a task that has finished or is being deleted, and removes its finalizer.
     async fn release(&self, task: &EtcdOpsTask) -> Result<(), ReconcileError> {
         self.operations.stop(&task_ref(task));
+        // The handler is needed only if the task can have left work behind.
         let handler = self
             .handlers
             .of(task)
@@ -321,7 +345,8 @@ impl TaskController {
         let progress = TaskProgress::of(task);
         if let Err(error) = handler.cancel(&context, &progress).await {
             let waited = lifecycle::ended_at(task).map(|ended| clock::now().duration_since(ended));
-            // A lock or a Job would stay for ever.
+            // Errors of the API server are retried without a limit. Giving up would leave the task's Job, or its lock
+            // on the Etcd, behind.
             if waited < Some(CANCEL_TIMEOUT) || error.code == API_SERVER_ERROR {
                 self.report_cleanup(task, LastOperationState::InProgress, &error.message)
                     .await?;
@@ -352,7 +377,8 @@ impl TaskController {
         Ok(())
     }
 
-    /// Until a task is deleted, its `lastOperation` says how it has ended.
+    /// Reports the cleanup in `lastOperation`, but only for a task that is being deleted. Until then, that field has to
+    /// say how the task has ended.
     async fn report_cleanup(
         &self,
         task: &EtcdOpsTask,
@@ -388,7 +414,8 @@ impl TaskController {
     }
 }
 
-/// A recovery ends the other tasks of its Etcd, which would only hang.
+/// Calls the handler, unless another task has locked the Etcd for a recovery or a rewind. The members are stopped then,
+/// so this task would only hang, and fails with `Preempted` instead. A recovery waits for the lock.
 async fn execute_unless_preempted(
     handler: &dyn Handler,
     context: &TaskContext,
@@ -402,6 +429,7 @@ async fn execute_unless_preempted(
     handler.execute(context, progress).await
 }
 
+/// The transition to `Failed`. Its message tells users in which state the task has left the cluster.
 fn failure(handler: &dyn Handler, mut progress: TaskProgress, mut error: TaskError) -> Transition {
     if let Some(recovery_hint) = handler.recovery_hint(&progress) {
         error.message = format!("{}. {recovery_hint}", error.message);

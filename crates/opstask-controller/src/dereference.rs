@@ -45,7 +45,8 @@ pub(crate) async fn live_queue(
     tasks.map_err(request_error("list the tasks of the queue"))
 }
 
-/// The objects that can be decoded and that `keep` accepts. They are read in pages, because a namespace may have thousands.
+/// The objects that can be decoded and that `keep` accepts. They are read in pages, because a namespace may have
+/// thousands.
 pub(crate) async fn list_filtered<K: Cacheable>(
     api: &Api<Guarded<K>>,
     params: ListParams,
@@ -67,7 +68,7 @@ pub(crate) async fn list_filtered<K: Cacheable>(
     }
 }
 
-/// The task with its Etcd and the cached members of that.
+/// Reads the task's Etcd from the API server, and that Etcd's members from the cache.
 pub(crate) async fn task_context(
     client: &Client,
     members: &Cache<EtcdMember>,

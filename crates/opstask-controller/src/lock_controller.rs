@@ -1,5 +1,6 @@
-//! Removes the lock of a recovery whose task couldn't: it was deleted by force, or the Etcd came back from a backup
-//! with its status.
+//! Removes a recovery's lock (`status.recovery`) from an Etcd if the task can't do so itself. That happens if the task
+//! was deleted by force, or if the Etcd object was restored from a backup together with its status. The members would
+//! otherwise stay stopped.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -66,6 +67,7 @@ impl Reconciler for LockController {
         let task = task.map_err(request_error("read the task that has locked the Etcd"))?;
         let is_released =
             |task: &EtcdOpsTask| lifecycle::ended_at(task).is_some() && !lifecycle::has_finalizer(task);
+        // The lock stays while its task exists and hasn't been released. A task that can't be decoded keeps its lock.
         if task.is_some_and(|task| {
             task.uid().as_ref() == Some(&recovery.uid) && !task.0.as_ref().is_ok_and(is_released)
         }) {

@@ -1,4 +1,7 @@
-//! Preconditions that types of tasks share. Pure.
+//! Preconditions that several types of tasks share. Pure.
+//!
+//! The driver rejects a task whose preconditions aren't met when it is its turn, with all errors at once. The one
+//! exception is a task that was created together with its Etcd: see [`awaits_new_cluster`].
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use kube::ResourceExt as _;
 
 use crate::task::{TaskContext, TaskError};
 
-/// The errors of all `checks` of the task's Etcd, or that it doesn't exist.
+/// Runs `checks` on the task's Etcd, and returns their errors. If the Etcd doesn't exist, that is the only error.
 pub(crate) fn of_etcd<const N: usize>(
     context: &TaskContext,
     checks: impl FnOnce(&Etcd) -> [Result<(), TaskError>; N],
@@ -23,7 +26,9 @@ pub(crate) fn of_etcd<const N: usize>(
     }
 }
 
-/// Fails if all stewards are known to lack a capability. A member whose node is lost keeps its old report for good.
+/// Fails if all stewards are known to lack a capability.
+///
+/// One capable steward is enough, because a member whose node is lost never updates its report.
 pub(crate) fn some_steward_can(
     context: &TaskContext,
     capability: Capability,
@@ -44,7 +49,7 @@ pub(crate) fn some_steward_can(
 
 pub(crate) const STEWARD_OUTDATED: &str = "StewardOutdated";
 
-/// The error for the steward of a member that serves.
+/// The error for a member that serves, but whose steward is too old for the task.
 pub(crate) fn outdated(code: &'static str, member: &str) -> TaskError {
     let message = format!(
         "the steward of {member} is too old for this task: remove spec.backup.image if the Etcd has one, and have its \
@@ -83,7 +88,9 @@ pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
     ))
 }
 
-/// For tasks that make a new cluster: they can't stop members that aren't the Etcd's, and two clusters would serve.
+/// Fails if the cluster may have voters that aren't members of this Etcd.
+///
+/// A recovery or a rewind can't stop such voters. They could go on serving beside the new cluster: a split brain.
 pub(crate) fn has_only_own_members(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
     let statuses = context.members.iter().filter_map(|member| member.status.as_ref());
     match api::voters::objection_to_new_cluster(etcd, statuses) {
@@ -92,7 +99,7 @@ pub(crate) fn has_only_own_members(context: &TaskContext, etcd: &Etcd) -> Result
     }
 }
 
-/// Why members join or leave now, for users.
+/// Names the change for which members are joining or leaving, for messages. `None` if there is none.
 pub(crate) fn membership_change(etcd: &Etcd) -> Option<&'static str> {
     Some(match etcd.membership_change()? {
         MembershipChange::Volumes => "a change of volumes",
@@ -100,14 +107,15 @@ pub(crate) fn membership_change(etcd: &Etcd) -> Option<&'static str> {
     })
 }
 
-/// Whether clients depend on one member. A spare or leaving one beside it gives it no quorum to do without.
+/// Whether the Etcd is a cluster of one member. A spare or leaving member beside it doesn't change that, because two
+/// voters have no quorum while either of them is down.
 pub(crate) fn has_one_member(etcd: &Etcd) -> bool {
     let members = etcd.intended_members();
     members.len() == 1
         || (members.len() == 2 && members.iter().any(|member| member.role != IntendedRole::Regular))
 }
 
-/// A quorum of the members is ready.
+/// Fails unless the Etcd is awake, and a quorum of its members is ready.
 pub(crate) fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
     // Conditions aren't updated while an Etcd is scaled to zero.
     awake(etcd)?;
@@ -117,7 +125,7 @@ pub(crate) fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
 const NOT_READY_CODE: &str = "ERR_ETCD_NOT_READY";
 const NOT_READY: &str = "EtcdNotReady";
 
-/// The Etcd doesn't hibernate.
+/// Fails if the Etcd hibernates, and its pods are gone.
 pub(crate) fn awake(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.spec.replicas == 0
         && etcd
@@ -131,7 +139,7 @@ pub(crate) fn awake(etcd: &Etcd) -> Result<(), TaskError> {
     Ok(())
 }
 
-/// A condition of the Etcd is true. `reason` is that of the error.
+/// Fails with `reason` unless the Etcd's condition of this type is True.
 pub(crate) fn condition_true(etcd: &Etcd, type_: &str, reason: &str) -> Result<(), TaskError> {
     let name = etcd.name_any();
     let message = match etcd.condition(type_) {
@@ -148,21 +156,24 @@ pub(crate) fn condition_true(etcd: &Etcd, type_: &str, reason: &str) -> Result<(
 /// How often a task checks whether its new Etcd is ready.
 pub(crate) const FORMATION_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Whether the task was applied together with its Etcd, and only lacks the cluster that is still forming.
+/// Whether a task should wait for its cluster to form, instead of being rejected.
+///
+/// A manifest may have an Etcd and a task for it, and the Etcd can't be ready when the task is first seen. Such a task
+/// waits if the Etcd's readiness is all that it lacks, for at most `FORMATION_TIMEOUT`.
 pub(crate) fn awaits_new_cluster(context: &TaskContext, unmet: &[TaskError], now: Timestamp) -> bool {
-    const TOGETHER: SignedDuration = SignedDuration::from_secs(10);
-    const PATIENCE: SignedDuration = SignedDuration::from_mins(10);
+    const MAX_CREATION_GAP: SignedDuration = SignedDuration::from_secs(10);
+    const FORMATION_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
     let etcd = context.etcd.as_deref().filter(|etcd| etcd.spec.replicas > 0);
     let created = etcd
         .and_then(Etcd::creation_timestamp)
         .zip(context.task.creation_timestamp());
     created.is_some_and(|(etcd, task)| {
-        task.0.duration_since(etcd.0) <= TOGETHER && now.duration_since(etcd.0) < PATIENCE
+        task.0.duration_since(etcd.0) <= MAX_CREATION_GAP && now.duration_since(etcd.0) < FORMATION_TIMEOUT
     }) && !unmet.is_empty()
         && unmet.iter().all(|error| error.code == NOT_READY_CODE)
 }
 
-/// The members aren't etcd-druid's, which have no stewards.
+/// Fails if etcd-druid still runs the cluster. Its members have no stewards that could do the work.
 pub(crate) fn run_by_druid(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.is_of_etcd_druid() {
         let message = format!(
@@ -174,7 +185,7 @@ pub(crate) fn run_by_druid(etcd: &Etcd) -> Result<(), TaskError> {
     Ok(())
 }
 
-/// No recovery has locked the Etcd.
+/// Fails if a recovery or a rewind has locked the Etcd.
 pub(crate) fn unlocked(etcd: &Etcd) -> Result<(), TaskError> {
     let Some(recovery) = etcd.recovery() else {
         return Ok(());

@@ -1,5 +1,6 @@
-//! The controller that creates a task `verifyBackups` when `spec.backup.proof.schedule` is due. The task has the same name each
-//! time, so that an Etcd never has more than one. It also removes the verdict on a store or keys that the Etcd no longer has.
+//! The controller that creates a task `verifyBackups` when `spec.backup.proof.schedule` is due. The task has the same
+//! name each time, so that an Etcd never has more than one. The controller also removes a verdict that is about a store
+//! or keys that the Etcd doesn't have any more.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -98,7 +99,8 @@ impl Reconciler for ProofScheduler {
     }
 }
 
-/// `None` if the Etcd gets no proofs as it is. The etcd-controller reports an invalid schedule.
+/// When the Etcd's next proof starts. `None` if it gets none in its current state, or its schedule is invalid, which
+/// the etcd-controller reports.
 fn next_start(etcd: &Etcd, last: Option<&EtcdOpsTask>, now: Timestamp) -> Option<Timestamp> {
     if etcd.metadata.deletion_timestamp.is_some() || etcd.is_of_etcd_druid() || etcd.recovery().is_some() {
         return None;
@@ -119,8 +121,11 @@ fn next_start(etcd: &Etcd, last: Option<&EtcdOpsTask>, now: Timestamp) -> Option
     )
 }
 
-/// When the first proof after `last` starts. `seed` gives each Etcd its place in a window after the scheduled time. A proof that
-/// has missed its place takes the same one in a later window, so that a fleet doesn't start at once after an outage either.
+/// When the first proof after `last` starts.
+///
+/// `seed` gives each Etcd a fixed offset in a window after the scheduled time, so that a fleet's proofs don't start at
+/// once. A proof that has missed its time takes the same offset in a later window, so that they don't start at once
+/// after an outage either.
 fn spread(schedule: &Schedule, last: Timestamp, seed: u64, now: Timestamp) -> Option<Timestamp> {
     let due = schedule.next_after(last)?;
     let window = (schedule.next_after(due)?.duration_since(due).as_secs() / 2).clamp(1, MAX_WINDOW);

@@ -1,5 +1,18 @@
-//! The order of tasks: those of one queue run one at a time, in the order of their creation. A recovery waits only for other
-//! recoveries. Pure.
+//! Decides which task runs next. Pure.
+//!
+//! # Invariants
+//!
+//! - The tasks of one queue run one at a time, in the order of their creation. Operations on one cluster would
+//!   otherwise disturb each other.
+//! - A recovery waits only for other recoveries, and starts even while another task runs. That task probably waits for
+//!   the quorum, so the two would block each other until it times out.
+//! - A task that has ended blocks its queue for as long as it has its finalizer, because its work may still run.
+//!
+//! # Example
+//!
+//! Etcd `main` has a running defragmentation and a pending snapshot when it loses its quorum. A recovery that is
+//! created now starts at once. When it has locked the Etcd, the driver fails the defragmentation with `Preempted`. The
+//! snapshot stays pending until both of them have ended and lost their finalizers.
 
 use api::{steward::store_location, v1alpha1::EtcdOpsTask};
 use kube::ResourceExt as _;
@@ -11,8 +24,10 @@ pub(crate) fn is_same_queue(task: &EtcdOpsTask, other: &EtcdOpsTask) -> bool {
         && name(task).is_some_and(|own| Some(own) == name(other))
 }
 
-/// The name of a task's queue in its namespace: as a rule, its Etcd. A copy queues by its target, because it may wait for a
-/// snapshot of its Etcd. Proofs have their own queue, because they take long and change no data.
+/// The name of a task's queue within its namespace. For most tasks, this is the name of the Etcd.
+///
+/// A copy is queued by its target store: it may wait for a final snapshot, and must not block the task that takes it.
+/// Proofs have a queue of their own, because they take long and change no data.
 pub(crate) fn name(task: &EtcdOpsTask) -> Option<String> {
     if task.spec.config.verify_backups.is_some() {
         return Some(format!("{}/proofs", task.spec.etcd_name.as_ref()?));
@@ -37,7 +52,7 @@ pub(crate) fn blocked_by<'a>(
     ahead.map(kube::ResourceExt::name_any)
 }
 
-/// The task that can start next, unless one runs. `tasks` are those of one queue.
+/// The task that can start next among the `tasks` of one queue. `None` while a task that has started blocks it.
 pub(crate) fn next<'a>(tasks: impl IntoIterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOpsTask> {
     first(tasks.into_iter()).filter(|task| !has_started(task))
 }
@@ -48,7 +63,7 @@ fn first<'a>(tasks: impl Iterator<Item = &'a EtcdOpsTask>) -> Option<&'a EtcdOps
         .min_by_key(|task| rank(task))
 }
 
-/// A running task is ahead of all that wait.
+/// The sort key of a queue: recoveries come first, then tasks that have started, then the oldest.
 fn rank(task: &EtcdOpsTask) -> impl Ord + use<> {
     (!is_recovery(task), !has_started(task), position(task))
 }
@@ -57,12 +72,14 @@ fn has_started(task: &EtcdOpsTask) -> bool {
     is_running(task) || is_finished(task)
 }
 
-/// Whether the task has ended, and its work is stopped. Finalizers of others may keep a deleted one for ever.
+/// Whether the task has ended, and its work is stopped. Only Druid's finalizer counts, because somebody else's may keep
+/// a deleted task for ever.
 fn is_released(task: &EtcdOpsTask) -> bool {
     (is_finished(task) || task.metadata.deletion_timestamp.is_some()) && !has_finalizer(task)
 }
 
-/// Creation times are whole seconds, so the first resource version breaks ties. Names do for tasks that have none on record.
+/// The sort key for the order of creation. Creation times are whole seconds, so ties are broken by the resource version
+/// with which the task was first seen, and then by name.
 fn position(task: &EtcdOpsTask) -> impl Ord + use<> {
     let created = task.creation_timestamp().map(|time| time.0);
     let version = match &task.status {

@@ -25,7 +25,8 @@ pub(crate) trait Handler: Send + Sync {
     /// One error for each precondition that isn't met.
     fn unmet_preconditions(&self, context: &TaskContext) -> Vec<TaskError>;
 
-    /// Drops those of the unmet preconditions that the members contradict: the Etcd's status may be outdated.
+    /// Asks the members about the `unmet` preconditions, and returns those that are really unmet. The first check reads
+    /// only the Etcd's status, which may be stale.
     async fn confirm_unmet(&self, _context: &TaskContext, unmet: Vec<TaskError>) -> Vec<TaskError> {
         unmet
     }
@@ -81,7 +82,7 @@ pub(crate) struct TaskProgress {
     pub(crate) steps: Vec<TaskStep>,
     /// `status.progress`: a short text for users.
     pub(crate) message: String,
-    /// `status.percent`. Each call of a handler that knows it sets it anew.
+    /// `status.percent`. It isn't read back from the status, so a handler has to set it in each call.
     pub(crate) percent: Option<i64>,
     /// The task's result so far.
     pub(crate) result: Box<TaskResult>,
@@ -136,13 +137,19 @@ impl TaskProgress {
         self.failures()
     }
 
-    /// Whose turn it is among the members that can do the current step. Each failure passes it on.
-    pub(crate) fn in_turn<'a, T>(&self, candidates: &'a [T]) -> Option<&'a T> {
+    /// The candidate that has to do the current step. The candidates take turns, and each failure selects the next.
+    pub(crate) fn current_candidate<'a, T>(&self, candidates: &'a [T]) -> Option<&'a T> {
         candidates.get(self.failures().checked_rem(candidates.len())?)
     }
 
-    /// Passes the current step on to the next of so many candidates. `error` counts only when all have had their turn.
-    pub(crate) fn pass_on(&mut self, candidates: usize, error: TaskError) -> Result<Execution, TaskError> {
+    /// Counts a failure, so that [`Self::current_candidate`] selects the next of `candidates` members at once.
+    ///
+    /// Returns `error` only at the end of a round, when each of them has failed.
+    pub(crate) fn try_next_candidate(
+        &mut self,
+        candidates: usize,
+        error: TaskError,
+    ) -> Result<Execution, TaskError> {
         self.operation_id = None;
         if self.count_failure().is_multiple_of(candidates.max(1)) {
             return Err(error);

@@ -1,4 +1,5 @@
-//! The cache of tasks, with an index by queue and Etcd: a fleet has a task for each Etcd when a common schedule is due.
+//! The cache of tasks, indexed by queue and by Etcd. When a common schedule is due, every Etcd of a fleet has a task,
+//! so a lookup must not scan all of them.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,16 @@
-//! Whether an Etcd gets a task that defragments it. Pure.
+//! Decides whether an Etcd gets a task that defragments it, by its schedule or by the sizes of its databases. Pure.
+//!
+//! # Invariants
+//!
+//! - An Etcd has at most one automatic task, and the outcome of one is recorded before the next starts.
+//! - No task is created while it would be rejected, or while members join, leave or are recovered.
+//! - A scheduled task starts within [`STARTING_DEADLINE`] of its time, or not at all.
+//!
+//! # Example
+//!
+//! The schedule says 03:00, when one member is down, so the time is recorded as missed. At 03:40 all members serve.
+//! `main-0` could reclaim 50 MiB of its 200 MiB, which is more than the minimum of 10%, so a task starts. Had the
+//! member come back after 05:00, the Etcd would have waited for its next scheduled time, or for its threshold.
 
 use api::{
     capability::Capability,
@@ -23,24 +35,25 @@ pub(super) const NEEDED_CONDITIONS: [&str; 2] = [ready::TYPE, all_members_ready:
 const STARTING_DEADLINE: SignedDuration = SignedDuration::from_hours(2);
 /// The pause after a scheduled task has failed. It doubles with each further failure.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
-/// The pause before sizes cause another task, since they may be stale. It grows like [`RETRY_DELAY`].
+/// The pause after a task before the threshold can cause another, because the reported sizes may be stale. It doubles
+/// like [`RETRY_DELAY`].
 const THRESHOLD_DELAY: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Nothing, until this time or a change.
+    /// Do nothing until this time, or until an object changes.
     Wait(Option<Timestamp>),
     /// Write this to the status of the Etcd.
     Record(AutomaticDefragmentation),
-    /// Create a task, in place of the finished one. The steward compares `min_reclaimable` with the true sizes, and so skips
-    /// the members that were defragmented before.
+    /// Create a task, in place of the finished one. The steward compares `min_reclaimable` with the true sizes, and so
+    /// skips the members that were defragmented before.
     Start {
         record: AutomaticDefragmentation,
         min_reclaimable: u64,
     },
 }
 
-/// `task` is the one with the name of the Etcd's automatic task.
+/// Decides the next step. `task` is the existing task that has the name of the Etcd's automatic task, if any.
 pub(super) fn decide(
     etcd: &Etcd,
     members: &[EtcdMemberStatus],
@@ -85,6 +98,7 @@ pub(super) fn decide(
         (record.last_schedule_time, record.failures, record.missed) = (Some(Time(due)), None, None);
         return by_schedule(record, &sizes, now);
     }
+    // A scheduled task that has failed is retried with backoff, for as long as its time is still due.
     if due.is_some() && record.failures.is_some() && record.reason.as_deref() == Some(reason::SCHEDULED) {
         return match pause_end(&record, RETRY_DELAY, now) {
             Some(time) => wait_until(time),
@@ -97,7 +111,8 @@ pub(super) fn decide(
     }
     match pause_end(&record, THRESHOLD_DELAY, now) {
         Some(time) => wait_until(time),
-        // Members that are close to the threshold would otherwise each need a task of their own.
+        // The task takes members from half the threshold on. Those that are close to it would otherwise soon need a
+        // task of their own.
         None => start(record, reason::THRESHOLD_REACHED, threshold / 2, now),
     }
 }
@@ -108,6 +123,7 @@ fn due_time(etcd: &Etcd, now: Timestamp) -> Option<Timestamp> {
     (now.duration_since(due) < STARTING_DEADLINE).then_some(due)
 }
 
+/// Why no task can start now. The text is in the past tense, because it is recorded for a missed time.
 fn obstacle(etcd: &Etcd) -> Option<String> {
     if etcd.recovery().is_some() {
         return Some("a recovery was under way".to_owned());
@@ -124,7 +140,8 @@ fn obstacle(etcd: &Etcd) -> Option<String> {
         })
 }
 
-/// Whether this is an automatic task that the Etcd doesn't call for any more. It may have waited in its queue for hours.
+/// Whether this is an automatic task that the Etcd doesn't call for any more. The task may have waited in its queue for
+/// hours.
 pub(crate) fn is_outdated(task: &EtcdOpsTask, etcd: &Etcd, now: Timestamp) -> bool {
     match task
         .annotations()
@@ -143,7 +160,8 @@ struct DbSize {
     reclaimable: u64,
 }
 
-/// Empty while the leader's steward is one that follows the schedule itself.
+/// The sizes that the members report. Empty if the leader may have a steward of an earlier release, which follows the
+/// schedule by itself.
 fn sizes(members: &[EtcdMemberStatus]) -> Vec<DbSize> {
     let schedules = |member: &EtcdMemberStatus| {
         member.lacks(Capability::DefragmentByTask) && member.role != Some(MemberRole::Follower)
@@ -162,6 +180,7 @@ fn sizes(members: &[EtcdMemberStatus]) -> Vec<DbSize> {
     members.iter().filter_map(size).collect()
 }
 
+/// Starts a scheduled task if a member has enough to reclaim. Otherwise only records that the time was handled.
 fn by_schedule(record: AutomaticDefragmentation, sizes: &[DbSize], now: Timestamp) -> Decision {
     let min_gain = |size: &DbSize| (size.total / 100 * MIN_GAIN_PERCENT).max(MIN_GAIN_BYTES);
     match sizes
@@ -192,7 +211,8 @@ fn start(
     }
 }
 
-/// The record with the outcome of its task. One that somebody has deleted to stop it isn't repeated as a failure.
+/// Adds the outcome of the task to the record. A task that somebody has deleted doesn't count as a failure, so it isn't
+/// retried.
 fn ended(
     mut record: AutomaticDefragmentation,
     task: Option<&EtcdOpsTask>,

@@ -1,5 +1,5 @@
-//! Task type `etcdCopyBackups`: a Job copies backups from one store to another. It skips what the target has, so it goes
-//! on where an earlier pod has ended.
+//! Task type `etcdCopyBackups`: a Job copies backups from one store to another. The Job skips what the target has, so
+//! it goes on where an earlier pod has ended.
 
 mod finality;
 
@@ -100,8 +100,8 @@ impl EtcdCopyBackups {
         Ok(job)
     }
 
-    /// Keeps the pod clear of the scheduling rules of the namespace's Etcds. Unless the task selects nodes, the pod runs where
-    /// the Local store of such an Etcd is.
+    /// Keeps the pod clear of the scheduling rules of the namespace's Etcds. Unless the task selects nodes, the pod
+    /// runs where the Local store of such an Etcd is.
     async fn place(
         &self,
         job: &mut StewardJob,
@@ -109,7 +109,7 @@ impl EtcdCopyBackups {
         config: &EtcdCopyBackupsConfig,
     ) -> Result<(), TaskError> {
         let client = &self.0.client;
-        // The source comes last, and wins.
+        // If both stores are Local, the source decides the node, because it is applied last.
         let stores = [&config.target_store, &config.source_store];
         let owners = self.etcds(task, |etcd| {
             job.avoided_selectors.extend(member_selectors(etcd));
@@ -173,8 +173,11 @@ fn named_account(config: &EtcdCopyBackupsConfig) -> Option<&String> {
         .filter(|name| !name.is_empty())
 }
 
-/// A copy doesn't run as the account of its Etcd, from which other Jobs get those `of_etcd`. They would hide the secrets of an
-/// account that the task names: Kubernetes adds none to a pod that has some.
+/// The image pull secrets of a copy's pod.
+///
+/// Other Jobs get the Etcd's secrets through its ServiceAccount. A copy runs as another account, so they are added
+/// here, unless the task names an account. They would hide that account's secrets, because Kubernetes adds none to a
+/// pod that has some.
 fn pull_secrets_of_copy(
     of_installation: &Vec<LocalObjectReference>,
     config: &EtcdCopyBackupsConfig,

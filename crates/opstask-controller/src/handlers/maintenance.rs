@@ -1,4 +1,17 @@
 //! Task type `onDemandMaintenance`: a steward compacts etcd's history, and defragments one member after the other.
+//!
+//! # Invariants
+//!
+//! - One steward runs a step, and is recorded in the task's status before it is asked. A defragmentation transfers the
+//!   leadership. If the new leader's steward were asked after a lost answer, two members could be defragmented at once,
+//!   which would cost a cluster of three its quorum.
+//! - A retry leaves out the members that an earlier attempt has finished.
+//! - A step ends after [`MAX_FAILURES`] operations that have failed after they began their work.
+//!
+//! # Example
+//!
+//! The steward of the leader `main-0` has defragmented `main-1` when it restarts, and forgets the operation. That
+//! counts as one failure. The task asks the same steward again, and excludes `main-1`, which is in its result already.
 
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -101,9 +114,7 @@ impl Handler for OnDemandMaintenance {
 }
 
 impl OnDemandMaintenance {
-    /// Starts or follows the operation of one step. The steward is recorded before it is asked: the
-    /// leadership moves during a defragmentation, and if the new leader's steward were asked after a lost
-    /// answer, two members could be defragmented at once.
+    /// Starts or follows the operation of one step. The first call only records which steward will run it.
     async fn run(
         &self,
         context: &TaskContext,
@@ -119,7 +130,8 @@ impl OnDemandMaintenance {
             progress.operation_id = Some(work::operation::id(leader, ""));
             return Ok(Execution::Waiting(Duration::ZERO));
         };
-        // Druid's own task is created again later, so it doesn't hold up the tasks of users while it can't begin.
+        // For a task that Druid has created, every failure counts, even one before the work has begun. Druid creates
+        // the task again later, and meanwhile it shouldn't block the tasks of users.
         let is_automatic = automatic_reason(context).is_some();
         let operation = match self.find_or_start(etcd, &steward, request, progress).await {
             Ok(Some(operation)) => operation,
@@ -162,7 +174,8 @@ impl OnDemandMaintenance {
         }
     }
 
-    /// `None` if the steward no longer knows the operation that it has started.
+    /// Looks up the operation whose ID is recorded, or starts one. Returns `None` if the steward has forgotten the
+    /// recorded operation.
     async fn find_or_start(
         &self,
         etcd: &Etcd,
@@ -181,7 +194,7 @@ impl OnDemandMaintenance {
     }
 }
 
-/// Maintenance that leaves a database full hasn't done what it was for, and repeating it wouldn't either.
+/// Fails for good if the database is still full after the defragmentation. Repeating it wouldn't free more space.
 fn accepts_writes(done: Option<&operation::Result>) -> Result<(), TaskError> {
     match done {
         Some(operation::Result::Defragment(DefragmentResult {
@@ -205,8 +218,8 @@ fn has_begun(operation: &Operation) -> bool {
         .is_some_and(|progress| progress.total > 0)
 }
 
-/// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]: each attempt takes a member out
-/// of service, and may move the leadership.
+/// Counts a failure of the current step, and makes the error permanent at [`MAX_FAILURES`]. Retries aren't free: each
+/// attempt takes a member out of service, and may transfer the leadership.
 fn count_failure(mut error: TaskError, progress: &mut TaskProgress) -> TaskError {
     error.retryable &= progress.count_failure() < MAX_FAILURES;
     error
@@ -216,6 +229,7 @@ fn config(context: &TaskContext) -> Result<&OnDemandMaintenanceConfig, TaskError
     own_config(context.task.spec.config.on_demand_maintenance.as_ref())
 }
 
+/// Fails if Druid has created the task, and its reason has lapsed while it waited in the queue.
 fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
     if is_outdated(task, etcd, clock::now()) {
         let message =
@@ -242,6 +256,7 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
     }
 }
 
+/// Fails if the task would defragment the only member, unless it accepts that outage with `force`.
 fn no_outage(etcd: &Etcd, config: &OnDemandMaintenanceConfig) -> Result<(), TaskError> {
     if preconditions::has_one_member(etcd) && config.defragments() && config.force != Some(true) {
         let message = "the only member doesn't serve while it is defragmented: set force to accept that";

@@ -1,7 +1,19 @@
-//! Task type `verifyBackups`: a steward hashes the cluster's keys, a Job restores the backups and hashes theirs, and the two
-//! hashes are compared.
+//! Task type `verifyBackups`, a proof: a steward hashes the cluster's keys, a Job restores the backups and hashes their
+//! keys, and the task compares the two hashes. See docs/design/0034-proofs.md.
 //!
-//! The cluster comes first, because it may compact a revision within minutes, while the backups keep it.
+//! # Invariants
+//!
+//! - The cluster is hashed first. It may compact a revision within minutes, while the backups keep it.
+//! - The Job has to reach the hashed revision only if a snapshot with that revision was stored. Otherwise it would call
+//!   intact backups damaged.
+//! - Only hashes of the same revision and the same cluster are compared. A restore of the cluster, or a change of the
+//!   store, ends the proof without a verdict on the backups.
+//!
+//! # Example
+//!
+//! A follower hashes its keys at revision 500, and a delta snapshot brings the backups up to date. If the Job restores
+//! revision 500 with the same hash, the verdict is `Proven`. If a full snapshot at revision 520 was stored meanwhile,
+//! and lacks the history back to 500, the Job hashes revision 520, and the cluster is hashed again at 520.
 
 mod verdict;
 
@@ -45,8 +57,9 @@ use crate::{
     },
 };
 
-/// How long a step at the stewards is retried; a slow one is retried once. After that, the backups are at least restored.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(2);
+/// How long a step at the stewards is retried. A step that takes longer to fail is still retried once. After that, the
+/// comparison is skipped, and the backups are only restored.
+const STEP_RETRY_TIME: SignedDuration = SignedDuration::from_mins(2);
 /// How long the Etcd's status, by which the Job is placed, may still name the previous leader.
 const STATUS_LAG: SignedDuration = SignedDuration::from_mins(1);
 const MAX_CAUSE_BYTES: usize = 2000;
@@ -127,7 +140,8 @@ impl Handler for VerifyBackups {
 }
 
 impl VerifyBackups {
-    /// `revision` 0 is the current one.
+    /// Has a steward hash the cluster's keys at `revision`, where 0 means the current one. Skips the comparison if the
+    /// Etcd hibernates, or its stewards are too old.
     async fn hash_cluster(
         &self,
         context: &TaskContext,
@@ -150,7 +164,7 @@ impl VerifyBackups {
                 // The leader comes last, to spare it the reads. Each failure moves on to the next member.
                 let mut stewards = locator::by_rank(etcd, &context.members);
                 stewards.reverse();
-                let steward = progress.in_turn(&stewards).cloned();
+                let steward = progress.current_candidate(&stewards).cloned();
                 let steward = steward.ok_or_else(|| steward_error(ERROR_CODE, &StewardError::NoMembers))?;
                 let request = HashKeyspaceRequest {
                     revision,
@@ -211,6 +225,7 @@ impl VerifyBackups {
         })
     }
 
+    /// Runs the Job that restores the backups, and hashes their keys at `revision`.
     async fn restore(
         &self,
         context: &TaskContext,
@@ -290,7 +305,8 @@ fn result(progress: &mut TaskProgress) -> &mut VerifyBackupsResult {
     progress.result.verify_backups.get_or_insert_default()
 }
 
-/// Fails if the two hashes could be of different histories. A restored cluster may use the same revisions again.
+/// Fails if the two hashes could come from different timelines, because the store was changed or the cluster was
+/// restored during the proof. A restored cluster may use the same revisions for other writes.
 fn check_undisturbed(
     context: &TaskContext,
     etcd: &Etcd,
@@ -318,7 +334,8 @@ fn check_undisturbed(
     Err(disturbed(cause))
 }
 
-/// Fails if the Job may have read another node's folder than the one that got the hashed revision.
+/// Fails if damage in a Local store may be an illusion. Each node can have its own folder, so just after a change of
+/// the leader, the Job may have read another folder than the one that got the hashed revision.
 fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
     let is_local = matches!(etcd.spec.backup_store(), Ok(Some((StoreProvider::Local, _))));
     let started = lifecycle::started_at(&context.task, clock::now());
@@ -343,7 +360,8 @@ fn disturbed(cause: &str) -> TaskError {
     TaskError::permanent("ERR_OPERATION_CANCELLED", condition::PREEMPTED, message)
 }
 
-/// Handles the failure of a step at the stewards. Each error is retried, because another member may do better.
+/// Handles the failure of a step at the stewards: retries for [`STEP_RETRY_TIME`], and then skips the comparison. Even
+/// a permanent error is retried, because another member may do better.
 fn retry_or_skip(
     error: TaskError,
     progress: &mut TaskProgress,
@@ -354,7 +372,7 @@ fn retry_or_skip(
             || step
                 .started_at
                 .as_ref()
-                .is_some_and(|start| now.duration_since(start.0) < PATIENCE))
+                .is_some_and(|start| now.duration_since(start.0) < STEP_RETRY_TIME))
     {
         *step.failures.get_or_insert(0) += 1;
         return Err(TaskError {
@@ -417,11 +435,11 @@ mod tests {
         progress.enter("StoreChanges");
         let (error, now) = (TaskError::unsupported("refused".to_owned()), Timestamp::now());
         assert!(
-            retry_or_skip(error.clone(), &mut progress, now + PATIENCE)
+            retry_or_skip(error.clone(), &mut progress, now + STEP_RETRY_TIME)
                 .unwrap_err()
                 .retryable
         );
-        retry_or_skip(error, &mut progress, now + PATIENCE).unwrap();
+        retry_or_skip(error, &mut progress, now + STEP_RETRY_TIME).unwrap();
         assert!(progress.has_completed("StoreChanges"));
         let result = result(&mut progress);
         assert_eq!(

@@ -1,7 +1,28 @@
-//! Task type `quorumLossRecovery`: one member makes a new cluster of the backups or of its own data, and the others join it.
+//! Task type `quorumLossRecovery`: one member makes a new cluster from the backups or from its own database, and the
+//! other members join that cluster.
 //!
-//! The task changes nothing but the status of the Etcd. The etcd-controller passes `status.recovery` on to the members, and their
-//! stewards do the work. See docs/design/0031-quorum-loss-recovery.md.
+//! The task only asks the stewards, and writes the Etcd's status. Its *lock*, `status.recovery`, has the whole plan and
+//! the current phase. The etcd-controller passes the lock on to the members, whose stewards stop, restore and join. See
+//! docs/design/0031-quorum-loss-recovery.md.
+//!
+//! # Invariants
+//!
+//! - A recovery gives up writes, so a person chooses the source. A task without a source only lists the options.
+//! - The Etcd is locked only after the stewards have confirmed that the quorum is lost ([`plan`]). The Etcd's
+//!   conditions may be stale.
+//! - The restore is ordered only after every member that has answered has stopped. The silent members are too few for a
+//!   quorum, so the old cluster can't serve beside the new one (split brain).
+//! - The consent covers only the data that was known when the source was chosen. If the quorum returns before the
+//!   members have stopped, or newer data turns up before the new cluster is complete, the task fails.
+//! - No restore is ordered after the task's deadline.
+//!
+//! # Example
+//!
+//! Of three members, `main-1` and `main-2` have lost their volumes. `main-0` has revision 120, and the backups end at
+//! revision 100. A task without a source lists both options. A second task, with the source `Survivor`, locks the Etcd
+//! (`Inspect`), and waits until all three have stopped (`Stop`). `main-0` makes a new cluster from its database
+//! (`Restore`), and the other two join as learners (`Join`). The task then removes the lock, and has a full snapshot of
+//! the new cluster stored (`Snapshot`).
 
 pub(super) mod offer;
 pub(super) mod outage;
@@ -28,7 +49,7 @@ use steward_client::{TaskCalls, locator};
 use steward_proto::v1::{Availability, CreateSnapshotRequest, SnapshotType};
 
 use self::{
-    plan::{QUORUM_NOT_LOST, Remains},
+    plan::{QUORUM_NOT_LOST, SurvivingData},
     survey::{ERROR_CODE, Member, describe},
 };
 use super::snapshot;
@@ -51,8 +72,10 @@ pub(super) const SNAPSHOT: &str = "Snapshot";
 const TIMEOUT: Duration = Duration::from_hours(3);
 /// How long a recovery waits for all members to answer. A pod that only restarts may have the newest data.
 const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
-/// How long a member has to join. They do so one at a time, and each gets the whole database. A slower member may need what
-/// the lock holds back: a new spec, or a new volume.
+/// How long each member may take to join. Members join one at a time, and each receives the whole database.
+///
+/// The step has a limit because a member that doesn't join may need a new spec or a new volume, and both are deferred
+/// while the Etcd is locked.
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 /// Polls for progress, and for members that report in Leases. Changes of EtcdMembers trigger a reconcile at
 /// once.
@@ -88,6 +111,7 @@ impl Handler for QuorumLossRecovery {
         })
     }
 
+    /// The condition `Ready` may be stale, so it rejects the task only if a steward confirms that its member serves.
     async fn confirm_unmet(&self, context: &TaskContext, mut unmet: Vec<TaskError>) -> Vec<TaskError> {
         if let Some(etcd) = &context.etcd
             && let Some(index) = unmet.iter().position(|error| error.reason == QUORUM_NOT_LOST)
@@ -106,10 +130,11 @@ impl Handler for QuorumLossRecovery {
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
         let (task, etcd) = (&context.task, preconditions::etcd_exists(context)?);
-        let has_ordered =
+        let has_ordered_restore =
             own_recovery(task, etcd).is_some_and(|recovery| recovery.phase != RecoveryPhase::Stopping);
-        if clock::now() >= deadline(task) && !has_ordered && !progress.has_completed(RESTORE) {
-            // The consent has run out, maybe while no controller ran. The driver ends the task.
+        if clock::now() >= deadline(task) && !has_ordered_restore && !progress.has_completed(RESTORE) {
+            // The consent has expired, maybe while no controller ran, so no restore may be ordered. The driver turns
+            // this result into a timeout. A restore that was ordered in time is still checked, as it may be complete.
             return Ok(WAIT_FOR_MEMBERS);
         }
         if progress.enter(INSPECT) {
@@ -126,11 +151,12 @@ impl Handler for QuorumLossRecovery {
         }
         if progress.enter(RESTORE) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
-            let execution = wait_for_restore(&recovery, remains(context, &members), progress);
+            let execution = wait_for_restore(&recovery, surviving_data(context, &members), progress);
             return outage::limit_recovery(execution, INSPECT, progress, clock::now());
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
+            // The revisions that were shown belong to the replaced cluster, and must not count for a later recovery.
             set_known_revisions(&self.client, etcd, &[]).await?;
             return wait_for_joins(&recovery, &members, progress);
         }
@@ -147,6 +173,7 @@ impl Handler for QuorumLossRecovery {
         ))
     }
 
+    /// Removes the task's lock, which aborts the recovery.
     async fn cancel(&self, context: &TaskContext, _: &TaskProgress) -> Result<(), TaskError> {
         let Some(etcd) = &context.etcd else {
             return Ok(());
@@ -174,7 +201,8 @@ impl Handler for QuorumLossRecovery {
 }
 
 impl QuorumLossRecovery {
-    /// The step `Inspect`: lists the possible sources in the status and, once they are written there, locks the Etcd.
+    /// The step `Inspect`: lists the possible sources in the task's status. If the task names a source, it also checks
+    /// that the quorum is lost and that the consent covers all known data, and then locks the Etcd.
     async fn inspect(
         &self,
         context: &TaskContext,
@@ -183,6 +211,7 @@ impl QuorumLossRecovery {
     ) -> Result<Execution, TaskError> {
         let (task, config) = (&context.task, config(&context.task)?);
         if own_recovery(task, etcd).is_some() {
+            // An earlier call has written the lock, but not the task's status.
             return Ok(progress.complete(progress.message.clone()));
         }
         if let Some(other) = etcd.recovery() {
@@ -190,46 +219,52 @@ impl QuorumLossRecovery {
             return Ok(WAIT_FOR_MEMBERS);
         }
         let members = survey::sources(&*self.stewards, etcd, &task.uid().unwrap_or_default(), progress).await;
-        // A member that lists the backups may still fail to download them. If all do, the options say why.
+        // A member that can list the backups may still fail to download them, so the next one tries. When all have
+        // failed, the step goes on, and the option for the backups has the error.
         if let Some(failure) = survey::failed_check_of_backups(&members)
-            && let Ok(next) = progress.pass_on(survey::readers_of_backups(&members).len(), failure)
+            && let Ok(next) = progress.try_next_candidate(survey::readers_of_backups(&members).len(), failure)
         {
             return Ok(next);
         }
-        let remains = remains(context, &members);
+        let surviving_data = surviving_data(context, &members);
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
         let known = match config.source {
-            Some(_) => remains.known_at_choice(&result.known_revisions, known_revisions(etcd)),
-            None => remains.known_revisions(),
+            Some(_) => surviving_data.consented_revisions(&result.known_revisions, known_revisions(etcd)),
+            None => surviving_data.known_revisions(),
         };
         result.known_revisions.clone_from(&known);
-        let written = summarize(&result.options);
-        result.options = remains.options();
+        let previous_summary = summarize(&result.options);
+        result.options = surviving_data.options();
         progress.message = summarize(&result.options);
 
         let now = clock::now();
         let is_early = now.duration_since(lifecycle::started_at(task, now)) < AWAIT_ALL_MEMBERS;
-        // A pod that has just started may not be reachable by its name yet, and a look would offer nothing.
+        // Pods that have just started may not be reachable by name yet. A task that only lists the options waits for
+        // them, because its list would be empty.
         let sees_nothing = config.source.is_none() && members.iter().all(|member| member.error.is_some());
-        if remains.is_checking(config.source.as_ref())
+        if surviving_data.is_checking(config.source.as_ref())
             || (is_early && (sees_nothing || members.iter().any(Member::is_starting)))
         {
             "the members check what is left".clone_into(&mut progress.message);
             return Ok(WAIT_FOR_MEMBERS);
         }
         if config.source.is_some() {
-            remains.check_loss(is_early)?;
+            surviving_data.check_quorum_lost(is_early)?;
             let recovery = Recovery {
                 etcd_uid: etcd.uid(),
                 deadline: Some(Time(deadline(task))),
-                ..remains.plan(task, config)?
+                ..surviving_data.plan(task, config)?
             };
-            match remains.check_none_beyond(&known, recovery.min_revision) {
-                // The names of unchecked backups may promise more than they restore.
-                Err(_) if remains.is_checking(Some(&RecoverySource::Backup)) => return Ok(WAIT_FOR_MEMBERS),
+            match surviving_data.check_no_newer_source(&known, recovery.min_revision) {
+                // Until the backups are checked, their revision comes from the snapshots' names, and may be higher than
+                // what they restore. So they may only seem to be newer.
+                Err(_) if surviving_data.is_checking(Some(&RecoverySource::Backup)) => {
+                    return Ok(WAIT_FOR_MEMBERS);
+                }
                 checked => checked?,
             }
-            if written != progress.message {
+            // The options are written to the task's status before the Etcd is locked, which the next call does.
+            if previous_summary != progress.message {
                 return Ok(Execution::Waiting(Duration::ZERO));
             }
             set_recovery(&self.client, etcd, Some(&recovery)).await?;
@@ -239,19 +274,20 @@ impl QuorumLossRecovery {
         Ok(progress.complete(format!("{}; {}", describe(&members), progress.message)))
     }
 
-    /// Waits until so many members have stopped that the old cluster can't have a quorum again.
+    /// The step `Stop`: waits until all members in the lock have stopped, so that the old cluster can't get its quorum
+    /// back. Fails if the quorum or newer data appears meanwhile.
     async fn stop(
         &self,
         context: &TaskContext,
         etcd: &Etcd,
         progress: &mut TaskProgress,
     ) -> Result<Execution, TaskError> {
-        let recovery = held_lock(&context.task, etcd)?;
+        let recovery = require_own_lock(&context.task, etcd)?;
         let members = survey::members(&*self.stewards, etcd, &recovery.uid).await;
-        let remains = remains(context, &members);
-        remains.check_unchanged(recovery)?;
+        let surviving_data = surviving_data(context, &members);
+        surviving_data.check_unchanged(recovery)?;
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
-        remains.check_none_beyond(&result.known_revisions, recovery.min_revision)?;
+        surviving_data.check_no_newer_source(&result.known_revisions, recovery.min_revision)?;
         let stopping: Vec<_> = recovery.members.iter().map(|name| find(&members, name)).collect();
         Ok(wait_for(
             stopping.iter(),
@@ -270,13 +306,14 @@ impl QuorumLossRecovery {
     ) -> Result<(Recovery, Vec<Member>), TaskError> {
         let recovery = Recovery {
             phase,
-            ..held_lock(task, etcd)?.clone()
+            ..require_own_lock(task, etcd)?.clone()
         };
         set_recovery(&self.client, etcd, Some(&recovery)).await?;
         let members = survey::members(&*self.stewards, etcd, &recovery.uid).await;
         Ok((recovery, members))
     }
 
+    /// Removes the Etcd's lock if it is this task's.
     pub(super) async fn unlock(&self, task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
         if own_recovery(task, etcd).is_some() {
             set_recovery(&self.client, etcd, None).await?;
@@ -323,24 +360,26 @@ fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
     Ok(())
 }
 
+/// The Etcd's lock, if this task holds it.
 pub(super) fn own_recovery<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a Recovery> {
     etcd.recovery()
         .filter(|recovery| Some(&recovery.uid) == task.metadata.uid.as_ref())
 }
 
-pub(super) fn remains<'a>(context: &'a TaskContext, members: &'a [Member]) -> Remains<'a> {
+/// Combines the answers of the stewards with the cluster IDs that the Etcd and its EtcdMembers record.
+pub(super) fn surviving_data<'a>(context: &'a TaskContext, members: &'a [Member]) -> SurvivingData<'a> {
     let status = context.etcd.as_ref().and_then(|etcd| etcd.status.as_ref());
     let records = context.members.iter().filter_map(|member| member.status.as_ref());
-    Remains {
+    SurvivingData {
         members,
         recorded_cluster: status.and_then(|status| status.cluster_id.as_deref()),
         restored_cluster: EtcdMemberStatus::restored_cluster(records),
     }
-    .by_stewards()
+    .with_ids_from_stewards()
 }
 
-/// The task's lock. Whoever removes it aborts the recovery.
-pub(super) fn held_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
+/// The task's lock. Fails if the lock is gone, because removing it aborts the recovery.
+pub(super) fn require_own_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
     own_recovery(task, etcd).ok_or_else(|| {
         let message = "status.recovery of the Etcd was removed, so the members may have started again";
         TaskError::permanent(ERROR_CODE, "LockLost", message.to_owned())
@@ -392,6 +431,8 @@ fn wait_for<'a>(
     WAIT_FOR_MEMBERS
 }
 
+/// The step `Join`: completes when each member that is in the lock, and is meant to stay, serves. Members that were
+/// silent aren't awaited: they join when they are back.
 pub(super) fn wait_for_joins(
     recovery: &Recovery,
     members: &[Member],
@@ -404,7 +445,7 @@ pub(super) fn wait_for_joins(
     let joining = members
         .iter()
         .filter(|member| member.is_wanted && recovery.members.contains(&member.name));
-    // Each member that serves adds the time for the next one.
+    // Each member that serves extends the limit by the time that the next one may take.
     let serving = joining
         .clone()
         .filter(|member| member.is(Availability::Serving))
@@ -423,15 +464,16 @@ pub(super) fn wait_for_joins(
     Ok(execution)
 }
 
-/// Completes the step when keys were read from the new cluster.
+/// The step `Restore`: completes when the restoring member's steward has counted the keys of the new cluster with a
+/// linearizable read. Until then, the reason for which that steward waits decides whether the task goes on.
 pub(super) fn wait_for_restore(
     recovery: &Recovery,
-    remains: Remains<'_>,
+    surviving_data: SurvivingData<'_>,
     progress: &mut TaskProgress,
 ) -> Result<Execution, TaskError> {
     let Member {
         name, state, error, ..
-    } = find(remains.members, &recovery.restoring_member);
+    } = find(surviving_data.members, &recovery.restoring_member);
     if let Some(cluster) = state.recovered {
         let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
         let message =
@@ -440,7 +482,7 @@ pub(super) fn wait_for_restore(
         (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
         return Ok(progress.complete(message));
     }
-    remains.check_none_overlooked(recovery)?;
+    surviving_data.check_none_overlooked(recovery)?;
     if let Some(error) = error {
         return Err(TaskError::transient(ERROR_CODE, "StewardUnreachable", error));
     }

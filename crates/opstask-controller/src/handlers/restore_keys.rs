@@ -1,7 +1,18 @@
-//! Task type `restoreKeys`: a steward compares keys in the backups with the cluster's, and with a consent writes them.
-//!
-//! The steward finds out from the cluster what is left to write, so an operation that was lost is just started again. See
+//! Task type `restoreKeys`: a steward compares keys in the backups with those of the running cluster. Without a
+//! consent, the task reports the differences as a preview. With one, the steward writes the keys. See
 //! docs/design/0051-restoring-keys.md.
+//!
+//! # Invariants
+//!
+//! - Before any key is written, a snapshot has all earlier writes, and the task has recorded it as the point to undo
+//!   to.
+//! - The operation is idempotent: the steward finds out from the cluster what is left to write. So the task stores no
+//!   progress, and starts a lost operation again.
+//!
+//! # Example
+//!
+//! A client has deleted 40 keys. A first task shows that it would write 40 keys, and a second one has that preview as
+//! its consent. If the steward restarts after 25 keys, the task starts another operation, which writes the other 15.
 
 use std::{
     ops::ControlFlow::{Break, Continue},
@@ -41,7 +52,7 @@ const WRITE: &str = "Write";
 
 /// A preview that fails for so long ends, so that the tasks behind it get their turn.
 const PREVIEW_RETRY_TIME: SignedDuration = SignedDuration::from_mins(5);
-/// An attempt may take longer than that.
+/// A preview gets at least this many attempts, because a single one may take longer than [`PREVIEW_RETRY_TIME`].
 const MIN_PREVIEW_ATTEMPTS: usize = 3;
 
 #[derive(Debug)]
@@ -107,8 +118,10 @@ impl Handler for RestoreKeys {
 }
 
 impl RestoreKeys {
-    /// Has all writes stored: the point of a preview may be later than the last delta, and a restore can be undone from there. A
-    /// full snapshot could make retention delete the very backups that have the keys.
+    /// The step `Save`: has a delta snapshot of all writes stored. The requested point may be later than the last
+    /// delta, and the restore can be undone from this snapshot.
+    ///
+    /// A full snapshot could make retention delete the very backups that have the keys.
     async fn save(
         &self,
         context: &TaskContext,
@@ -139,7 +152,7 @@ impl RestoreKeys {
         Ok(progress.complete(stored.message))
     }
 
-    /// Its name and its last revision.
+    /// The name and the last revision of the newest snapshot in the store.
     async fn newest_snapshot(&self, steward: &Location) -> Result<(String, i64), TaskError> {
         let latest = self.0.latest_snapshots(&steward.target).await;
         let mut latest = latest.map_err(|error| steward_error(ERROR_CODE, &error))?;
@@ -150,8 +163,8 @@ impl RestoreKeys {
         Ok((newest.name, newest.end_revision))
     }
 
-    /// Follows the operation, or starts one. Its writes are guarded, so it does no harm if a steward that doesn't answer
-    /// still runs an earlier one.
+    /// Follows the steward's operation, or starts one. Each write is guarded by the key's revision, so it does no harm
+    /// if a steward that doesn't answer still runs an earlier operation.
     async fn restore(
         &self,
         context: &TaskContext,
@@ -194,8 +207,8 @@ impl RestoreKeys {
     }
 }
 
-/// The backup owner, unless its steward is of an earlier release than another one. After a failure, the next member: the
-/// owner may be the only one without the store.
+/// The steward to ask: at first the backup owner, and after each failure the next one, because the owner may be the
+/// only one that can't reach the store. Stewards that are too old for this task are left out.
 fn capable_steward(
     context: &TaskContext,
     etcd: &Etcd,
@@ -212,10 +225,10 @@ fn capable_steward(
     let stewards = locator::by_rank(etcd, &context.members);
     let mut capable: Vec<_> = stewards.iter().filter(|steward| !lacks(steward)).collect();
     if matches!(etcd.spec.backup_store(), Ok(Some((StoreProvider::Local, _)))) {
-        // The other nodes have other folders.
+        // With a Local store, other members see the folders of other nodes, so they can't stand in.
         capable.truncate(1);
     }
-    match (progress.in_turn(&capable), stewards.first()) {
+    match (progress.current_candidate(&capable), stewards.first()) {
         (Some(&capable), _) => Ok(capable.clone()),
         (None, Some(owner)) => Err(preconditions::outdated(ERROR_CODE, &owner.pod)),
         (None, None) => Err(steward_error(ERROR_CODE, &StewardError::NoMembers)),

@@ -1,13 +1,26 @@
-//! Task type `rewind`: takes a running cluster back to a state in its backups.
+//! Task type `rewind`: a point-in-time recovery, which takes a running cluster back to a state in its backups.
 //!
-//! It is a recovery from the backups that begins with a cluster that serves, and saves that first. See
-//! docs/design/0032-rewind.md.
+//! A rewind uses the lock and the phases of a [`recovery`] from the backups. But its cluster serves, so it first has
+//! the restore rehearsed, and saves the present state. See docs/design/0032-rewind.md.
 //!
-//! Invariants:
-//! - No member stops before one has restored the state on trial, and the members that may save the last writes have written
-//!   to the store. Only those do that work.
-//! - Nothing is restored before a snapshot has every acknowledged write.
-//! - Each step that fails ends the task within minutes, and so does a stop that outlasts its limit (`limits`).
+//! # Invariants
+//!
+//! - No member stops before one of them has restored the state on trial, and has shown that it can write to the store.
+//!   Only members that have shown this save or restore. Otherwise clients would wait for work that can't succeed.
+//! - The consent is checked before the members are ordered to stop, and again when they have stopped, because clients
+//!   can write until then.
+//! - Nothing is restored before a stored snapshot has every acknowledged write, so that the rewind can be undone.
+//! - The restoring member never changes while the Etcd is locked. Two members could otherwise each make a cluster.
+//! - Until the new cluster serves, a step that keeps failing ends the task within minutes, and so does a stop that
+//!   outlasts its limit ([`limits`]).
+//!
+//! # Example
+//!
+//! A cluster is at revision 900, and a task asks for revision 500. Without a consent, the task ends after `Flush` and
+//! `Rehearse`, and reports that the revisions after 500, up to 900, would be lost. A second task has that report as its
+//! consent. It repeats both steps, locks the Etcd, stops all members, and stores a full snapshot at revision 900. One
+//! member then restores revision 500 as a new cluster, and the others join it. Had a client written revision 901
+//! meanwhile, the task would have failed with `NewerDataFound`, unless it had `discardLaterWrites`.
 
 mod limits;
 mod plan;
@@ -33,9 +46,9 @@ pub(super) use self::plan::point_request;
 use self::plan::{ERROR_CODE, NOT_ALL_MEMBERS_READY};
 use super::{
     recovery::{
-        self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS, held_lock,
+        self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS,
         outage::MEMBERS_NOT_STOPPED,
-        own_recovery,
+        own_recovery, require_own_lock,
         survey::{self, Member, describe},
     },
     snapshot::snapshot_result,
@@ -78,6 +91,7 @@ impl Handler for Rewind {
         })
     }
 
+    /// The condition `AllMembersReady` may be stale, so it is overruled if each steward says that its member serves.
     async fn confirm_unmet(&self, context: &TaskContext, mut unmet: Vec<TaskError>) -> Vec<TaskError> {
         if let Some(etcd) = &context.etcd
             && plan::check_settled(etcd).is_ok()
@@ -139,15 +153,19 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Works on the first step that isn't complete.
     async fn next_step(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let (task, etcd) = (self.task, self.etcd);
-        let has_ordered = own_recovery(task, etcd).is_some_and(|lock| lock.phase == RecoveryPhase::Restoring);
-        if clock::now() >= self.deadline() && !has_ordered && !progress.has_completed(RESTORE) {
-            // The consent has run out, maybe while no controller ran. The driver ends the task.
+        let has_ordered_restore =
+            own_recovery(task, etcd).is_some_and(|lock| lock.phase == RecoveryPhase::Restoring);
+        if clock::now() >= self.deadline() && !has_ordered_restore && !progress.has_completed(RESTORE) {
+            // The consent has expired, maybe while no controller ran, so no restore may be ordered. The driver turns
+            // this result into a timeout.
             return Ok(WAIT_FOR_MEMBERS);
         }
-        if !has_ordered {
-            // No restore begins after the limit. One that has begun may be complete by now.
+        if !has_ordered_restore {
+            // No restore may be ordered after the limit of the outage. One that was ordered in time may be complete by
+            // now, so its limit is applied only after the step has looked.
             limits::check_outage(progress, None, clock::now())?;
         }
         if progress.enter(FLUSH) {
@@ -155,7 +173,7 @@ impl Run<'_> {
             {
                 return Ok(waiting);
             }
-            // The point may be later than the last delta.
+            // The requested point may be later than the last stored delta, so the backups are brought up to date.
             return self
                 .snapshot(self.request(FLUSH, SnapshotType::Delta), progress)
                 .await;
@@ -195,6 +213,7 @@ impl Run<'_> {
         }
         self.recovery.unlock(task, etcd).await?;
         if progress.enter(SNAPSHOT) {
+            // The earlier state may have far fewer keys, which would otherwise be reported as `KeysCollapsed`.
             let request = CreateSnapshotRequest {
                 accept_fewer_keys: true,
                 ..self.request(SNAPSHOT, SnapshotType::Full)
@@ -204,7 +223,8 @@ impl Run<'_> {
         self.conclude(progress)
     }
 
-    /// The end of a rewind whose steps are complete.
+    /// Ends a rewind whose steps are complete. Fails if the restored state has another number of keys than the
+    /// rehearsal.
     fn conclude(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let revision = result(progress)
             .loss
@@ -232,10 +252,14 @@ impl Run<'_> {
         )))
     }
 
-    /// Waits until every etcd has closed its database. One that was killed may have acknowledged writes that are only in
-    /// the logs, so the cluster has to run once more. So it does if only members without the store have the last writes.
+    /// The step `Stop`: waits until every etcd has closed its database cleanly, and checks the consent against the
+    /// final revision.
+    ///
+    /// In two cases all members are started (phase `Resuming`) and stopped once more. An etcd that was killed may have
+    /// acknowledged writes that are only in its WAL. And if only members that can't write to the store have the last
+    /// writes, the others have to catch up.
     async fn stop(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
-        let mut lock = held_lock(self.task, self.etcd)?.clone();
+        let mut lock = require_own_lock(self.task, self.etcd)?.clone();
         let members = self.members().await;
         if let Some(phase) = plan::next_phase(&lock.phase, &members) {
             lock.phase = phase;
@@ -268,16 +292,17 @@ impl Run<'_> {
         Ok(WAIT_FOR_MEMBERS)
     }
 
-    /// Stores a database of the stopped members that has every write.
+    /// The step `Save`: has a stopped member whose database has every acknowledged write store it as a full snapshot.
+    /// Rewinding to that snapshot undoes this rewind.
     async fn save(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
-        let last = held_lock(self.task, self.etcd)?.highest_revision;
+        let last = require_own_lock(self.task, self.etcd)?.highest_revision;
         let steward = if let Some((steward, _)) = locate(self.etcd, progress) {
             [steward]
         } else {
             let members = self.members().await;
             let savers = plan::savers(&members, &result(progress).saving_members)?;
             let ordinal = progress
-                .in_turn(&savers)
+                .current_candidate(&savers)
                 .ok_or_else(|| plan::not_stopped(&members))?;
             [locator::location(self.etcd, *ordinal)]
         };
@@ -288,7 +313,7 @@ impl Run<'_> {
                 Ok(Continue(stored)) => snapshot_result(stored),
                 Err(error) => {
                     let savers = plan::savers(&self.members().await, &result(progress).saving_members);
-                    return progress.pass_on(savers.map_or(1, |savers| savers.len()), error);
+                    return progress.try_next_candidate(savers.map_or(1, |savers| savers.len()), error);
                 }
             };
         let Some(snapshot) = stored.snapshot.filter(|snapshot| snapshot.end_revision == last) else {
@@ -302,9 +327,11 @@ impl Run<'_> {
         Ok(progress.complete(stored.message))
     }
 
+    /// The step `Restore`: orders the member that has rehearsed to make the new cluster, and waits until it serves.
     async fn restore(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
-        let lock = held_lock(self.task, self.etcd)?;
+        let lock = require_own_lock(self.task, self.etcd)?;
         if lock.phase == RecoveryPhase::Stopping {
+            // The restore isn't ordered yet, so the task can still fail without having changed any data.
             self.confirm_store(&lock.restoring_member).await?;
         }
         let (lock, members) = self
@@ -312,7 +339,11 @@ impl Run<'_> {
             .advance(self.task, self.etcd, RecoveryPhase::Restoring)
             .await?;
         let Some(cluster) = members.iter().find_map(|member| member.state.recovered.as_ref()) else {
-            return recovery::wait_for_restore(&lock, recovery::remains(self.context, &members), progress);
+            return recovery::wait_for_restore(
+                &lock,
+                recovery::surviving_data(self.context, &members),
+                progress,
+            );
         };
         let (id, revision) = (&cluster.cluster_id, cluster.data_revision);
         result(progress).cluster_id = Some(id.clone());
@@ -347,7 +378,7 @@ impl Run<'_> {
         step_snapshot_request(self.task, self.etcd, step, type_)
     }
 
-    /// The keys that etcd has counted in the restored state.
+    /// The number of keys in the restored state, as the restoring member has recorded it.
     fn restored_keys(&self) -> Option<i64> {
         let members = self.context.members.iter();
         let mut restorations = members.filter_map(|member| member.status.as_ref()?.last_restoration.as_ref());

@@ -1,8 +1,17 @@
 //! Task type `onDemandSnapshot`: the backup owner takes a full or delta snapshot.
 //!
-//! The request id consists of the task's UID and the number of the attempt. After a restart of the
-//! controller, or a lost answer, the same request finds the operation that runs instead of starting another
-//! one.
+//! # Invariants
+//!
+//! - Requests are idempotent. The request ID consists of the task's UID and the number of the attempt, so after a lost
+//!   answer or a restart of the controller, the repeated request finds the operation instead of starting another.
+//! - The number of the attempt grows only when a steward has reported the end of an operation.
+//! - After the deadline, an operation that is lost isn't started again. It would only be cancelled.
+//!
+//! # Example
+//!
+//! `main-0` owns the backups, and starts the snapshot of attempt 1. If the controller restarts, it finds that operation
+//! through `status.operationID`. If the node of `main-0` is lost and `main-1` becomes the owner, the same request goes
+//! to `main-1`. If the upload fails there with a retryable error, attempt 2 begins with a new request ID.
 
 mod attempt;
 
@@ -99,8 +108,8 @@ impl Handler for OnDemandSnapshot {
 }
 
 impl OnDemandSnapshot {
-    /// The operation that was started before. `None` if the snapshot has to be requested, for the first time
-    /// or again. After the deadline, another one would only be cancelled.
+    /// Looks up the operation that an earlier call has started. Returns `None` if the snapshot has to be requested, for
+    /// the first time or again.
     async fn resume(
         &self,
         task: &EtcdOpsTask,
@@ -133,6 +142,7 @@ impl OnDemandSnapshot {
         now >= lifecycle::deadline(task, self.timeout(task), now)
     }
 
+    /// Requests the snapshot of the current attempt from the backup owner.
     async fn start(
         &self,
         task: &EtcdOpsTask,

@@ -1,5 +1,5 @@
-//! The fields of an Etcd's status that tasks write: the lock and the known revisions of a recovery, the intent generations
-//! already run, the last automatic defragmentation, and the proof of the backups.
+//! The fields of an Etcd's status that tasks write: the lock and the known revisions of a recovery, the intent
+//! generations already run, the last automatic defragmentation, and the proof of the backups.
 
 use api::{
     Namespaced,
@@ -18,8 +18,10 @@ use serde_json::{Value, json};
 
 use crate::compat;
 
-/// Locks the Etcd for a recovery, or unlocks it. Fails if its lock has changed since `etcd` was read: a write that
-/// arrives late must neither bring back a lock that was removed, nor remove that of another task.
+/// Writes or removes the Etcd's lock, as a compare-and-swap on `status.recovery`.
+///
+/// Fails if the lock has changed since `etcd` was read. A write that arrives late must neither bring back a lock that
+/// was removed, nor remove the lock of another task.
 pub(crate) async fn set_recovery(
     client: &Client,
     etcd: &Etcd,
@@ -40,7 +42,7 @@ pub(crate) async fn set_recovery(
             Err(kube::Error::Api(status)) if status.is_conflict() => kube::Error::Api(status),
             result => return result.map(drop).map_err(failed),
         };
-        // Other controllers write other fields of the status.
+        // Other controllers write other fields of the status. If only those have changed, the patch is repeated.
         let current = api.get(&name).await.map_err(failed)?;
         if current.uid() != etcd.uid()
             || current.recovery() != etcd.recovery()
@@ -56,7 +58,8 @@ pub(crate) fn known_revisions(etcd: &Etcd) -> &[KnownRevision] {
     etcd.status.as_ref().map_or(&[], |status| &status.known_revisions)
 }
 
-/// Records what a person was shown. The task that has shown it may be deleted before they choose.
+/// Records the revisions that a person was shown for the sources of a recovery. They are kept in the Etcd, because the
+/// task that has shown them may be deleted before the person chooses.
 pub(crate) async fn set_known_revisions(
     client: &Client,
     etcd: &Etcd,
@@ -82,19 +85,23 @@ pub(crate) async fn set_defragmentation(
     patch(client, etcd, json!({"defragmentation": fields})).await
 }
 
-/// The store that a proof has to be about, to say anything about this Etcd.
+/// The store in the Etcd's spec. A proof of any other store says nothing about the Etcd's backups.
 pub(crate) fn current_store(etcd: &Etcd) -> Option<String> {
     BackupAccess::of(etcd).map(|access| access.store)
 }
 
-/// The chain that a proof restores. If no steward has put it into this store, it may need any key.
+/// The identity of the chain that a proof restores. If no steward has recorded a chain in the current store, the chain
+/// is assumed to need all keys.
 pub(crate) fn chain_in_store(etcd: &Etcd) -> Option<ChainIdentity> {
     let access = BackupAccess::of(etcd)?;
     let recorded = etcd.newest_chain().filter(|chain| chain.store == access.store);
     Some(recorded.cloned().unwrap_or_else(|| access.any_chain()))
 }
 
-/// Whether a proof says nothing about today's store and keys. Other keys don't refute a failure.
+/// Whether a verdict doesn't apply to the Etcd's current store and keys.
+///
+/// A change of the store voids every verdict. A change of the keys voids one only if they don't open the proven chain,
+/// and never voids a failure: other keys don't repair the backups.
 pub(crate) fn is_outdated(proof: &BackupProof, etcd: &Etcd) -> bool {
     let Some(access) = BackupAccess::of(etcd).filter(|access| proof.store.as_ref() == Some(&access.store))
     else {

@@ -1,7 +1,11 @@
-//! Which tasks with `spec.intentGeneration` have had their turn.
+//! Decides whether a task with `spec.intentGeneration` may run, or has run before.
 //!
-//! A ConfigMap of the namespace remembers them, because an Etcd may not exist yet, or be created again. The Etcd's status has
-//! its own tasks too, so that those of others can't push them out.
+//! Of the tasks with one name and one Etcd, only the first with each new highest generation gets a turn. So a GitOps
+//! tool can create a task again without running it again.
+//!
+//! The turns are recorded in a ConfigMap of the namespace, because the Etcd may not exist yet, or be created again.
+//! That list is limited, so each Etcd also records its own tasks in its status, where those of other Etcds can't push
+//! them out. Either record denies a second turn.
 
 use api::{
     Namespaced,
@@ -23,7 +27,7 @@ use crate::task::{TaskContext, TaskError};
 /// The chart grants access to the ConfigMaps of this name only.
 const CONFIG_MAP: &str = "druid-task-intents";
 const KEY: &str = "intents.json";
-/// With the longest names, so many still fit into a ConfigMap.
+/// This many entries fit into a ConfigMap, even with the longest names.
 const MAX_ENTRIES: usize = 1500;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +90,8 @@ fn entry_of(task: &EtcdOpsTask) -> Option<Entry> {
     })
 }
 
-/// Of the tasks with the name and the Etcd of `own`, the first one that had the highest generation.
+/// The task to which the turn belongs: a recorded task with the same name and Etcd and at least the same generation, or
+/// else `own`.
 fn holder(own: &Entry, entries: &[Entry], in_etcd: &[TaskIntent]) -> Entry {
     let in_namespace = entries
         .iter()
@@ -102,7 +107,8 @@ fn holder(own: &Entry, entries: &[Entry], in_etcd: &[TaskIntent]) -> Entry {
     }
 }
 
-/// Fails unless the ConfigMap still has the `version` that was read: the installation of another class writes it too.
+/// Writes the entries under an optimistic lock on `version`, because an installation of another class writes the same
+/// ConfigMap.
 async fn store(
     api: &Api<ConfigMap>,
     version: Option<&str>,

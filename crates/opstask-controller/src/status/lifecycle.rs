@@ -42,7 +42,7 @@ pub(crate) fn has_cleanup_ended(task: &EtcdOpsTask) -> bool {
     })
 }
 
-/// When the task has finished, or was deleted before.
+/// When the task has finished or, if it hasn't, when it was deleted.
 pub(crate) fn ended_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     let status = task.status.as_ref().filter(|_| is_finished(task));
     let finished = status.and_then(|status| status.last_transition_time.as_ref());
@@ -56,7 +56,8 @@ pub(crate) fn expires_at(task: &EtcdOpsTask) -> Option<Timestamp> {
     is_finished(task).then(|| add(finished_at, ttl))
 }
 
-/// Whether Flux or Argo CD keeps the task applied. They would create it again after its time to live, and it would run again.
+/// Whether Flux or Argo CD keeps the task applied. Such a task isn't deleted after its time to live, because the tool
+/// would create it again, and it would run again.
 pub(crate) fn is_kept_applied(task: &EtcdOpsTask) -> bool {
     let has = |key: &str| task.labels().contains_key(key) || task.annotations().contains_key(key);
     let is_tracked = [

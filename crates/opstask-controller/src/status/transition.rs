@@ -45,7 +45,8 @@ const MAX_DESCRIPTION_BYTES: usize = 4096;
 /// A change of a task's status.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Transition {
-    /// The task is seen for the first time. No other write may come before, because it would change the resource version.
+    /// The task is seen for the first time. This must be the first write to the task, because it records the resource
+    /// version by which the queue orders tasks of the same second.
     Enqueue {
         etcd_uid: Option<String>,
     },
@@ -234,7 +235,8 @@ impl NextStatus {
     }
 
     fn set_condition(&mut self, type_: &str, status: ConditionStatus, reason: &str, message: &str) {
-        // Both may come from a steward or a Job. With a status that is refused, the task would never end.
+        // A steward or a Job may report texts of any length. If the API server refused the status for that, the task
+        // would never end.
         let (reason, message) = (
             truncate(reason, MAX_NAME_BYTES),
             truncate(message, MAX_MESSAGE_BYTES),
@@ -263,7 +265,8 @@ impl NextStatus {
         }
     }
 
-    /// Adds an error to `lastErrors`, in place of an earlier entry that it repeats. The last one may add advice.
+    /// Adds an error to `lastErrors`, and removes earlier entries that it repeats. An error that only appends a
+    /// sentence, as the final one does with its advice, counts as a repetition.
     fn add_error(&mut self, error: &TaskError) {
         let error = LastError {
             code: error.code.to_owned(),

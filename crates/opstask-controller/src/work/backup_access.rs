@@ -1,5 +1,9 @@
-//! Makes the snapshots of a task go to the store of today's spec, under today's keys. This controller may not read Secrets, so the
-//! etcd-controller reads them when the task has begun, and says so in `status.backupSecrets` of the Etcd.
+//! Makes sure that a task's snapshots go to the store of the current spec, under the current keys.
+//!
+//! A changed Secret takes a while to reach the pods, so a request names the store and the fingerprint of the Secrets,
+//! and a steward refuses it until its pod has both. This controller may not read Secrets. The etcd-controller reads
+//! them after the task has begun, and publishes their fingerprints with the task's UID in the Etcd's
+//! `status.backupSecrets`. See docs/design/0046-ready-is-a-comparison.md.
 
 use std::time::Duration;
 
@@ -18,24 +22,29 @@ use crate::{
     task::{Execution, TaskContext, TaskProgress},
 };
 
-/// The longest wait of a task after which the cluster goes on. Such tasks work while the etcd-controller is down.
+/// How long an ordinary task waits for the fingerprints. It then goes on without them, so that it works while the
+/// etcd-controller is down.
 const MAX_WAIT: SignedDuration = SignedDuration::from_secs(10);
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// `Some` while the task has to wait until the Secrets are read. `is_last`: its snapshot may become the only copy of the data.
+/// Returns `Some` while the task has to wait for the fingerprints of the Secrets.
+///
+/// `may_be_only_copy` says that the snapshot may become the only copy of the data, as a final snapshot does. Such a
+/// task waits without [`MAX_WAIT`], and also until changed keys have had the time to reach stewards that ignore
+/// fingerprints.
 pub(crate) fn await_secrets(
     context: &TaskContext,
     etcd: &Etcd,
-    is_last: bool,
+    may_be_only_copy: bool,
     progress: &mut TaskProgress,
 ) -> Option<Execution> {
     let (task, now) = (&context.task, clock::now());
     let has_secrets = etcd.spec.backup.has_keys() || etcd.backup_secrets().is_some();
-    let may_wait = is_last || now.duration_since(lifecycle::started_at(task, now)) < MAX_WAIT;
+    let may_wait = may_be_only_copy || now.duration_since(lifecycle::started_at(task, now)) < MAX_WAIT;
     let secrets = read_for(task, etcd);
     let awaited = if has_secrets && may_wait && secrets.is_none() {
         "the etcd-controller has read the Secrets of the backups"
-    } else if is_last && may_have_earlier_keys(etcd, &context.members, secrets, now) {
+    } else if may_be_only_copy && may_have_earlier_keys(etcd, &context.members, secrets, now) {
         "the keys of the backups have had the time to reach the stewards"
     } else {
         return None;
@@ -63,7 +72,7 @@ pub(crate) fn snapshot_request(task: &EtcdOpsTask, etcd: &Etcd) -> CreateSnapsho
     }
 }
 
-/// The [`snapshot_request`] of one step. If it is repeated, it finds the operation of the first.
+/// The [`snapshot_request`] of one step. Its request ID makes it idempotent: a repetition finds the same operation.
 pub(crate) fn step_snapshot_request(
     task: &EtcdOpsTask,
     etcd: &Etcd,
@@ -78,6 +87,7 @@ pub(crate) fn step_snapshot_request(
     }
 }
 
+/// The fingerprints of the Secrets, if the etcd-controller has read them after this task began.
 fn read_for<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Option<&'a BackupSecrets> {
     let uid = task.metadata.uid.as_ref()?;
     etcd.backup_secrets()
@@ -110,8 +120,8 @@ mod tests {
             .unwrap();
             let mut context = TaskContext::without_etcd(task.clone());
             let waits = |context: &TaskContext| {
-                [true, false].map(|is_last| {
-                    await_secrets(context, &etcd, is_last, &mut TaskProgress::default()).is_some()
+                [true, false].map(|may_be_only_copy| {
+                    await_secrets(context, &etcd, may_be_only_copy, &mut TaskProgress::default()).is_some()
                 })
             };
             assert_eq!(waits(&context), [!is_read, false]);

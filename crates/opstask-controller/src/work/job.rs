@@ -108,7 +108,7 @@ impl TaskJobs {
         }
     }
 
-    /// Returns when to look at the Job again.
+    /// Creates the task's Job, unless too many others run. Returns when to look at the Job again.
     async fn start(
         &self,
         task: &EtcdOpsTask,
@@ -139,7 +139,7 @@ impl TaskJobs {
         }
     }
 
-    /// Stops the task's Job. It stays, with its logs, for as long as the task does.
+    /// Stops the task's Job. The Job and its logs stay for as long as the task does.
     pub(crate) async fn cancel(&self, task: &EtcdOpsTask) -> Result<(), TaskError> {
         if let Some(job) = self.own_job(task).await?.filter(is_running) {
             if task.metadata.deletion_timestamp.is_some() {

@@ -50,7 +50,8 @@ pub(crate) async fn find(
     }
 }
 
-/// Follows the snapshot of the current step, or has one of `candidates` start it.
+/// Follows the snapshot of the current step, or has one of `candidates` start it. A refused request is always
+/// retryable.
 pub(crate) async fn take_snapshot(
     stewards: &dyn StewardApi,
     etcd: &Etcd,
@@ -76,7 +77,8 @@ pub(crate) async fn cancel(
     let Some((steward, id)) = context.etcd.as_ref().and_then(|etcd| locate(etcd, progress)) else {
         return Ok(());
     };
-    // The answer with the operation's id may have been lost.
+    // The answer with the operation's ID may have been lost. The steward is then given the task's UID, which was the ID
+    // of the request.
     let id = if id.is_empty() {
         context.task.metadata.uid.clone().unwrap_or_default()
     } else {
@@ -97,7 +99,7 @@ pub(crate) fn check(
     progress: &mut TaskProgress,
 ) -> Result<OperationFlow, TaskError> {
     let id = id(steward, &operation.id);
-    // A part of the id wouldn't find the operation again.
+    // The ID can't be truncated to fit the status, because the operation wouldn't be found again.
     if id.len() > MAX_ID_BYTES {
         let message = format!(
             "{}: the id of the operation exceeds {MAX_ID_BYTES} bytes: check spec.backup.image",

@@ -1,5 +1,7 @@
-//! Checks a copied final snapshot against its Etcd. The store shows that a cluster has gone on only if its backups work.
-//! Pure.
+//! Decides whether a copied final snapshot is really the cluster's last state. Pure.
+//!
+//! If a cluster goes on after a final snapshot, later snapshots in the store show that, but only if its backups work.
+//! So a final snapshot doesn't count while its Etcd runs with failing backups: the copy may lack acknowledged writes.
 
 use api::{
     conditions::{backup_ready, compaction},
@@ -18,7 +20,8 @@ pub(super) fn confirm(config: &EtcdCopyBackupsConfig, etcds: &[Etcd]) -> Result<
         store.is_some_and(|store| store_location(store, None) == source)
     };
     let users = || etcds.iter().filter(uses_source);
-    // Of several Etcds with one prefix, the backups of all but one fail.
+    // If several Etcds share a prefix, the backups of all but one fail. So one Etcd that hibernates, or whose backups
+    // work, is enough.
     let Some(etcd) = users().next().filter(|_| users().all(runs_without_backups)) else {
         return Ok(true);
     };

@@ -1,4 +1,7 @@
-//! What the hashes of a proof mean, for its task and for its Etcd. Pure.
+//! Decides the verdict of a proof from its hashes, and what the Etcd records of it. Pure.
+//!
+//! Invariant: a recorded failure stays until a later proof gets far enough to refute it. For example, `Mismatch`
+//! survives a proof that ends as `NotCompared`, but `Damaged` doesn't, because that proof has restored the backups.
 
 use api::{
     conditions::task as condition,
@@ -9,7 +12,7 @@ use crate::{status::lifecycle, task::TaskError};
 
 pub(super) const ERROR_CODE: &str = "ERR_VERIFY_BACKUPS";
 pub(super) const REMEDY: &str = "Take a full snapshot of the running cluster, and verify the backups again";
-/// The reasons of a Job whose backups may be intact, and wouldn't serve with the Etcd's settings.
+/// The reasons with which a Job refuses backups that may be intact, but wouldn't serve with the Etcd's settings.
 pub(super) const REFUSALS: [&str; 6] = [
     "AuthenticationLost",
     "CredentialsMissing",
@@ -20,8 +23,8 @@ pub(super) const REFUSALS: [&str; 6] = [
 ];
 const MAX_MESSAGE_BYTES: usize = 4096;
 
-/// The verdict on backups that were restored, and the end of the task. Without a comparison, the task succeeds only if there
-/// is no cluster to compare with.
+/// The verdict on backups that were restored, and the task's outcome. Without a comparison, the task succeeds only if
+/// the Etcd hibernates, so that there is no cluster to compare with.
 pub(super) fn judge(result: &VerifyBackupsResult) -> (ProofVerdict, Result<String, TaskError>) {
     let seconds = result.restore_seconds.unwrap_or_default();
     let hashes = result.cluster.as_ref().zip(result.restored.as_ref());

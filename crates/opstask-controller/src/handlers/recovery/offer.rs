@@ -1,4 +1,7 @@
-//! How far each source can be restored, by the checks of the stewards. Pure.
+//! Decides up to which revision each source of a recovery can be restored, from the stewards' checks. Pure.
+//!
+//! A retryable error means that the source isn't checked yet, or couldn't be read. A permanent error means that it is
+//! known to be missing or unusable. A store that is down must never pass for an empty one.
 
 use api::{
     conditions::member::{AUTHENTICATION_LOST, CHAIN_DAMAGED, RECOVERY_SOURCE_UNUSABLE, STORE_UNREACHABLE},
@@ -28,7 +31,7 @@ pub(crate) struct Offer<'a> {
     pub(crate) check: Option<&'a SourceCheck>,
 }
 
-/// The plan that a steward has checked, as a consent and the Etcd's lock name it.
+/// The restore plan that a steward has checked, in the form that a consent and the Etcd's lock use.
 pub(crate) fn checked_plan(check: &SourceCheck) -> Option<RestorePlan> {
     check.plan.clone().map(|plan| RestorePlan {
         full_snapshot: plan.full_snapshot,
@@ -39,6 +42,7 @@ pub(crate) fn checked_plan(check: &SourceCheck) -> Option<RestorePlan> {
 }
 
 impl<'a> Offer<'a> {
+    /// The offer of a survivor's database. If its steward is too old to check it, it is offered unchecked.
     pub(crate) fn of_database(member: &'a Member, data: &Database) -> Result<Self, TaskError> {
         let name = format!("the database of {}", member.name);
         match &member.state.database_check {
@@ -54,6 +58,7 @@ impl<'a> Offer<'a> {
         }
     }
 
+    /// The offer of the newest chain in the store.
     pub(crate) fn of_backups(members: &'a [Member]) -> Result<Self, TaskError> {
         let reader = reader_of_backups(members).and_then(|member| Some((member, member.chain()?)));
         let (member, (full, last)) = reader.ok_or_else(|| no_backups(members))?;
@@ -65,7 +70,8 @@ impl<'a> Offer<'a> {
             };
             return Self::checked(member, format!("the chain of {full}"), check, CHAIN_DAMAGED);
         }
-        // A steward that can't check the backups can't restore up to a gap either. The names show at least that.
+        // This steward is too old to check the backups, and can't restore up to a gap either. So a chain with a gap
+        // isn't offered, as far as the snapshots' names show one.
         let mut end = full.end_revision;
         for delta in member.backups.iter().flatten().flat_map(|latest| &latest.deltas) {
             if delta.start_revision > end.saturating_add(1) {
@@ -84,6 +90,8 @@ impl<'a> Offer<'a> {
         })
     }
 
+    /// Turns a steward's check into an offer. `if_damaged` is the error's reason if nothing can be restored, and the
+    /// steward gives no reason of its own.
     fn checked(
         member: &'a Member,
         name: String,

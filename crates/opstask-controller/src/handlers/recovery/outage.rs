@@ -1,7 +1,8 @@
-//! How long a recovery or a rewind keeps the members stopped. Pure.
+//! Limits how long a recovery or a rewind keeps the members stopped. Pure.
 //!
-//! Invariant: each limit counts from a time in the task's status that is written once, so neither a retry nor a restart of
-//! this controller resets it. A task that fails releases its lock, and the members start on what they had.
+//! Invariant: each limit counts from a time in the task's status that is written once, so neither a retry nor a restart
+//! of this controller resets it. A task that exceeds a limit fails and removes its lock, and the members start again on
+//! the data that they had.
 
 use jiff::{SignedDuration, Timestamp};
 use steward_client::store_check::MIN_STOP_LIMIT;
@@ -10,12 +11,13 @@ use super::{RESTORE, STOP, survey::ERROR_CODE};
 use crate::task::{Execution, TaskError, TaskProgress};
 
 pub(crate) const MEMBERS_NOT_STOPPED: &str = "MembersNotStopped";
-/// The new cluster is complete, and waits for a person to put back the password of the restored data.
+/// The reason with which a steward waits when the new cluster is complete, but a person has to put back the password of
+/// the restored data.
 pub(crate) const PASSWORD_REFUSED: &str = "PasswordRefused";
-/// A restore may take so many times as long as its check.
+/// A restore may take this many times as long as the check of its source.
 const RESTORE_FACTOR: i32 = 3;
 
-/// The time that a restore gets, if its check has taken so long.
+/// The time that a restore may take, given the duration of its `check`.
 pub(crate) fn restore_time(check: SignedDuration) -> SignedDuration {
     check.saturating_mul(RESTORE_FACTOR)
 }
@@ -28,7 +30,8 @@ pub(crate) fn stopped_for(progress: &TaskProgress, now: Timestamp) -> SignedDura
     since.map_or(SignedDuration::ZERO, |since| now.duration_since(since))
 }
 
-/// Fails if the step `Stop` has lasted too long. Its message describes the members that it waits for.
+/// Fails if the step `Stop` has lasted too long. The error repeats the step's message, which names the members that
+/// haven't stopped.
 pub(crate) fn check_stop(
     code: &'static str,
     progress: &TaskProgress,
@@ -46,8 +49,11 @@ pub(crate) fn check_stop(
     Err(TaskError::permanent(code, MEMBERS_NOT_STOPPED, message))
 }
 
-/// Ends a recovery that still fails when its limit is over: the old cluster may get its quorum back, or another member may do
-/// better. A restore that only takes long goes on, because no service waits for its end. `check` is the step before the stop.
+/// Applies a recovery's time limits to the outcome of the step `Stop` or `Restore`.
+///
+/// Once the limit is over, a retryable error becomes permanent. That frees the members: the old cluster may get its
+/// quorum back, or another task may restore on another member. A restore that is slow but doesn't fail goes on, because
+/// the cluster had no quorum anyway. `check` names the step whose duration extends the limit.
 pub(super) fn limit_recovery(
     execution: Result<Execution, TaskError>,
     check: &str,

@@ -1,4 +1,24 @@
-//! Whether the quorum is lost, what there is to recover from, and which member does it. Pure.
+//! Decides whether the quorum is lost, which sources there are to recover from, and which member restores. Pure.
+//!
+//! A *source* is the backups, or the database of a *survivor*: a member whose steward answers and has found a database.
+//! A member is *silent* if it is unknown what it has ([`Member::is_unknown`]).
+//!
+//! # Invariants
+//!
+//! - There is no recovery while a member serves, or a majority of the voters has intact data. Such a cluster can get
+//!   its quorum back without losing a write.
+//! - There is no recovery while the silent members could be a quorum. They can't be stopped, so they could serve beside
+//!   the new cluster (split brain).
+//! - Backups with a gap are restored only if `minRevision` is exactly the last revision before the gap.
+//! - The plan has the highest known revision of any database or snapshot, even of a damaged one. The new cluster begins
+//!   above it, so that clients never see a revision twice.
+//!
+//! # Example
+//!
+//! `main-0` has revision 120 and lists three voters, `main-1` has an empty volume, and `main-2` is silent. One voter
+//! with data is no majority, and one silent voter is no quorum, so the recovery may go ahead. If `main-1` were silent
+//! too, it would wait with `MembersUnknown`. If a person chooses `main-0`, and `main-2` then comes back with revision
+//! 121, the task fails with `NewerDataFound`.
 
 use std::cmp::Reverse;
 
@@ -23,9 +43,9 @@ pub(crate) const QUORUM_NOT_LOST: &str = "QuorumNotLost";
 pub(crate) const CONSENT_MISMATCH: &str = "ConsentMismatch";
 pub(crate) const NEWER_DATA_FOUND: &str = "NewerDataFound";
 
-/// What is left of a cluster.
+/// The data that is left of a cluster, as the stewards of its members report it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Remains<'a> {
+pub(crate) struct SurvivingData<'a> {
     pub(crate) members: &'a [Member],
     /// The cluster that the members were last in.
     pub(crate) recorded_cluster: Option<&'a str>,
@@ -33,10 +53,10 @@ pub(crate) struct Remains<'a> {
     pub(crate) restored_cluster: Option<&'a str>,
 }
 
-impl<'a> Remains<'a> {
-    /// Takes the clusters from the stewards where they name them: other controllers may be down, and members may
-    /// have no EtcdMembers.
-    pub(crate) fn by_stewards(self) -> Self {
+impl<'a> SurvivingData<'a> {
+    /// Prefers the cluster IDs that the stewards report to those in the Kubernetes objects. The objects are stale while
+    /// other controllers are down, and members may have no EtcdMembers.
+    pub(crate) fn with_ids_from_stewards(self) -> Self {
         let states = || self.members.iter().map(|member| &member.state);
         let restored = states()
             .map(|state| state.restored_cluster_id.as_str())
@@ -54,9 +74,11 @@ impl<'a> Remains<'a> {
         }
     }
 
-    /// Fails unless the cluster can't get a quorum with the data that it has, and can be kept from getting one later.
-    /// `awaits_all`: whether members that don't answer are still waited for, however few they are.
-    pub(crate) fn check_loss(self, awaits_all: bool) -> Result<(), TaskError> {
+    /// Fails unless the quorum is lost for good, and enough members answer to keep the old cluster from regaining it.
+    ///
+    /// With `awaits_all`, a single silent member is an error too, and a majority with data is a retryable one. The
+    /// caller sets it for the first minute, while pods may still be starting or terminating.
+    pub(crate) fn check_quorum_lost(self, awaits_all: bool) -> Result<(), TaskError> {
         self.check_none_serves()?;
         let states = describe(self.members);
         let all = self.members.len();
@@ -66,6 +88,8 @@ impl<'a> Remains<'a> {
                 .filter(|voters| *voters > 0)
                 .unwrap_or(all)
         };
+        // Each intact database has its own count of the voters, and the counts differ if the cluster was being scaled.
+        // The largest count decides whether the intact members are a majority.
         let voters: Vec<_> = self.intact().map(voters).collect();
         if voters
             .iter()
@@ -81,7 +105,8 @@ impl<'a> Remains<'a> {
                 ..TaskError::permanent(ERROR_CODE, QUORUM_NOT_LOST, message)
             });
         }
-        // Without a survivor, nobody knows how many voters there are: one member may be a quorum.
+        // The smallest count decides how many members may be silent: fewer than its quorum. Without an intact database,
+        // the number of voters is unknown, and a single silent member may be a quorum.
         let tolerated = voters.iter().min().map_or(0, |fewest| all.min(*fewest) / 2);
         let unknown = self.members.iter().filter(|member| member.is_unknown()).count();
         let awaits_all = awaits_all || self.members.iter().any(Member::is_validating);
@@ -103,7 +128,8 @@ impl<'a> Remains<'a> {
         Ok(())
     }
 
-    /// Fails if the cluster has had a quorum since the recovery was planned, or a member has come back with data.
+    /// Fails if a member serves again, or a member that was silent when the recovery was planned has come back with a
+    /// database.
     pub(crate) fn check_unchanged(self, recovery: &Recovery) -> Result<(), TaskError> {
         self.check_none_serves()?;
         if let Some((member, _)) = self
@@ -119,9 +145,12 @@ impl<'a> Remains<'a> {
         Ok(())
     }
 
-    /// Fails if a source has more than it was `known` to have, and more than the `chosen` revision. Each source is
-    /// compared with itself: the higher revision of another one may be damaged, or of another cluster.
-    pub(crate) fn check_none_beyond(self, known: &[KnownRevision], chosen: i64) -> Result<(), TaskError> {
+    /// Fails if a source has a revision that is higher than the `chosen` one, and higher than the source was `known` to
+    /// have. The person who chose didn't consent to losing it.
+    ///
+    /// Each source is compared with its own known revision, and not with the highest one. That could belong to a
+    /// damaged source or to another cluster, and would hide a survivor that comes back.
+    pub(crate) fn check_no_newer_source(self, known: &[KnownRevision], chosen: i64) -> Result<(), TaskError> {
         for KnownRevision { member, revision } in self.known_revisions() {
             let was_known = known
                 .iter()
@@ -153,7 +182,7 @@ impl<'a> Remains<'a> {
         Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message))
     }
 
-    /// Whether a steward still reads the chosen source or, without a choice, any.
+    /// Whether a steward is still checking the chosen kind of source or, if none is chosen, any source.
     pub(crate) fn is_checking(self, source: Option<&RecoverySource>) -> bool {
         self.members.iter().any(|Member { state, .. }| {
             let database = state
@@ -168,7 +197,8 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// All sources, each with what it would lose or why it isn't on offer, and then the silent members.
+    /// The options for the task's result: the survivors, the backups, and then the silent members. Each says what
+    /// choosing it would lose, or why it can't be chosen.
     pub(crate) fn options(self) -> Vec<RecoveryOption> {
         let survivors = self.survivors().map(|(member, data)| {
             let mut option = self.option(
@@ -223,6 +253,7 @@ impl<'a> Remains<'a> {
         }
     }
 
+    /// Tells users what is lost by recovering to `revision`, compared with the other sources of the current cluster.
     fn describe_loss(self, revision: i64) -> String {
         let current = self.survivors().filter(|(_, data)| self.is_current(data));
         let newest = current
@@ -242,7 +273,10 @@ impl<'a> Remains<'a> {
         }
     }
 
-    /// The recovery from the source that a person has chosen.
+    /// Plans the recovery from the source that a person has chosen. The result is the lock, without the Etcd's UID and
+    /// the deadline.
+    ///
+    /// Fails if the source can't be restored, or isn't what the task's `minRevision` and `plan` describe.
     pub(crate) fn plan(
         self,
         task: &EtcdOpsTask,
@@ -290,8 +324,10 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// The survivor to recover from: the named member, or else the member with the newest data of the current
-    /// cluster.
+    /// The survivor to recover from: the named member, or else the best member of the current cluster.
+    ///
+    /// A database that is known to be unusable comes last. Otherwise the highest revision wins, and among equal
+    /// revisions a member that can still vote.
     fn survivor(self, name: Option<&str>) -> Result<(&'a Member, &'a Database), TaskError> {
         let is_candidate = |(member, data): &(&Member, &Database)| {
             name.map_or_else(|| self.is_current(data), |name| member.name == name)
@@ -311,7 +347,8 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// How far each database and the backups reach. Never empty.
+    /// The last revision of each database and of the backups. The backups always have an entry, so an empty list can
+    /// stand for "nothing recorded".
     pub(crate) fn known_revisions(self) -> Vec<KnownRevision> {
         let databases = self.members.iter().filter_map(|member| {
             Some(KnownRevision {
@@ -321,6 +358,7 @@ impl<'a> Remains<'a> {
         });
         let revision = match Offer::of_backups(self.members) {
             Ok(offer) => offer.revision,
+            // The backups aren't checked yet, so the snapshots' names are the best estimate.
             Err(error) if error.retryable => self.last_stored_revision(),
             Err(_) => 0,
         };
@@ -332,8 +370,9 @@ impl<'a> Remains<'a> {
             .collect()
     }
 
-    /// What a task's consent covers: what it has `recorded`, else what was `shown` before it, else what it finds now.
-    pub(crate) fn known_at_choice(
+    /// The revisions that a task's consent covers. The earliest knowledge counts: what this task has `recorded`, or
+    /// else what an earlier task has `shown`, or else what the sources have now.
+    pub(crate) fn consented_revisions(
         self,
         recorded: &[KnownRevision],
         shown: &[KnownRevision],
@@ -367,6 +406,8 @@ impl<'a> Remains<'a> {
             .filter_map(|member| Some((member, member.database()?)))
     }
 
+    /// The databases with which their members can vote. Those of a cluster that a restore has replaced are left out,
+    /// because they say nothing about the voters of the new one.
     fn intact(self) -> impl Iterator<Item = &'a Database> {
         self.survivors()
             .filter_map(|(member, data)| member.is(Availability::Intact).then_some(data))
@@ -376,7 +417,10 @@ impl<'a> Remains<'a> {
             })
     }
 
-    /// Whether data is of the Etcd's latest cluster. Its status names an earlier one until all members have joined.
+    /// Whether a database belongs to the Etcd's latest cluster.
+    ///
+    /// The intact database with the highest revision names that cluster. The recorded ID is only the fallback, because
+    /// after a restore the Etcd's status names the earlier cluster until all members have joined.
     fn is_current(self, data: &Database) -> bool {
         let newest = self.intact().max_by_key(|data| data.revision);
         newest

@@ -20,9 +20,10 @@ use crate::task::{TaskError, TaskProgress};
 
 pub(crate) const ERROR_CODE: &str = "ERR_RECOVERY";
 pub(crate) const SOURCE_UNCHECKED: &str = "RecoverySourceUnchecked";
-/// With the backups, so many options fit into the result of a task.
+/// The result of a task has room for this many members, and one more option for the backups.
 const MAX_MEMBERS: u32 = 31;
 
+/// A member, with what its steward has answered.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) name: String,
@@ -41,7 +42,8 @@ impl Member {
         self.state.availability() == availability
     }
 
-    /// Whether it is unknown what the member has, or whether it would stop.
+    /// Whether the member is silent: its steward hasn't answered, or can't tell what data it has. A recovery must
+    /// assume that such a member has the newest data, and won't stop.
     pub(crate) fn is_unknown(&self) -> bool {
         self.is(Availability::Unspecified) || (self.is(Availability::Intact) && self.database().is_none())
     }
@@ -54,7 +56,8 @@ impl Member {
             .is_some_and(|waiting| waiting.reason == VALIDATING)
     }
 
-    /// Whether the member is about to know what it has: it checks its data, or an earlier recovery has just ended.
+    /// Whether the member is silent only for the moment: its steward answers, but is still validating the data, or
+    /// hasn't noticed yet that an earlier recovery has ended.
     pub(crate) fn is_starting(&self) -> bool {
         let reason = self.state.waiting.as_ref().map(|waiting| waiting.reason.as_str());
         self.is_unknown() && self.error.is_none() && matches!(reason, None | Some(VALIDATING | RECOVERING))
@@ -102,8 +105,10 @@ pub(crate) fn describe<'a>(members: impl IntoIterator<Item = &'a Member>) -> Str
         .join(", ")
 }
 
-/// The members that find the newest backups, with their ordinals, the best first. One without data has more room for them, and
-/// leaves the survivors as they are until the new cluster serves.
+/// The members that find the newest backups, with their ordinals, in the order in which they should try to restore.
+///
+/// Members that stay in the cluster come first, and among them those without a database. They have more room, and the
+/// survivors' data remains untouched until the new cluster serves.
 pub(crate) fn readers_of_backups(members: &[Member]) -> Vec<(u32, &Member)> {
     let end = |member: &Member| member.chain().map(|(_, last)| last.end_revision);
     let newest = members.iter().filter_map(end).max();
@@ -113,7 +118,7 @@ pub(crate) fn readers_of_backups(members: &[Member]) -> Vec<(u32, &Member)> {
     readers
 }
 
-/// The member that restores the backups: the one that has checked them, or else the best.
+/// The member that restores the backups: the one that has checked them, or else the first of [`readers_of_backups`].
 pub(crate) fn reader_of_backups(members: &[Member]) -> Option<&Member> {
     let readers = readers_of_backups(members).into_iter().map(|(_, member)| member);
     readers.min_by_key(|member| member.state.backups_check.is_none())
@@ -131,13 +136,15 @@ pub(crate) fn failed_check_of_backups(members: &[Member]) -> Option<TaskError> {
     Some(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message))
 }
 
-/// How far the members are with the recovery of this UID.
+/// Asks all stewards for the state of their members, and for their progress in the recovery with this UID.
 pub(crate) async fn members(stewards: &dyn TaskCalls, etcd: &Etcd, recovery_uid: &str) -> Vec<Member> {
     ask_all(stewards, etcd, &request(recovery_uid)).await
 }
 
-/// The members with their databases and backups. The stewards check these sources in the background: the backups
-/// the reader whose turn it is in `progress`.
+/// Like [`members`], but also lists the backups, and has the stewards check the sources in the background.
+///
+/// Each steward checks its own database. Checking the backups downloads them, so only one steward does that: the
+/// current candidate of `progress`.
 pub(crate) async fn sources(
     stewards: &dyn TaskCalls,
     etcd: &Etcd,
@@ -151,7 +158,7 @@ pub(crate) async fn sources(
     let mut members = ask_all(stewards, etcd, &inspect).await;
     add_backups(stewards, etcd, &mut members).await;
     let reader = progress
-        .in_turn(&readers_of_backups(&members))
+        .current_candidate(&readers_of_backups(&members))
         .map(|(ordinal, _)| *ordinal);
     if let Some(ordinal) = reader {
         let check = GetRecoveryStateRequest {
@@ -180,7 +187,7 @@ fn request(recovery_uid: &str) -> GetRecoveryStateRequest {
     }
 }
 
-/// All members that are meant to run, or still do, by ordinal.
+/// Asks each member that is meant to run, or may still run. A member's index in the result is its ordinal.
 async fn ask_all(stewards: &dyn TaskCalls, etcd: &Etcd, request: &GetRecoveryStateRequest) -> Vec<Member> {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let intended = etcd.intended_members();
@@ -194,7 +201,8 @@ async fn ask_all(stewards: &dyn TaskCalls, etcd: &Etcd, request: &GetRecoverySta
     let ask = |ordinal| {
         let member = Member {
             name: names::member(&name, prefix, ordinal),
-            // To hibernate, the cluster needs a quorum for its final snapshot.
+            // If the Etcd is about to hibernate, members beyond the intended ones are wanted too: the final snapshot
+            // needs a quorum.
             is_wanted: intended
                 .get(ordinal as usize)
                 .map_or(etcd.spec.replicas == 0, |member| {

@@ -1,6 +1,7 @@
-//! When a rewind gives up. Pure.
+//! Decides when a rewind gives up. Pure.
 //!
-//! Invariant: a retry resets no clock. A new attempt looks like progress at first, so only the end of a step counts as that.
+//! Invariant: a retry resets no timeout. A new attempt looks like progress until it fails too, so `failingSince` is
+//! cleared only when a step completes. Otherwise a step that keeps failing would be retried until the task's deadline.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -16,10 +17,12 @@ use crate::{
 
 /// How long a step is tried again after its first failure. Clients or other tasks wait meanwhile.
 const RETRY_TIME: SignedDuration = SignedDuration::from_mins(2);
-/// The same for `Flush`, which may wait until new keys have reached the pods, or until another member owns the backups.
+/// How long `Flush` is tried again. It may have to wait until new keys have reached the pods, or until another member
+/// owns the backups.
 const FLUSH_RETRY_TIME: SignedDuration = SignedDuration::from_mins(5);
 
-/// Turns the outcome of a step into a permanent error if a limit is over. There is none once the new cluster serves.
+/// Turns the outcome of a step into a permanent error if the step has been failing, or the members have been stopped,
+/// for too long. Neither limit applies once the new cluster serves.
 pub(super) fn apply(
     mut execution: Result<Execution, TaskError>,
     progress: &mut TaskProgress,
@@ -52,8 +55,8 @@ pub(super) fn apply(
     execution
 }
 
-/// Fails if the members have been stopped for longer than the task has announced. A task that an earlier release has begun
-/// has announced nothing.
+/// Fails if the members have been stopped for longer than the task has announced in `maxOutageSeconds`. A task that an
+/// earlier release has begun lacks that field, so only its step `Stop` is limited.
 pub(super) fn check_outage(
     progress: &TaskProgress,
     last: Option<&TaskError>,

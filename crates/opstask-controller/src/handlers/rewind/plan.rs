@@ -1,4 +1,11 @@
-//! What a rewind loses, whether the consent covers that, and which member has every write. Pure.
+//! Decides what a rewind loses, whether the consent covers that, and which members have every write. Pure.
+//!
+//! # Example
+//!
+//! Three members have stopped cleanly. `main-0` has applied Raft index 71, and the others index 70. `main-0` and
+//! `main-1` are at revision 900, and `main-2` at 899. `main-0` has the highest index, so it has every acknowledged
+//! write. `main-1` may save its database too, if the revision of its users is the same, because entry 71 then has
+//! changed no data. `main-2` lacks a write, and may not.
 
 use std::cmp::Reverse;
 
@@ -22,6 +29,7 @@ pub(super) const ERROR_CODE: &str = "ERR_REWIND";
 pub(super) const NOT_ALL_MEMBERS_READY: &str = "NotAllMembersReady";
 const POINT_NOT_RESTORABLE: &str = "PointNotRestorable";
 
+/// Fails if the point is a time in the future.
 pub(super) fn check_past(point: &RestorePoint, now: Timestamp) -> Result<(), TaskError> {
     let Some(Time(time)) = point.time.as_ref().filter(|time| time.0 > now) else {
         return Ok(());
@@ -30,7 +38,8 @@ pub(super) fn check_past(point: &RestorePoint, now: Timestamp) -> Result<(), Tas
     Err(TaskError::permanent(ERROR_CODE, POINT_NOT_RESTORABLE, message))
 }
 
-/// The point as the status of an Etcd can hold it.
+/// The point with its time cut to whole seconds, as the Etcd's status stores it. The rehearsal gets the same time, so
+/// that it restores the same state as the lock orders.
 pub(super) fn in_whole_seconds(point: &RestorePoint) -> RestorePoint {
     let truncate = |time: &Time| Time(Timestamp::from_second(time.0.as_second()).unwrap_or(time.0));
     RestorePoint {
@@ -88,7 +97,8 @@ pub(super) fn all_are(members: &[Member], availability: Availability) -> bool {
     members.iter().all(|member| member.is(availability))
 }
 
-/// Fails while members join or leave: the lock would hold that change up halfway, and a new cluster can't wait for them.
+/// Fails while members join or leave, or the Etcd hibernates. The lock would pause a change of membership halfway, and
+/// the new cluster couldn't wait for those members.
 pub(super) fn check_settled(etcd: &Etcd) -> Result<(), TaskError> {
     let message = match membership_change(etcd) {
         Some(change) => format!(
@@ -100,9 +110,12 @@ pub(super) fn check_settled(etcd: &Etcd) -> Result<(), TaskError> {
     Err(TaskError::permanent(ERROR_CODE, NOT_ALL_MEMBERS_READY, message))
 }
 
-/// What going back to `after_revision` loses now, by whichever plan. Fails unless all members can take part.
+/// What going back to `after_revision` would lose now. The caller adds the restore plan.
+///
+/// Fails unless all members serve the same cluster, are meant to stay in it, and have a steward that can rewind.
 pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Result<RewindLoss, TaskError> {
     check_settled(etcd)?;
+    // A steward that can't take part in a rewind reports no revision.
     let is_outdated = |member: &&Member| member.is(Availability::Serving) && member.state.revision == 0;
     if let Some(member) = members.iter().find(is_outdated) {
         return Err(outdated(ERROR_CODE, &member.name));
@@ -149,6 +162,11 @@ pub(super) fn describe_loss(loss: &RewindLoss, check: &SourceCheck) -> String {
     [vec![summary], check.warnings.clone()].concat().join("; ")
 }
 
+/// Fails unless the task's consent covers `loss`.
+///
+/// The consent is a copy of the loss that an earlier task has shown. It must name the same Etcd, cluster, target
+/// revision and revision of the users, and the same snapshots if it names any. Writes after its last revision are
+/// covered only with `discardLaterWrites`. A rewind changes the cluster ID, so a consent can't take effect twice.
 pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<(), TaskError> {
     let consent = config.consent.clone().unwrap_or_default();
     let other = if consent.etcd_uid != loss.etcd_uid {
@@ -184,7 +202,9 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
     Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message))
 }
 
-/// The phase that the members need next in order to stop cleanly, if it is another one.
+/// The phase to switch to during the step `Stop`, or `None` to stay in `phase`.
+///
+/// If all members have stopped but an etcd was killed, they resume. When all serve again, they stop once more.
 pub(super) fn next_phase(phase: &RecoveryPhase, members: &[Member]) -> Option<RecoveryPhase> {
     let was_killed = |member: &Member| member.state.closed.is_none();
     match phase {
@@ -194,11 +214,14 @@ pub(super) fn next_phase(phase: &RecoveryPhase, members: &[Member]) -> Option<Re
     }
 }
 
-/// The database that has every acknowledged write, and the ordinal of its member. A member applies a write before it
-/// acknowledges it. Changes of users have an index, but no revision.
+/// The database that has every acknowledged write, and the ordinal of its member. Fails unless all voters have closed
+/// their databases cleanly.
+///
+/// A member applies a write before it acknowledges it, so the database with the highest applied index has them all. The
+/// revision wouldn't do, because changes of users advance the index, but not the revision.
 pub(super) fn newest(members: &[Member]) -> Result<(u32, &Database), TaskError> {
     let closed = (0..).zip(members).map(|(ordinal, member)| {
-        // A voter that wasn't asked may have more.
+        // If the database lists more voters than were asked, one of the others may have applied more.
         let closed = member
             .state
             .closed
@@ -212,8 +235,11 @@ pub(super) fn newest(members: &[Member]) -> Result<(u32, &Database), TaskError> 
         .ok_or_else(|| not_stopped(members))
 }
 
-/// Those of `able` whose database has every acknowledged write, with their ordinals, the newest first. The election during
-/// a stop adds entries without content, so a lower index will do with the same revisions of keys and of users.
+/// The ordinals of the members that can save the present state, the highest applied index first. Such a member is among
+/// those `able` to write to the store, and its database has every acknowledged write.
+///
+/// A lower index than that of the [`newest`] database will do if the revisions of keys and of users are the same,
+/// because an election during the stop adds empty entries to the log.
 pub(super) fn savers(members: &[Member], able: &[String]) -> Result<Vec<u32>, TaskError> {
     let index = |member: &Member| member.state.closed.map(|closed| closed.applied_index);
     let content = |member: &Member| {
@@ -225,7 +251,7 @@ pub(super) fn savers(members: &[Member], able: &[String]) -> Result<Vec<u32>, Ta
         index(member) == index(newest) || (content(member).is_some() && content(member) == content(newest))
     };
     let mut savers: Vec<_> = (0..).zip(members).collect();
-    // A task that an earlier release has begun names no members.
+    // `able` is empty for a task that an earlier release has begun. Any member may save then.
     savers.retain(|(_, member)| has_all(member) && (able.is_empty() || able.contains(&member.name)));
     savers.sort_by_key(|(_, member)| Reverse(index(member)));
     Ok(savers.into_iter().map(|(ordinal, _)| ordinal).collect())

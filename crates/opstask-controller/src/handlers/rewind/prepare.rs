@@ -1,4 +1,5 @@
-//! The steps of a rewind while the cluster serves: the members show what they can do, and the consent is checked.
+//! The steps of a rewind that run while the cluster still serves. `Rehearse` finds a member that can restore the
+//! requested point. `Lock` checks the consent, and orders the members to stop.
 
 use api::{
     names,
@@ -34,16 +35,17 @@ use crate::{
 };
 
 /// The members that can write to the store.
-struct Able {
-    /// Not empty. Those with the earliest version of etcd come first.
+struct StoreWriters {
+    /// Never empty. The members with the earliest version of etcd come first.
     names: Vec<String>,
-    /// Of their largest database. 0 if it is unknown.
+    /// The size of the largest database among these members. 0 if it is unknown.
     db_size_bytes: u64,
 }
 
 impl Run<'_> {
-    /// Has the point restored on trial, and records what going back to it would lose. What one member can't do, another one
-    /// may: it can have a larger volume, or another folder of a Local store.
+    /// The step `Rehearse`: has one member restore the point on trial, and records what going back to it would lose.
+    ///
+    /// If that member fails, the next one tries. It may have a larger volume, or see another folder of a Local store.
     pub(super) async fn rehearse(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         let member = match result(progress).restoring_member.clone() {
             Some(member) => member,
@@ -58,7 +60,7 @@ impl Run<'_> {
             Err(error) => {
                 result(progress).restoring_member = None;
                 let candidates = result(progress).saving_members.len();
-                return progress.pass_on(candidates, error);
+                return progress.try_next_candidate(candidates, error);
             }
         };
         let loss = RewindLoss {
@@ -76,12 +78,14 @@ impl Run<'_> {
         Ok(progress.complete(progress.message.clone()))
     }
 
-    /// Records the members that can write to the store, and the one of them whose turn it is to rehearse.
+    /// Chooses the member that rehearses. Also records which members can write to the store, and how long the members
+    /// may be stopped.
     async fn choose_member(&self, progress: &mut TaskProgress) -> Result<String, TaskError> {
         let members = self.members().await;
+        // Only the check matters here: there is no point in a rehearsal unless all members can take part.
         plan::loss(self.etcd, &members, 0)?;
-        let Able { names, db_size_bytes } = self.able(&members).await?;
-        let chosen = progress.in_turn(&names).cloned().unwrap_or_default();
+        let StoreWriters { names, db_size_bytes } = self.store_writers(&members).await?;
+        let chosen = progress.current_candidate(&names).cloned().unwrap_or_default();
         let size = match db_size_bytes {
             0 => self.etcd.spec.etcd.quota().unwrap_or(0),
             known => known,
@@ -92,7 +96,7 @@ impl Run<'_> {
         Ok(chosen)
     }
 
-    /// `None` while the rehearsal runs.
+    /// Starts or polls the rehearsal at a member. Returns `None` while it runs.
     async fn rehearsal_at(&self, member: &str) -> Result<Option<SourceCheck>, TaskError> {
         let request = GetRecoveryStateRequest {
             recovery_uid: self.uid(),
@@ -109,11 +113,12 @@ impl Run<'_> {
         plan::rehearsal(state.map_err(|error| steward_error(ERROR_CODE, &error))?)
     }
 
-    /// Orders the members to stop, if the consent covers what they have now.
+    /// The step `Lock`: locks the Etcd, which orders the members to stop, if the consent covers what would be lost now.
     pub(super) async fn lock(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
         if own_recovery(self.task, self.etcd).is_none() {
             preconditions::unlocked(self.etcd)?;
-            // Another Etcd may have joined during the rehearsal, and a member may have lost the store.
+            // The rehearsal may have taken long. Meanwhile, the members of another Etcd may have joined the cluster,
+            // clients may have written, and a member may have lost access to the store.
             preconditions::has_only_own_members(self.context, self.etcd)?;
             let members = self.members().await;
             let result = result(progress);
@@ -123,12 +128,13 @@ impl Run<'_> {
                 ..plan::loss(self.etcd, &members, loss.after_revision)?
             };
             plan::check_consent(self.config, loss)?;
-            // Under an earlier release, the first member has rehearsed.
+            // A task that an earlier release has begun names no restoring member. That release rehearses on the first
+            // one.
             let restoring_member = result
                 .restoring_member
                 .get_or_insert_with(|| members[0].name.clone())
                 .clone();
-            result.saving_members = self.able(&members).await?.names;
+            result.saving_members = self.store_writers(&members).await?.names;
             if !result.saving_members.contains(&restoring_member) {
                 self.confirm_store(&restoring_member).await?;
             }
@@ -152,7 +158,8 @@ impl Run<'_> {
         Ok(progress.complete("the consent covers what is lost".to_owned()))
     }
 
-    /// Ends the task if the member that has rehearsed has lost the store since. No other one has shown that it can restore.
+    /// Fails the task if the member that has rehearsed can't write to the store any more. No other member takes its
+    /// place, because none has shown that it can restore.
     pub(super) async fn confirm_store(&self, member: &str) -> Result<(), TaskError> {
         self.check_store_of(member).await.map(drop).map_err(|cause| {
             let message = format!(
@@ -163,18 +170,20 @@ impl Run<'_> {
         })
     }
 
-    async fn able(&self, members: &[Member]) -> Result<Able, TaskError> {
+    /// Has each member write to the store on trial. Fails if none can.
+    async fn store_writers(&self, members: &[Member]) -> Result<StoreWriters, TaskError> {
         let checks = join_all(members.iter().map(|member| self.check_store_of(&member.name))).await;
         let passed = members.iter().zip(&checks).filter(|(_, check)| check.is_ok());
         let mut names: Vec<_> = passed.map(|(member, _)| member.name.clone()).collect();
-        // During a change of version, an earlier etcd couldn't join the cluster that a later one has restored.
+        // During a change of version, the earliest etcd should restore: it couldn't join a cluster that a later one has
+        // made.
         names.sort_by_key(|name| self.minor_version_of(name).unwrap_or(u32::MAX));
         if names.is_empty() {
             let causes: Vec<_> = checks.into_iter().filter_map(Result::err).collect();
             let message = format!("no member can write to the store: {}", causes.join("; "));
             return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
         }
-        Ok(Able {
+        Ok(StoreWriters {
             names,
             db_size_bytes: checks.into_iter().flatten().max().unwrap_or(0),
         })

@@ -40,8 +40,8 @@ fn members(text: &str) -> Vec<Member> {
     text.split(' ').enumerate().map(member).collect()
 }
 
-fn remains(members: &[Member]) -> Remains<'_> {
-    Remains {
+fn surviving_data(members: &[Member]) -> SurvivingData<'_> {
+    SurvivingData {
         members,
         recorded_cluster: Some("a"),
         restored_cluster: None,
@@ -51,7 +51,7 @@ fn remains(members: &[Member]) -> Remains<'_> {
 fn plan(members: &[Member], config: &Value) -> Result<Recovery, TaskError> {
     let spec = json!({"config": {"quorumLossRecovery": config}});
     let task = EtcdOpsTask::new("t", serde_json::from_value(spec).unwrap());
-    remains(members).plan(&task, task.spec.config.quorum_loss_recovery.as_ref().unwrap())
+    surviving_data(members).plan(&task, task.spec.config.quorum_loss_recovery.as_ref().unwrap())
 }
 
 #[test]
@@ -72,12 +72,12 @@ fn only_a_loss_that_the_members_show_is_recovered_from() {
         ("120/3 ? ? - -", Some("MembersUnknown")),
         ("? - -", Some("MembersUnknown")),
     ] {
-        let error = remains(&members(states)).check_loss(false).err();
+        let error = surviving_data(&members(states)).check_quorum_lost(false).err();
         assert_eq!(error.map(|error| error.reason).as_deref(), expected, "{states}");
     }
     assert!(
-        remains(&members("120/3 - ?"))
-            .check_loss(true)
+        surviving_data(&members("120/3 - ?"))
+            .check_quorum_lost(true)
             .unwrap_err()
             .retryable
     );
@@ -144,7 +144,9 @@ fn consent_does_not_cover_data_that_appears_later() {
         ("S - S", false),
     ] {
         assert_eq!(
-            remains(&members(states)).check_unchanged(&recovery).is_ok(),
+            surviving_data(&members(states))
+                .check_unchanged(&recovery)
+                .is_ok(),
             holds,
             "{states}"
         );
@@ -154,12 +156,12 @@ fn consent_does_not_cover_data_that_appears_later() {
 #[test]
 fn a_member_that_runs_a_replaced_cluster_says_nothing_about_the_voters_of_the_new_one() {
     let members = members("? - 120/3");
-    let after_recovery = Remains {
+    let after_recovery = SurvivingData {
         restored_cluster: Some("b"),
-        ..remains(&members)
+        ..surviving_data(&members)
     };
     assert_eq!(
-        after_recovery.check_loss(false).unwrap_err().reason,
+        after_recovery.check_quorum_lost(false).unwrap_err().reason,
         "MembersUnknown"
     );
 }
@@ -168,13 +170,16 @@ fn a_member_that_runs_a_replaced_cluster_says_nothing_about_the_voters_of_the_ne
 fn a_member_that_comes_back_late_is_not_passed_over() {
     let mut before = members("120/3 - ?");
     let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
-    let error = remains(&members("120/3 - 120/3"))
+    let error = surviving_data(&members("120/3 - 120/3"))
         .check_unchanged(&recovery)
         .unwrap_err();
     assert_eq!(error.reason, "NewerDataFound");
     before[2].state.waiting.get_or_insert_default().reason = api::conditions::member::VALIDATING.to_owned();
     assert_eq!(
-        remains(&before).check_loss(false).unwrap_err().reason,
+        surviving_data(&before)
+            .check_quorum_lost(false)
+            .unwrap_err()
+            .reason,
         "MembersUnknown"
     );
 }
@@ -184,7 +189,10 @@ fn members_whose_pods_may_be_terminating_are_asked_again() {
     let members = members("120/3 ? 120/3");
     for is_early in [true, false] {
         assert_eq!(
-            remains(&members).check_loss(is_early).unwrap_err().retryable,
+            surviving_data(&members)
+                .check_quorum_lost(is_early)
+                .unwrap_err()
+                .retryable,
             is_early
         );
     }
@@ -200,7 +208,7 @@ fn checked(revision: i64, damage: &str) -> SourceCheck {
 }
 
 fn offered(members: &[Member]) -> Value {
-    let options = remains(members).options().into_iter();
+    let options = surviving_data(members).options().into_iter();
     options
         .map(|option| json!([option.member, option.revision]))
         .collect()
@@ -210,15 +218,23 @@ fn offered(members: &[Member]) -> Value {
 fn silent_members_are_listed_and_their_return_ends_the_consent() {
     let before = members("? - -");
     assert_eq!(offered(&before), json!([[null, 100], ["m0", null]]));
-    let known = remains(&before).known_revisions();
+    let known = surviving_data(&before).known_revisions();
     let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
     for (states, holds) in [("100/3 - -", true), ("101/3 - -", false)] {
         let members = members(states);
-        assert_eq!(remains(&members).check_none_beyond(&known, 100).is_ok(), holds);
-        assert_eq!(remains(&members).check_none_overlooked(&recovery).is_ok(), holds);
+        assert_eq!(
+            surviving_data(&members)
+                .check_no_newer_source(&known, 100)
+                .is_ok(),
+            holds
+        );
+        assert_eq!(
+            surviving_data(&members).check_none_overlooked(&recovery).is_ok(),
+            holds
+        );
     }
     // The restoring member has the new cluster.
-    remains(&members("? x900/1 -"))
+    surviving_data(&members("? x900/1 -"))
         .check_none_overlooked(&recovery)
         .unwrap();
 }
@@ -241,7 +257,7 @@ fn the_checked_plan_is_ordered_unless_another_was_chosen() {
     let (mut members, mut check) = (members("-"), checked(100, ""));
     check.plan.get_or_insert_default().sha256.push('a');
     members[0].state.backups_check = Some(check);
-    let shown = remains(&members).options().remove(0).plan.unwrap();
+    let shown = surviving_data(&members).options().remove(0).plan.unwrap();
     let recover = |chosen| plan(&members, &json!({"source": "Backup", "plan": chosen}));
     for chosen in [json!(null), json!(shown)] {
         assert_eq!(recover(chosen).unwrap().plan.as_ref(), Some(&shown));
@@ -276,8 +292,8 @@ fn only_checked_databases_are_offered() {
     let (mut members, config) = (members("!120/3 110/3 -"), json!({"source": "Survivor"}));
     members[0].state.database_check = Some(SourceCheck::default());
     members[1].state.database_check = Some(checked(110, ""));
-    assert!(remains(&members).is_checking(None));
-    assert!(!remains(&members).is_checking(Some(&RecoverySource::Backup)));
+    assert!(surviving_data(&members).is_checking(None));
+    assert!(!surviving_data(&members).is_checking(Some(&RecoverySource::Backup)));
     assert!(plan(&members, &config).unwrap_err().retryable);
     members[0].state.database_check = Some(checked(0, "page 7"));
     assert_eq!(offered(&members), json!([["m0", null], ["m1", 110], [null, 100]]));
@@ -287,9 +303,15 @@ fn only_checked_databases_are_offered() {
 #[test]
 fn the_stewards_know_of_a_restored_cluster_without_etcd_members() {
     let mut members = members("? - 120/3");
-    remains(&members).by_stewards().check_loss(false).unwrap();
+    surviving_data(&members)
+        .with_ids_from_stewards()
+        .check_quorum_lost(false)
+        .unwrap();
     members[1].state.restored_cluster_id = "b".to_owned();
-    let error = remains(&members).by_stewards().check_loss(false).unwrap_err();
+    let error = surviving_data(&members)
+        .with_ids_from_stewards()
+        .check_quorum_lost(false)
+        .unwrap_err();
     assert_eq!(error.reason, "MembersUnknown");
 }
 
@@ -316,32 +338,42 @@ fn revisions_after_a_gap_do_not_hide_a_returning_survivor() {
     let (mut before, mut after) = (members("- ? -"), members("- 100/3 -"));
     before[0].state.backups_check = Some(checked(50, "a gap"));
     after[0].state.backups_check = Some(checked(50, "a gap"));
-    let known = remains(&before).known_revisions();
-    remains(&before).check_none_beyond(&known, 50).unwrap();
-    let error = remains(&after).check_none_beyond(&known, 50).unwrap_err();
+    let known = surviving_data(&before).known_revisions();
+    surviving_data(&before).check_no_newer_source(&known, 50).unwrap();
+    let error = surviving_data(&after)
+        .check_no_newer_source(&known, 50)
+        .unwrap_err();
     assert_eq!(error.reason, NEWER_DATA_FOUND);
 }
 
 #[test]
 fn data_of_another_cluster_does_not_hide_a_returning_survivor() {
     let before = members("x900/3 - ?");
-    let known = remains(&before).known_revisions();
+    let known = surviving_data(&before).known_revisions();
     let recovery = plan(&before, &json!({"source": "Backup"})).unwrap();
     for (states, holds) in [("x900/3 - 100/3", true), ("x900/3 - 101/3", false)] {
         let members = members(states);
-        assert_eq!(remains(&members).check_none_beyond(&known, 100).is_ok(), holds);
-        assert_eq!(remains(&members).check_none_overlooked(&recovery).is_ok(), holds);
+        assert_eq!(
+            surviving_data(&members)
+                .check_no_newer_source(&known, 100)
+                .is_ok(),
+            holds
+        );
+        assert_eq!(
+            surviving_data(&members).check_none_overlooked(&recovery).is_ok(),
+            holds
+        );
     }
 }
 
 #[test]
 fn consent_covers_what_was_known_first() {
     let (before, after) = (members("? - -"), members("120/3 - -"));
-    let (before, after) = (remains(&before), remains(&after));
+    let (before, after) = (surviving_data(&before), surviving_data(&after));
     let (earlier, now) = (before.known_revisions(), after.known_revisions());
-    assert_eq!(after.known_at_choice(&[], &earlier), earlier);
-    assert_eq!(after.known_at_choice(&earlier, &now), earlier);
-    assert_eq!(after.known_at_choice(&[], &[]), now);
+    assert_eq!(after.consented_revisions(&[], &earlier), earlier);
+    assert_eq!(after.consented_revisions(&earlier, &now), earlier);
+    assert_eq!(after.consented_revisions(&[], &[]), now);
 }
 
 #[test]
