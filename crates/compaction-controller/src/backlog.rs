@@ -24,15 +24,15 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// The newer one of those that the members and the Leases of the snapshots report. Both do so with the etcd-controller's
-    /// `snapshotLeases`, and while the feature gate `EtcdMember` is switched.
+    /// The newer of two backlogs: the one that the members report, and the one in the Leases of the snapshots. Both
+    /// exist with the etcd-controller's setting `snapshotLeases`, and while the feature gate `EtcdMember` is switched.
     pub fn newest(members: &[Arc<EtcdMember>], full: Option<&Lease>, delta: Option<&Lease>) -> Option<Self> {
         let reported = [Self::of_leases(full, delta), Self::of(members)];
         let reported = reported.into_iter().flatten();
         reported.max_by_key(|backlog| (backlog.last_revision, backlog.full_revision))
     }
 
-    /// The backlog by the Leases of the snapshots, whose holders are revisions.
+    /// The backlog according to the Leases of the snapshots. Each has its last revision as its `holderIdentity`.
     fn of_leases(full: Option<&Lease>, delta: Option<&Lease>) -> Option<Self> {
         let revision = |lease: &Lease| lease.spec.as_ref()?.holder_identity.as_ref()?.parse().ok();
         let full_revision: i64 = revision(full?)?;
@@ -50,7 +50,7 @@ impl Backlog {
     /// `None` while there is no full snapshot.
     pub fn of(members: &[Arc<EtcdMember>]) -> Option<Self> {
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
-        // A former owner that is gone can't report that it has lost its role.
+        // A former owner that is gone can't report that it has lost its role, so the highest Raft term decides.
         let owner = statuses()
             .filter(|status| status.backup_owner == Some(true))
             .max_by_key(|status| status.raft_term);

@@ -36,11 +36,11 @@ use crate::{
     report, retention,
 };
 
-/// Members report a full snapshot that is stored, but not one that failed.
+/// How often a running full snapshot is polled. The members' status shows a stored snapshot, but not a failed one.
 const FULL_SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// A Job doesn't change when the command ends in a pod that has never been ready.
+/// How often a Job is polled whose pod isn't ready. The Job object doesn't change when the command ends in such a pod.
 const UNREADY_POLL_INTERVAL: Duration = Duration::from_mins(1);
-/// The deletion of a Job triggers a reconcile. This is for an event that the watch missed.
+/// When to reconcile again after deleting a Job, in case the watch misses the deletion.
 const DELETION_RESYNC: Duration = Duration::from_secs(30);
 
 /// Why a reconcile failed.
@@ -153,8 +153,8 @@ impl CompactionController {
             return Ok(Action::await_change());
         };
         let input = self.input(etcd, backlog, last_run);
-        if input.is_included() {
-            self.report_included(etcd, backlog).await?;
+        if input.is_covered_by_full_snapshot() {
+            self.report_covered(etcd, backlog).await?;
         }
         match decide(&input) {
             Decision::Nothing => Ok(Action::await_change()),
@@ -175,7 +175,8 @@ impl CompactionController {
         }
     }
 
-    /// Reports the result of a compaction, or why its pod can't start. A Job that is blocked and no longer needed is deleted.
+    /// Reports the result of a compaction, or why its pod can't start. A blocked Job that isn't needed any more is
+    /// deleted.
     async fn follow_job(
         &self,
         etcd: &Etcd,
@@ -202,7 +203,8 @@ impl CompactionController {
         Ok(Action::requeue(UNREADY_POLL_INTERVAL))
     }
 
-    /// Keeps the Job that deletes old backups while the Etcd hibernates. Returns when to look again.
+    /// Creates, follows and deletes the Job that removes old backups while the Etcd hibernates. Returns when to look
+    /// again.
     async fn reconcile_retention(
         &self,
         etcd: &Etcd,
@@ -264,7 +266,8 @@ impl CompactionController {
         let client = &self.context.client;
         if dereference::is_unreported(client, job).await? {
             report::job_result(&self.context, etcd, result).await?;
-            // What comes before the record may happen twice, what comes after it may not.
+            // After a crash, whatever precedes this record is repeated. The condition is idempotent, so it comes
+            // before. The metric and the Event aren't, so they come after.
             report::record_result(client, job, result).await?;
             self.metrics.job_finished(etcd, result);
             report::publish_result(&self.context, etcd, result).await;
@@ -324,11 +327,12 @@ impl CompactionController {
         }
     }
 
-    /// The members may report a full snapshot before its operation is polled, or a scheduled one may come before a
-    /// compaction that failed is tried again.
-    async fn report_included(&self, etcd: &Etcd, backlog: Backlog) -> Result<(), CompactionError> {
+    /// Reports success when the members show a full snapshot that leaves nothing to compact. That may be the requested
+    /// snapshot, before its operation was polled, or a scheduled one that came before a failed compaction was retried.
+    async fn report_covered(&self, etcd: &Etcd, backlog: Backlog) -> Result<(), CompactionError> {
         let was_requested = self.full_snapshots.is_running(etcd);
-        // The thresholds may have been raised.
+        // The backlog may be below the thresholds only because they were raised, while the requested snapshot is still
+        // missing.
         let is_awaited = self.full_snapshots.is_awaited(etcd, backlog.full_revision);
         if is_awaited || (!was_requested && !report::is_failed(etcd)) {
             return Ok(());
@@ -342,7 +346,8 @@ impl CompactionController {
         Ok(())
     }
 
-    /// While the members stop, the leadership moves to nodes that get no backups.
+    /// Records the leader's node as the one that has the backups of a Local store. Nothing is recorded once the Etcd is
+    /// to hibernate: while its members stop, the leadership passes to nodes that get no backups.
     async fn record_store_node(&self, etcd: &Etcd, store: &StoreSpec) -> Result<(), CompactionError> {
         let client = &self.context.client;
         let is_written = store.provider()? == Some(StoreProvider::Local) && etcd.spec.replicas > 0;

@@ -1,4 +1,21 @@
-//! Whether the snapshots of an Etcd are compacted, and how. Pure.
+//! Decides whether the snapshots of an Etcd are compacted by a Job, or superseded by a new full snapshot. Pure.
+//!
+//! A restore has to replay all delta snapshots since the newest full one: the *backlog*. A Job shortens it without load
+//! on etcd. A full snapshot is the fallback for a backlog that is very long, or that Jobs fail to compact.
+//!
+//! # Invariants
+//!
+//! - Revisions that a Job has compacted don't count as backlog, even before a member reports the new full snapshot. The
+//!   same chain would otherwise be compacted again and again.
+//! - A finished Job is the only record of its run, so it isn't deleted for its age until a reported full snapshot
+//!   includes its revisions.
+//! - A full snapshot is chosen only while members run. A hibernated Etcd gets further Jobs, with backoff.
+//!
+//! # Example
+//!
+//! With the default thresholds, a full snapshot at revision 1,000 and deltas up to 1,200,000 start a Job. If it fails,
+//! the next Job starts after 5 minutes, and the one after that after 10. The backup owner takes a full snapshot instead
+//! if a Job exceeds its deadline, too many fail in a row, or the backlog reaches 3,000,000 revisions.
 
 use api::{conditions::compaction as condition, quantity, v1alpha1::Etcd};
 use jiff::{SignedDuration, Timestamp};
@@ -14,13 +31,13 @@ const DELETE_JOB_AFTER: SignedDuration = SignedDuration::from_hours(6);
 /// The sizes of a backlog at which something is done about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
-    /// Revisions from which on a Job compacts.
+    /// A Job compacts a backlog of at least this many revisions.
     pub events: i64,
-    /// Bytes from which on a Job compacts.
+    /// A Job also compacts a backlog of at least this many bytes.
     pub bytes: Option<u64>,
-    /// Revisions from which on a full snapshot is taken instead.
+    /// A backlog of at least this many revisions gets a full snapshot instead of a Job.
     pub full_snapshot_events: i64,
-    /// Failed Jobs in a row after which one is taken, too.
+    /// After this many failed Jobs in a row, a full snapshot is taken too.
     pub failed_jobs: u32,
 }
 
@@ -44,6 +61,7 @@ impl Thresholds {
 
     fn are_reached(&self, events: i64, bytes: Option<u64>) -> bool {
         let too_large = bytes.zip(self.bytes).is_some_and(|(size, limit)| size >= limit);
+        // A size without revisions is stale: it was reported before the newest full snapshot.
         events >= self.events || (too_large && events > 0)
     }
 }
@@ -61,8 +79,9 @@ pub struct DecisionInput {
 }
 
 impl DecisionInput {
-    /// Whether a full snapshot includes all that was to be compacted.
-    pub fn is_included(&self) -> bool {
+    /// Whether nothing is left to compact: the newest full snapshot includes the revisions of the last run, and the
+    /// backlog after it is below the thresholds.
+    pub fn is_covered_by_full_snapshot(&self) -> bool {
         let full_revision = self.backlog.full_revision;
         let mut runs = self.last_run.iter();
         runs.all(|run| run.last_revision <= full_revision)
@@ -115,6 +134,7 @@ pub fn decide(input: &DecisionInput) -> Decision {
         };
     }
     let failed = last_run.as_ref().filter(|run| !run.succeeded);
+    // After a timeout, another Job would only take longer, because the backlog has grown.
     let is_futile = failed.is_some_and(|run| {
         run.reason == condition::DEADLINE_EXCEEDED || run.attempt >= thresholds.failed_jobs
     });
@@ -133,7 +153,8 @@ pub fn decide(input: &DecisionInput) -> Decision {
     }
 }
 
-/// Decides again while the Job for the snapshots up to `last_revision` has no running pod.
+/// Decides again while the Job for the snapshots up to `last_revision` is blocked, and has no running pod.
+/// `Decision::Nothing` keeps that Job.
 pub fn decide_while_waiting(input: &DecisionInput, last_revision: i64) -> Decision {
     match decide(input) {
         Decision::FullSnapshot => Decision::FullSnapshot,
@@ -196,10 +217,10 @@ mod tests {
             last_revision: full_revision,
             ..Backlog::default()
         };
-        assert!(!input(full_at(before), Some(run.clone())).is_included());
-        assert!(input(full_at(after), Some(run)).is_included());
-        assert!(input(deltas(99, None), None).is_included());
-        assert!(!input(deltas(100, None), None).is_included());
+        assert!(!input(full_at(before), Some(run.clone())).is_covered_by_full_snapshot());
+        assert!(input(full_at(after), Some(run)).is_covered_by_full_snapshot());
+        assert!(input(deltas(99, None), None).is_covered_by_full_snapshot());
+        assert!(!input(deltas(100, None), None).is_covered_by_full_snapshot());
     }
 
     fn failed(attempt: u32, reason: &str) -> LastRun {

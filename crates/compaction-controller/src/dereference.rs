@@ -1,4 +1,4 @@
-//! Reads what a reconcile depends on: from the caches, and from the API server what they don't hold.
+//! Reads what a reconcile depends on: from the caches where possible, and otherwise from the API server.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ pub fn members(cache: &Cache<EtcdMember>, etcd: &Etcd) -> Vec<Arc<EtcdMember>> {
     cache::decoded(cache::members_of(cache, &namespace, &etcd.name_any()))
 }
 
-/// What is stored, by the members and the Leases of the snapshots.
+/// The backlog according to the members and the Leases of the snapshots. Reports from a cluster that a restore has
+/// replaced are ignored.
 pub fn backlog(cache: &Cache<Lease>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Backlog> {
     let lease = |name: String| {
         let lease = cache.get(&etcd.namespace_any(), &name)?;
@@ -36,7 +37,7 @@ pub fn backlog(cache: &Cache<Lease>, etcd: &Etcd, members: &[Arc<EtcdMember>]) -
     Backlog::newest(&current, full.as_ref(), delta.as_ref())
 }
 
-/// A cached Job of an Etcd. `name` makes its name of that of the Etcd.
+/// A cached Job of an Etcd. `name` derives the Job's name from the Etcd's.
 pub fn job(cache: &Cache<Job>, etcd: &Etcd, name: fn(&str) -> String) -> Option<Job> {
     let job = cache.get(&etcd.namespace_any(), &name(&etcd.name_any()))?;
     job.0.as_ref().ok().cloned()

@@ -31,6 +31,7 @@ struct SnapshotState {
     failures: u32,
     /// When the next one may be requested. `None` if none has failed.
     retry_at: Option<Instant>,
+    /// Whether the steward has stored the snapshot. The members' status may not show it yet.
     stored: bool,
 }
 
@@ -91,7 +92,8 @@ impl FullSnapshots {
         state.is_some_and(|state| state.operation.is_some())
     }
 
-    /// Whether one was requested, and the members report none that is newer than the one before.
+    /// Whether a full snapshot was requested, and `full_revision`, which the members report, is still that of the
+    /// snapshot before it.
     pub fn is_awaited(&self, etcd: &Etcd, full_revision: i64) -> bool {
         let states = self.states();
         let state = states.get(&etcd.uid().unwrap_or_default());

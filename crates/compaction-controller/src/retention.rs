@@ -1,5 +1,9 @@
-//! Retention while an Etcd hibernates, and no backup owner does it. A Job deletes old backups. When Kubernetes has removed
-//! it after its time to live, the next one is due. Pure.
+//! Decides when a Job deletes the old backups of a hibernated Etcd, which has no backup owner to do it. Pure.
+//!
+//! The Job's time to live is the timer: when Kubernetes has removed a finished Job, the next one is due.
+//!
+//! Invariant: no Job runs while the store or the keys of the spec don't match the newest chain. The backups in another
+//! store may be somebody else's, and with other keys, the older backups may be the only ones that can be read.
 
 use std::time::Duration;
 
@@ -35,8 +39,8 @@ pub fn hibernates_since(etcd: &Etcd) -> Option<Timestamp> {
     hibernates.then_some(last.last_update_time.as_ref()?.0)
 }
 
-/// When the first Job is due. Etcds that hibernate for a night never get one. Nor do those whose store or keys have
-/// changed: the older backups may be somebody else's, or the only ones that open.
+/// When the first Job is due: one interval after the hibernation, so that a short hibernation needs none. `None` if the
+/// Etcd gets no Job.
 pub fn due_at(etcd: &Etcd, config: &Config) -> Option<Timestamp> {
     if !opens_newest_chain(etcd) {
         return None;
@@ -44,6 +48,7 @@ pub fn due_at(etcd: &Etcd, config: &Config) -> Option<Timestamp> {
     hibernates_since(etcd)?.checked_add(interval(etcd, config)?).ok()
 }
 
+/// Whether the store and the keys of the spec match the newest chain. Also true if no chain is recorded.
 pub fn opens_newest_chain(etcd: &Etcd) -> bool {
     let compared = BackupAccess::of(etcd).zip(etcd.newest_chain());
     compared.is_none_or(|(access, chain)| access.opens(chain).is_ok())

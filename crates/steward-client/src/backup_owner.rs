@@ -45,11 +45,13 @@ impl SnapshotProgress {
     }
 }
 
-/// Asks how far a snapshot is that was started `earlier`, at that steward and with that ID of its operation. If there is none, or
-/// the steward has restarted or doesn't answer, the request is made at the backup owner, which may be another member by now.
+/// Polls a snapshot that was started before, or starts it.
 ///
-/// The request alone wouldn't do: it finds a snapshot that runs or is stored, but starts another one in place of one that has
-/// failed, whose error would never be reported.
+/// `earlier` is the steward and the ID of the operation, if there is one. If that steward has restarted or doesn't
+/// answer, the request goes to the backup owner, which may be another member by now.
+///
+/// Repeating the request wouldn't be enough. It finds a snapshot that runs or is stored, but replaces a failed one by a
+/// new attempt, so the error would never be reported.
 pub async fn advance_snapshot(
     client: &dyn StewardApi,
     stewards: &[Location],

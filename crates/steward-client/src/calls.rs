@@ -51,7 +51,7 @@ impl StewardApi for StewardClient {
         request: CreateSnapshotRequest,
     ) -> Result<Operation, StewardError> {
         let response = self.snapshots(target)?.create_snapshot(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn check_store(
@@ -68,7 +68,7 @@ impl StewardApi for StewardClient {
     async fn operation(&self, target: &Target, id: &str) -> Result<Operation, StewardError> {
         let request = GetOperationRequest { id: id.to_owned() };
         let response = self.operations(target)?.get_operation(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn watch(
@@ -83,7 +83,7 @@ impl StewardApi for StewardClient {
             .into_inner();
         let target = target.clone();
         let states = states.map(move |state| match state {
-            Ok(response) => carried(&target, response.operation),
+            Ok(response) => require_operation(&target, response.operation),
             Err(broken) => Err(StewardError::call(&target, broken)),
         });
         Ok(states.boxed())
@@ -96,6 +96,9 @@ impl StewardApi for StewardClient {
     }
 }
 
-pub(crate) fn carried(target: &Target, operation: Option<Operation>) -> Result<Operation, StewardError> {
+pub(crate) fn require_operation(
+    target: &Target,
+    operation: Option<Operation>,
+) -> Result<Operation, StewardError> {
     operation.ok_or_else(|| StewardError::call(target, Status::internal("the answer carries no operation")))
 }

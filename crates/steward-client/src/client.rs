@@ -31,7 +31,7 @@ use crate::{
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is closed when nothing has come for so long, and then no answer to a ping.
+/// A connection is pinged after this long without traffic, and closed if the answer takes as long again.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// An unused connection is dropped after this time: its Etcd may be gone.
 const MAX_UNUSED: Duration = Duration::from_mins(5);
@@ -53,7 +53,8 @@ struct Connection {
     last_used: Instant,
 }
 
-/// The connections that were used last. A call or a stream that runs keeps its connection open, also after it is dropped here.
+/// The connections that were used last. A call or a stream that runs keeps its connection open, also after it is
+/// dropped here.
 #[derive(Default)]
 struct Connections {
     by_target: HashMap<Target, Connection>,

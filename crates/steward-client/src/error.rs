@@ -61,7 +61,7 @@ impl StewardError {
 
     /// Whether no steward answered. A steward that answers always gives a reason.
     pub(crate) fn is_unreachable(&self) -> bool {
-        // The last two are those of time limits in this process: of a call, and of a connection.
+        // `Cancelled` and `Unknown` are the codes of this client's own timeouts, of a call and of a connection.
         let codes = [
             Code::Unavailable,
             Code::DeadlineExceeded,
@@ -72,7 +72,8 @@ impl StewardError {
             && self.given_reason().is_none()
     }
 
-    /// Whether the steward may be too old for the call. It denies most controllers the calls that it doesn't know.
+    /// Whether the steward may be too old for the call. `PermissionDenied` counts too, because that is how a steward
+    /// answers most controllers for a call that it doesn't know.
     pub fn is_unsupported(&self) -> bool {
         let codes = [Code::Unimplemented, Code::PermissionDenied];
         matches!(self, Self::Call { status, .. } if codes.contains(&status.code()))

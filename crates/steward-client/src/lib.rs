@@ -1,5 +1,5 @@
-//! The one way to the stewards of a cluster: locate them, ask the backup owner, follow an operation, move the
-//! leadership.
+//! The client with which all controllers call stewards: it locates them, finds the backup owner, follows operations,
+//! and makes the calls about members, such as a leadership transfer.
 
 pub mod backup_owner;
 mod calls;

@@ -1,4 +1,12 @@
-//! Where the stewards of an Etcd listen, and which of them to ask first for backups. Pure.
+//! Decides where the stewards of an Etcd listen, and which of them to ask first for backups. Pure.
+//!
+//! The order is only a guess from the members' reports, which may be stale. A wrong guess costs a call, because a
+//! steward that isn't the backup owner refuses, and names the owner.
+//!
+//! # Example
+//!
+//! The node of `main-0` was lost while it led in Raft term 2, so its EtcdMember still says that it owns the backups.
+//! `main-1` reports that it leads in term 3, and comes first. `main-0` comes second, and the follower `main-2` last.
 
 use std::{
     cmp::Reverse,
@@ -21,7 +29,8 @@ pub struct Target {
     /// `host:port`.
     pub address: String,
     pub server_name: String,
-    /// The address of its pod, and until when that is dialed in place of `address`, because DNS may be out of date.
+    /// The IP address of the steward's pod, and its expiry. Until then it is dialed in place of `address`, because DNS
+    /// may still have the address of an earlier pod.
     pub direct: Option<(SocketAddr, Timestamp)>,
 }
 
@@ -58,7 +67,7 @@ pub fn by_rank(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Vec<Location> {
         ranked = summaries
             .filter_map(|member| {
                 let rank = Rank {
-                    is_other: member.role != Some(MemberRole::Leader),
+                    neither_owns_nor_leads: member.role != Some(MemberRole::Leader),
                     ..Rank::default()
                 };
                 Some((rank, ordinal(etcd, &member.name)?))
@@ -72,8 +81,10 @@ pub fn by_rank(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Vec<Location> {
         .collect()
 }
 
-/// Whether the report of one of the `members` is from a cluster that a restore has replaced. Raft terms begin anew in the
-/// new cluster, so a former leader that has been silent since has the highest.
+/// Whether `member` last reported from a cluster that a restore has replaced.
+///
+/// Raft terms begin anew in a restored cluster. So a former leader that has been silent since may have the highest
+/// term, and would pass for the backup owner.
 pub fn is_of_replaced_cluster(etcd: &Etcd, members: &[Arc<EtcdMember>], member: &EtcdMember) -> bool {
     let is_ready = |member: &&Arc<EtcdMember>| {
         let mut summaries = etcd.status.iter().flat_map(|status| &status.members);
@@ -84,6 +95,7 @@ pub fn is_of_replaced_cluster(etcd: &Etcd, members: &[Arc<EtcdMember>], member: 
         .iter()
         .filter(is_ready)
         .filter_map(|member| member.status.as_ref());
+    // The members that serve know the current cluster best. Only without them do the others' records count.
     let current = EtcdMemberStatus::restored_cluster(ready.clone())
         .or_else(|| ready.find_map(|status| status.cluster_id.as_deref()))
         .or_else(|| EtcdMemberStatus::restored_cluster(all));
@@ -100,24 +112,25 @@ pub fn in_pod(etcd: &Etcd, pod: &str) -> Option<Location> {
     Some(location(etcd, ordinal))
 }
 
-/// What [`by_rank`] sorts by, as the hash that watches are filtered with: other changes of members don't
-/// matter.
+/// A hash of the fields of a member's role that [`by_rank`] sorts by. Watches use it to ignore other changes.
 pub fn rank_hash(member: &EtcdMember) -> Option<u64> {
     let mut hasher = DefaultHasher::new();
     rank(member).hash(&mut hasher);
     Some(hasher.finish())
 }
 
-/// How likely a member's steward owns the backups; the least comes first.
+/// How likely a member's steward owns the backups. The fields are compared in their order, and the lowest rank is the
+/// most likely owner.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Rank {
     /// See [`is_of_replaced_cluster`].
     is_replaced: bool,
-    /// Reports neither that it owns the backups nor that it leads.
-    is_other: bool,
-    /// The Raft term. A former owner that is gone can't report that it has lost its role.
+    /// The member reports neither that it owns the backups nor that it leads.
+    neither_owns_nor_leads: bool,
+    /// The highest Raft term comes first, because a former owner that is gone can't report that it has lost its role.
     term: Reverse<i64>,
-    only_leads: bool,
+    /// Within one term, a member that owns the backups comes before one that only leads.
+    is_not_owner: bool,
 }
 
 fn rank(member: &EtcdMember) -> Rank {
@@ -125,12 +138,12 @@ fn rank(member: &EtcdMember) -> Rank {
     let owns = status.is_some_and(|status| status.backup_owner == Some(true));
     let leads = status.is_some_and(|status| status.role == Some(MemberRole::Leader));
     let term = status.and_then(|status| status.raft_term).unwrap_or(0);
-    let is_other = !owns && !leads;
+    let neither_owns_nor_leads = !owns && !leads;
     Rank {
         is_replaced: false,
-        is_other,
-        term: Reverse(if is_other { 0 } else { term }),
-        only_leads: !owns,
+        neither_owns_nor_leads,
+        term: Reverse(if neither_owns_nor_leads { 0 } else { term }),
+        is_not_owner: !owns,
     }
 }
 

@@ -8,7 +8,7 @@ use steward_proto::v1::{
     GetRecoveryStateRequest, GetRecoveryStateResponse, HashKeyspaceRequest, Operation, RestoreKeysRequest,
 };
 
-use crate::{StewardClient, StewardError, calls::carried, locator::Target};
+use crate::{StewardClient, StewardError, calls::require_operation, locator::Target};
 
 /// The calls that tasks make besides those about snapshots. A trait, so that they can be tested without a network.
 #[async_trait]
@@ -52,7 +52,7 @@ pub trait MaintenanceApi: Debug + Send + Sync {
 impl MaintenanceApi for StewardClient {
     async fn compact(&self, target: &Target, request: CompactRequest) -> Result<Operation, StewardError> {
         let response = self.maintenance(target)?.compact(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn defragment(
@@ -61,7 +61,7 @@ impl MaintenanceApi for StewardClient {
         request: DefragmentRequest,
     ) -> Result<Operation, StewardError> {
         let response = self.maintenance(target)?.defragment(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn hash_keyspace(
@@ -70,7 +70,7 @@ impl MaintenanceApi for StewardClient {
         request: HashKeyspaceRequest,
     ) -> Result<Operation, StewardError> {
         let response = self.maintenance(target)?.hash_keyspace(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn restore_keys(
@@ -79,7 +79,7 @@ impl MaintenanceApi for StewardClient {
         request: RestoreKeysRequest,
     ) -> Result<Operation, StewardError> {
         let response = self.keys(target)?.restore_keys(request).await;
-        carried(target, StewardError::answer(target, response)?.operation)
+        require_operation(target, StewardError::answer(target, response)?.operation)
     }
 
     async fn recovery_state(

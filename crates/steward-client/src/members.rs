@@ -30,7 +30,8 @@ pub trait MembersApi: Debug + Send + Sync {
     /// Removes another member than the steward's from the cluster. Returns false if the cluster doesn't list it.
     async fn remove_member(&self, target: &Target, member: &str) -> Result<bool, StewardError>;
 
-    /// Has the clients of the steward's member moved to the others, or kept there. Returns how far that is.
+    /// Drains the steward's member, or keeps it drained, so that its clients use the other members. Returns how far
+    /// that is.
     async fn drain(&self, target: &Target) -> Result<DrainState, StewardError>;
 
     /// Stops the etcd of the steward's member, or lets it start again.
@@ -66,7 +67,8 @@ pub async fn list_members(
     hedged(calls).await
 }
 
-/// Starts each read when an earlier one fails or is slow, so that the timeouts of stewards that hang don't add up.
+/// Hedges a read: starts the next call when an earlier one has failed or is slow, and returns the first answer. So the
+/// timeouts of stewards that hang don't add up.
 async fn hedged<T>(calls: Vec<BoxFuture<'_, Result<T, StewardError>>>) -> Result<T, StewardError> {
     let (mut waiting, mut running) = (calls.into_iter(), FuturesUnordered::new());
     let mut failure = StewardError::NoMembers;
@@ -81,7 +83,8 @@ async fn hedged<T>(calls: Vec<BoxFuture<'_, Result<T, StewardError>>>) -> Result
     }
 }
 
-/// Has one of `stewards` remove a member that is none of theirs. Returns false if the cluster doesn't list the member.
+/// Has one of `stewards` remove `member` from the cluster. They must not include that member's own steward. Returns
+/// false if the cluster doesn't list the member.
 pub async fn remove_member(
     client: &dyn MembersApi,
     stewards: &[Location],
@@ -128,7 +131,7 @@ async fn first_success<'a, T>(
     for steward in stewards {
         match call(&steward.target).await {
             Ok(answer) => return Ok(answer),
-            // A steward that answers knows more than one that can't be reached.
+            // The earlier error is kept, because an answer of a steward says more than a failure to reach one.
             Err(error) if error.is_unreachable() && failure.is_some() => {}
             Err(error) => failure = Some(error),
         }

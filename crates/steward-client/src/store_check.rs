@@ -1,5 +1,8 @@
-//! What comes before all members stop for a snapshot, as in a hibernation or a rewind: who can store it, and how long clients
-//! may have to wait for that. Working backups show only that the backup owner reaches the store.
+//! Checks before all members are stopped for a snapshot, as in a hibernation or a rewind: which stewards can store that
+//! snapshot, and how long the stop may last.
+//!
+//! Working backups show only that the backup owner reaches the store. After the stop, another member may have the last
+//! writes, and has to store them.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use crate::{StewardApi, Target};
 
 /// How long members with a small database may be stopped.
 pub const MIN_STOP_LIMIT: Duration = Duration::from_mins(5);
-/// What a slow member reads, compresses, uploads and reads back.
+/// The rate at which even a slow member reads, compresses, uploads and reads back a database.
 const MIN_BYTES_PER_SECOND: u64 = 2 << 20;
 
 /// How long members may be stopped for a snapshot of a database of this size.
@@ -23,12 +26,13 @@ pub fn stop_limit(db_size_bytes: u64) -> Duration {
 pub enum StoreCheck {
     /// `db_size_bytes` is 0 if it is unknown.
     Passed { db_size_bytes: u64 },
-    /// Holds the cause.
+    /// The steward can't store a snapshot, or didn't answer. The text is the cause.
     Failed(String),
     /// The steward is too old for the check.
     Unsupported,
 }
 
+/// Has one steward show that it could store `snapshot`.
 pub async fn check_store(
     client: &dyn StewardApi,
     target: &Target,
