@@ -1,7 +1,20 @@
-//! Holds back the Warnings about a stop that Druid has announced. Pure.
+//! Decides which Warnings are deferred because Druid itself has announced the stop, as in a rollout. Pure.
 //!
-//! Invariant: a Warning is only delayed, never dropped. Its Event is published as Normal at once, and again as a Warning if the
-//! outage outlasts its timeout, or the etcd-controller finds a fault.
+//! # Invariants
+//!
+//! - A Warning is deferred, not dropped. Its Event is published as Normal at once, and again as a Warning if the outage
+//!   outlasts its timeout, or the etcd-controller finds a fault.
+//! - `QuorumLost` is deferred only if the outage of every member that is down is explained. A planned restart must not
+//!   hide the failure of another member.
+//!
+//! The deadlines are kept in memory. After a restart, the custodian derives them again for outages that are still
+//! announced and within their timeout. It assumes that the other Warnings were published.
+//!
+//! # Example
+//!
+//! At 10:00 a rollout records on `main-1` that it replaces the pod, and the member stops serving. `MemberNotReady` is
+//! published as Normal. If `main-1` serves again by 10:05, no Warning follows. Otherwise the same Event is published as
+//! a Warning at 10:05, or earlier if the etcd-controller reports that the new image can't be pulled.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,31 +36,44 @@ use crate::{
 const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long a stop may take in which a database is copied or rewritten.
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
-/// An announcement explains a stop that comes so close to it.
+/// An announcement explains a stop only if the two are less than this far apart.
 const ANNOUNCEMENT_VALIDITY: Duration = Duration::from_mins(2);
 
-/// The reason of an Event, and its member.
-type Key = (&'static str, Option<String>);
+/// Identifies a Warning across reconciles.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    reason: &'static str,
+    /// `None` for a Warning about the quorum or the backups.
+    member: Option<String>,
+}
 
-/// The Warnings of one Etcd that are held back, with their deadlines. `None` until the first review after a start.
+/// The deferred Warnings of one Etcd, with their deadlines. `None` until the first review after the custodian has
+/// started.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldWarnings(Option<BTreeMap<Key, Timestamp>>);
 
 impl HeldWarnings {
-    /// Makes those `events` Normal that are about an announced stop, and adds the Warnings that are due.
+    /// Turns the Warnings in `events` that are about an announced stop into Normal Events, and adds the deferred
+    /// Warnings that are due. Returns the Warnings that are deferred from now on.
     pub(crate) fn review(&self, change: Change<'_>, events: &mut Vec<Transition>) -> Self {
         let mut held = BTreeMap::new();
         let has_fault = change.cluster.member_fault().is_some();
         // Members come first, because the quorum and the backups depend on them.
         for (warning, since) in transitions::outages(change.after) {
-            let key = (warning.reason, warning.member.clone());
+            let key = Key {
+                reason: warning.reason,
+                member: warning.member.clone(),
+            };
             let announced = || change.timeout(&warning, since, &held);
             let new = events
                 .iter_mut()
-                .find(|event| event.is_warning && event.reason == key.0 && event.member == key.1);
+                .find(|event| event.is_warning && event.reason == key.reason && event.member == key.member);
             let deadline = match (&new, &self.0) {
+                // The outage has just begun.
                 (Some(_), _) => announced().map(|timeout| saturating_add(change.now, timeout)),
+                // The outage goes on, and keeps its deadline if its Warning was deferred.
                 (None, Some(before)) => before.get(&key).copied(),
+                // The custodian has restarted during the outage, and has lost its deadlines.
                 (None, None) => announced()
                     .map(|timeout| saturating_add(since, timeout))
                     .filter(|deadline| *deadline > change.now),
@@ -83,7 +109,8 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// How long the outage that began at `since` may last. `None` if it wasn't announced.
+    /// How long the Warning about an outage that began at `since` is deferred. `None` if no announcement explains the
+    /// outage.
     fn timeout(
         self,
         warning: &Transition,
@@ -92,26 +119,33 @@ impl Change<'_> {
     ) -> Option<Duration> {
         let members = &self.after.members;
         let of_any_member = || {
-            let timeouts = members.iter().filter_map(|member| self.of_stop(member, since));
+            let timeouts = members
+                .iter()
+                .filter_map(|member| self.stop_timeout(member, since));
             timeouts.max()
         };
-        let is_held = |member: &EtcdMemberSummary| {
-            held.contains_key(&(event::MEMBER_NOT_READY, Some(member.name.clone())))
+        let is_deferred = |member: &EtcdMemberSummary| {
+            held.contains_key(&Key {
+                reason: event::MEMBER_NOT_READY,
+                member: Some(member.name.clone()),
+            })
         };
         let of_member = |member: &EtcdMemberSummary| match member.reason.as_str() {
-            // An election, or the stop of one of two voters.
+            // The announced stop of another member explains this: it causes an election, or leaves one of two voters
+            // without a quorum.
             member_condition::NO_LEADER | member_condition::NO_QUORUM => of_any_member(),
             // The kubelet's probe lags behind a short restart, whose announcement may be gone by then.
             member_summary::CONTAINERS_NOT_READY if self.was_updating() => Some(RESTART_TIMEOUT),
             // The order to leave is gone if scaling in was taken back.
             member_condition::SCALED_IN => Some(TRANSFER_TIMEOUT),
-            _ => self.of_stop(member, since),
+            _ => self.stop_timeout(member, since),
         };
         match warning.reason {
+            // Collecting into an `Option` gives `None` as soon as the outage of one member is unexplained.
             event::QUORUM_LOST => members
                 .iter()
                 .filter(|member| member.status != MemberStatus::Ready)
-                .map(|member| of_member(member).or_else(|| is_held(member).then_some(RESTART_TIMEOUT)))
+                .map(|member| of_member(member).or_else(|| is_deferred(member).then_some(RESTART_TIMEOUT)))
                 .collect::<Option<Vec<_>>>()?
                 .into_iter()
                 .max()
@@ -124,7 +158,7 @@ impl Change<'_> {
                         (self.cluster.wanted_members() > 0).then_some(RESTART_TIMEOUT)
                     }
                     backup_ready::STEWARD_DOWN | "EtcdUnreachable" => of_any_member().or_else(|| {
-                        (self.was_updating() || members.iter().any(is_held)).then_some(RESTART_TIMEOUT)
+                        (self.was_updating() || members.iter().any(is_deferred)).then_some(RESTART_TIMEOUT)
                     }),
                     _ => None,
                 }
@@ -137,8 +171,9 @@ impl Change<'_> {
         }
     }
 
-    /// The timeout of a stop of this member that was announced for the time `at`.
-    fn of_stop(self, member: &EtcdMemberSummary, at: Timestamp) -> Option<Duration> {
+    /// How long this member may be down if a stop of it, or of the whole cluster, was announced around the time `at`.
+    /// `None` if there is no such announcement.
+    fn stop_timeout(self, member: &EtcdMemberSummary, at: Timestamp) -> Option<Duration> {
         let is_starting = [self.before, self.after]
             .into_iter()
             .filter_map(|status| find_condition(&status.conditions, ready::TYPE))
@@ -155,11 +190,11 @@ impl Change<'_> {
             .as_ref()
             .and_then(|status| find_condition(&status.conditions, member_condition::RESTARTING))
             .filter(|restart| restart.is_true());
-        let moves_data = orders.joins_as_learner
+        let transfers_data = orders.joins_as_learner
             || orders.leaves
             || orders.recovery != RecoveryOrder::None
             || restart.is_some_and(|restart| restart.reason == member_condition::DRAINED);
-        if moves_data {
+        if transfers_data {
             return Some(TRANSFER_TIMEOUT);
         }
         let is_replaced = orders.pod_replaced_at.is_some_and(|time| is_close(time, at));

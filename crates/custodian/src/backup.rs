@@ -1,5 +1,23 @@
-//! All conditions on backups. None of them is True unless the store of today's spec has the newest chain under today's keys, whether
-//! the Etcd runs or hibernates. Pure.
+//! Decides the Etcd's conditions on backups, and its `lastBackupTime`. Pure.
+//!
+//! That a snapshot was stored doesn't show that it can be restored, because the store or the keys may have changed
+//! since. So the newest chain is compared with the current spec each time. See
+//! docs/design/0046-ready-is-a-comparison.md.
+//!
+//! # Invariants
+//!
+//! - No condition on a store's backups is True while the store or the keys of the spec don't match its newest chain,
+//!   whether the Etcd runs or hibernates. People and the etcd-controller rely on `BackupReady` before they delete
+//!   volumes.
+//! - Whether the backups were up to date at a hibernation is remembered apart from that comparison, in
+//!   `newestBackups.upToDate`. So taking back a wrong edit brings the condition back.
+//! - Once the StatefulSet of a deleted Etcd is gone, the conditions don't change any more.
+//!
+//! # Example
+//!
+//! An Etcd hibernates after a final snapshot that is encrypted with key `a`, and `BackupReady` is True. Somebody
+//! replaces `a` by `b` in the Secret. No member runs that could notice it, but the fingerprints differ, so
+//! `BackupReady` becomes False and `lastBackupTime` is removed. When `a` is put back, `BackupReady` is True again.
 
 mod reported;
 mod schedule;
@@ -38,13 +56,15 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_mins(1);
 pub struct BackupHealth {
     /// Empty if the spec has no store.
     pub conditions: Vec<Condition>,
+    /// `status.newestBackups`: what has to be remembered about the newest chain while no member runs.
     pub newest: Option<NewestBackups>,
-    /// Everything written until then can be restored.
+    /// `status.lastBackupTime`: everything that was written until then can be restored.
     pub covered_until: Option<Time>,
     /// When a condition changes if nothing is reported.
     pub valid_until: Option<Timestamp>,
 }
 
+/// Assesses the backups. `previous` is the status that was reported last.
 pub fn assess(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
@@ -69,9 +89,14 @@ pub fn assess(
     let mismatch = compare(access.as_ref(), newest.chain.as_ref());
 
     let before = find_condition(&previous.conditions, backup_ready::TYPE);
-    let (in_time, by_type, valid_until) = schedule::assess(spec, &reported, before, now);
+    let schedule::Timeliness {
+        ready: in_time,
+        by_type,
+        valid_until,
+    } = schedule::assess(spec, &reported, before, now);
     let ready = match (&mismatch, &newest.up_to_date) {
-        // Why the owner can't begin a new chain is what a person has to know.
+        // A running backup owner ends a mismatch by beginning a new chain. If that fails, its error is more useful than
+        // the mismatch, so the last arm reports it.
         (Some(mismatch), _) if hibernates || !is_failure(&in_time) => {
             mismatched(backup_ready::TYPE, mismatch, hibernates)
         }
@@ -79,21 +104,24 @@ pub fn assess(
         (_, None) => not_encrypted(spec, members).unwrap_or(in_time),
     };
     let owner = backup_owner(members).and_then(|owner| owner.reported);
+    // `FullBackupReady` and `DeltaBackupReady` repeat `BackupReady` in a hibernation, a mismatch or a failure. But if
+    // only one type of snapshot fails, the other type keeps its own condition.
     let unaffected = match owner.and_then(|owner| owner.snapshots.failing_type.as_ref()) {
         Some(SnapshotType::Full) => Some(backup_ready::DELTA_TYPE),
         Some(SnapshotType::Delta) => Some(backup_ready::FULL_TYPE),
         _ => None,
     };
-    let is_of_all = hibernates || mismatch.is_some();
+    let applies_to_both_types = hibernates || mismatch.is_some();
     let mut conditions = by_type;
     for part in &mut conditions {
-        if is_of_all || (is_failure(&ready) && unaffected != Some(part.type_.as_str())) {
+        if applies_to_both_types || (is_failure(&ready) && unaffected != Some(part.type_.as_str())) {
             *part = Condition {
                 type_: part.type_.clone(),
                 ..ready.clone()
             };
         }
     }
+    // What the owner has found out about a mismatched chain is passed on only if it isn't True.
     let findings = [BACKUP_VERIFIED, BACKUP_PLAUSIBLE].map(|type_| of_owner(members, type_));
     conditions.extend(
         findings
@@ -118,7 +146,8 @@ pub fn assess(
     limit_updates(health, previous, now)
 }
 
-/// The members of a deleted Etcd and their records go, but whether its claims go too depends on what they had stored.
+/// Repeats the previous conditions for an Etcd that is being deleted. Its members and their records disappear, but
+/// `BackupReady` still decides whether its claims are deleted.
 fn last_health(previous: &EtcdStatus) -> BackupHealth {
     let types = [
         backup_ready::TYPE,
@@ -137,6 +166,7 @@ fn last_health(previous: &EtcdStatus) -> BackupHealth {
     }
 }
 
+/// Why the store and keys of `access` don't match the chain. `None` if they do, or if either is unknown.
 fn compare(access: Option<&BackupAccess>, chain: Option<&ChainIdentity>) -> Option<Mismatch> {
     access?.opens(chain?).err()
 }
@@ -146,6 +176,7 @@ fn is_failure(ready: &Condition) -> bool {
     ready.is_false() && ready.reason != backup_ready::OVERDUE
 }
 
+/// Builds `status.newestBackups`. Its `up_to_date` is set exactly while the Etcd hibernates.
 fn newest_backups(
     reported: &ReportedBackups<'_>,
     access: Option<&BackupAccess>,
@@ -154,7 +185,8 @@ fn newest_backups(
 ) -> NewestBackups {
     let before = previous.newest_backups.as_ref();
     let full_snapshot = reported.full.map(|(_, full)| full.name.clone());
-    // A steward that records no identity follows the spec for as long as it runs.
+    // Stewards of earlier releases record no identity of their chain. While they run, the chain is assumed to follow
+    // the spec. In hibernation, the last assumption is kept, so that later edits show as a mismatch.
     let assumed = || {
         let kept = before
             .filter(|_| hibernates)
@@ -165,7 +197,8 @@ fn newest_backups(
     let up_to_date = hibernates.then(|| match before {
         // Backups that were on schedule may still lack the last writes if the final snapshot was skipped.
         _ if reported.lacks_writes() => False,
-        // The watch of the StatefulSet may be ahead of that of the members.
+        // The report of the final snapshot may arrive after the hibernation was seen, because the watch of the
+        // StatefulSet may be ahead of the watch of the members.
         Some(before) if reported.is_final() && before.full_snapshot != full_snapshot => True,
         Some(NewestBackups {
             up_to_date: Some(status),
@@ -239,7 +272,10 @@ fn hibernated(type_: &str, up_to_date: ConditionStatus) -> Condition {
     Condition::new(type_, up_to_date, shared::NOT_CHECKED, message)
 }
 
-/// A steward reports success for plain snapshots if it is of an earlier release, or while the spec can't be applied.
+/// A False `BackupReady` if the spec asks for encryption, but the backup owner's pod has no keys.
+///
+/// The steward itself reports success for plain snapshots if it is of an earlier release, or while the spec can't be
+/// applied.
 fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Condition> {
     let owner = backup_owner(members).filter(|_| spec.backup.encryption.is_some())?;
     let pod = owner.observed.pod.as_ref()?.spec.as_ref()?;
@@ -252,7 +288,8 @@ fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Cond
     })
 }
 
-/// A compaction reads the backups as a restore does. If that fails, they may not restore either.
+/// Adds a failed compaction to `BackupReady`. A compaction reads the backups as a restore does, so damage or a crash
+/// makes the condition False. Other failures are only mentioned in its message.
 fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Condition {
     let failed = cluster
         .etcd

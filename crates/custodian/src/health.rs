@@ -1,5 +1,19 @@
-//! Conditions about the members: `AllMembersReady`, `AllMembersUpdated` and `ClusterIDMismatch`.
-//! Pure.
+//! Decides the conditions `AllMembersReady`, `AllMembersUpdated` and `ClusterIDMismatch`, and counts the voters. Pure.
+//!
+//! # Invariants
+//!
+//! - `AllMembersReady` is True only if every wanted member is known to serve. Tasks that take a member out of service
+//!   rely on it.
+//! - `AllMembersUpdated` is True only for the newest spec. Pods that match a template which doesn't have that spec yet,
+//!   or was rolled back, don't count.
+//! - `ClusterIDMismatch` warns of a split brain. Members whose status is Unknown don't raise it, nor do those that are
+//!   stopped until they join the cluster.
+//!
+//! # Example
+//!
+//! After a rewind, `main-0` serves the new cluster `b`. `main-1` and `main-2` still report cluster `a`, and wait to
+//! join. `AllMembersReady` is False, with one of three members serving. `ClusterIDMismatch` is False too, because no
+//! etcd runs on the data of `a`. It would be True if `main-2` served `a`.
 
 use std::collections::BTreeSet;
 
@@ -114,7 +128,7 @@ fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition
         };
         return not_reconciled(status, error);
     }
-    // Only for the image in the spec: a new default image may have to wait.
+    // A version that isn't reached counts only if the spec names the image. A new default image may have to wait.
     let status = cluster.etcd.status.as_ref();
     let target = status.and_then(|status| status.target_version.as_ref());
     if let (Some(target), Some(_)) = (target, cluster.etcd.spec.etcd_image()) {
@@ -200,8 +214,8 @@ pub fn ready_members(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) 
     u32::try_from(ready.count()).unwrap_or(u32::MAX)
 }
 
-/// Number of wanted members whose pod has the StatefulSet's newest template. The StatefulSet's status doesn't
-/// have it: with update strategy `OnDelete` the current revision never changes.
+/// Number of wanted members whose pod has the StatefulSet's newest template. The pods are counted here, because with
+/// the update strategy `OnDelete`, the current revision in the StatefulSet's status never changes.
 pub fn updated_pods(cluster: &ObservedCluster) -> u32 {
     let newest = cluster
         .stateful_set
@@ -237,9 +251,11 @@ pub(crate) fn why_not_formed(cluster: &ObservedCluster) -> (&str, String) {
     }
 }
 
-/// Number of voters. While the cluster forms or is scaled, members that are to become voters count too,
-/// except for learners: they don't change the quorum before they are promoted. A member that is scaled in counts
-/// only while it serves: afterwards it has left the cluster.
+/// Number of voters, from which the quorum follows.
+///
+/// While the cluster forms or is scaled, members that are expected but haven't reported count too. Learners don't,
+/// because they don't change the quorum before they are promoted. A member that is scaled in counts only while it
+/// serves: afterwards it has left the cluster.
 pub(crate) fn voters(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> usize {
     let expected = match cluster.stateful_set_replicas() {
         0 => cluster.wanted_members(),

@@ -1,4 +1,18 @@
-//! Assesses whether a member serves, by its EtcdMember, its heartbeat and its pod. Pure.
+//! Decides whether a member serves, from its EtcdMember, its heartbeat and its pod. Pure.
+//!
+//! # Invariants
+//!
+//! - A member is Ready only if its own report, its pod and a recent heartbeat agree. The report alone isn't enough,
+//!   because a member whose node is lost can't withdraw it.
+//! - Silence alone makes a member Unknown at first, and NotReady only after a grace period. Time in which the custodian
+//!   couldn't watch the heartbeats doesn't count towards it, because an outage of the API server silences all members.
+//! - At most one member is shown as the leader.
+//!
+//! # Example
+//!
+//! `main-1` reports that it serves, and its last heartbeat came at 10:00. With the default thresholds, it is Ready
+//! until 10:01, Unknown until 10:06, and NotReady from then on. If Kubernetes also finds that its node has stopped
+//! reporting, it becomes NotReady without the grace period.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -231,7 +245,7 @@ fn assess(
         return assessment(MemberStatus::NotReady, reason::POD_MISSING, None);
     };
     let expires = expiry(observed, thresholds.unknown);
-    // With Kubernetes as a second witness, silence needs no grace period.
+    // If Kubernetes has lost contact with the node too, an expired heartbeat needs no grace period.
     if !is_node_reporting(pod) && expires.is_some_and(|expires| expires <= now) {
         return assessment(MemberStatus::NotReady, reason::NODE_NOT_READY, None);
     }
@@ -327,8 +341,8 @@ fn expiry(observed: &ObservedMember, threshold: Duration) -> Option<Timestamp> {
     Some(saturating_add(observed.heartbeat?, threshold.max(duration)))
 }
 
-/// Whether the member was NotReady for its silence, and no heartbeat has come since. It stays so when the custodian
-/// restarts.
+/// Whether the previous status has the member as NotReady for its silence, and no heartbeat has come since. A restart
+/// of the custodian then doesn't give it another grace period.
 fn was_silent(observed: &ObservedMember, previous: &[EtcdMemberSummary], expires: Timestamp) -> bool {
     previous.iter().any(|previous| {
         let since = previous.last_transition_time.as_ref();

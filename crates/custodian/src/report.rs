@@ -1,4 +1,18 @@
-//! The part of an Etcd's status that the custodian writes. Pure.
+//! Assembles the part of an Etcd's status that the custodian writes, and decides the status's one `reason`. Pure.
+//!
+//! # Invariants
+//!
+//! - The report depends only on the observed objects, the previous status and the time. Whatever changes with time
+//!   alone must set `valid_until`, because no watch triggers a reconcile for it.
+//! - A hibernated Etcd has no members to check. `Ready` is False, the conditions on backups are still assessed, and the
+//!   other conditions on members and volumes keep their last status, with the reason `NotChecked`.
+//! - Once set, `clusterID` changes only when all members whose status is known agree on another ID.
+//!
+//! # Example
+//!
+//! One of three members is down, and the backups fail. `Ready` is True, and both `AllMembersReady` and `BackupReady`
+//! are False. The status gets the reason of `BackupReady`, which comes first in `PRIORITIES`. If a second member goes
+//! down, the reason of `Ready` takes its place.
 
 use api::{
     conditions::{
@@ -39,8 +53,8 @@ pub const STATUS_FIELDS: [&str; 15] = [
     "version",
 ];
 
-/// Conditions that need attention in these statuses, the most urgent first. The first of them gives the
-/// status its reason.
+/// Each entry is a condition, with the statuses in which it needs attention. The most urgent comes first, and the first
+/// entry that matches gives the Etcd's status its reason.
 const PRIORITIES: [(&str, &[ConditionStatus]); 16] = [
     (cluster_id_mismatch::TYPE, &[ConditionStatus::True]),
     (ready::TYPE, &[ConditionStatus::False, ConditionStatus::Unknown]),
@@ -202,8 +216,8 @@ fn keep_while_hibernated(
     )
 }
 
-/// The previous conditions whose transition times are still valid. Those that weren't checked start again
-/// after hibernation.
+/// The previous conditions whose transition times are still valid. When an Etcd wakes up, the conditions that weren't
+/// checked during the hibernation get new times.
 fn checked_conditions(cluster: &ObservedCluster, previous: &EtcdStatus) -> Vec<Condition> {
     let was_checked =
         |condition: &&Condition| cluster.wanted_members() == 0 || condition.reason != shared::NOT_CHECKED;
@@ -267,7 +281,7 @@ fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Op
     if cluster.etcd.recovery().is_some() {
         return Some(member_condition::RECOVERING.to_owned());
     }
-    // That a hibernated Etcd doesn't serve is no news, but that its backups wouldn't restore is.
+    // A hibernated Etcd is never ready, so `Ready` must not hide that its backups wouldn't restore.
     if cluster.wanted_members() == 0
         && let Some(backups) =
             find_condition(conditions, backup_ready::TYPE).filter(|backups| backups.is_false())
@@ -283,7 +297,8 @@ fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Op
     urgent
         .or_else(|| all.find(|condition| condition.type_ == ready::TYPE))
         .map(|condition| match condition.type_.as_str() {
-            // Its own reasons, like `DeadlineExceeded`, don't say what has failed.
+            // The reasons of this condition, like `DeadlineExceeded`, don't say that it is the compaction that has
+            // failed.
             compaction::TYPE => compaction::FAILED.to_owned(),
             all_members_ready::TYPE => cluster
                 .member_fault()

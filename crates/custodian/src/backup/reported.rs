@@ -10,11 +10,12 @@ use jiff::Timestamp;
 
 use crate::member::{AssessedMember, backup_owner, saturating_add};
 
-/// How far ahead the clocks of members may be. If later times counted, backups would look up to date until then.
+/// How far ahead the clock of a member may be. A report from further in the future is distrusted, because it would make
+/// the backups look up to date until then.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_mins(5);
 
 pub(super) struct ReportedBackups<'a> {
-    /// The record of the newest chain. `None` if its steward doesn't say where that is.
+    /// The report of the member that has the newest chain. `None` if its steward records no identity of that chain.
     pub(super) record: Option<&'a MemberSnapshots>,
     pub(super) full: Option<(Timestamp, &'a SnapshotInfo)>,
     /// The newest delta after the full snapshot.
@@ -31,7 +32,8 @@ pub(super) struct ReportedBackups<'a> {
 impl<'a> ReportedBackups<'a> {
     pub(super) fn new(members: &[AssessedMember<'a>], previous: &EtcdStatus, now: Timestamp) -> Self {
         let record = newest_record(members, now).filter(|record| record.chain.is_some());
-        // The records of earlier owners may be about another store.
+        // If the newest report names its chain, it alone counts. The reports of earlier owners may be about another
+        // store.
         let records: Vec<_> = match record {
             Some(record) => vec![record],
             None => members
@@ -86,7 +88,8 @@ impl<'a> ReportedBackups<'a> {
     }
 }
 
-/// A steward that is locked out may not know that its member leads, so without an owner any member counts.
+/// The condition `LoginAccepted` of a backup owner whose login etcd refuses. Such a steward may not know that its
+/// member leads, so if no owner serves, any member that is locked out counts.
 fn lock_out<'a>(members: &[AssessedMember<'a>]) -> Option<&'a Condition> {
     let of_member = |member: &AssessedMember<'a>| {
         let login = member.condition(member_condition::LOGIN_ACCEPTED)?;

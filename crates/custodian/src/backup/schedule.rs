@@ -1,8 +1,12 @@
-//! Whether snapshots are stored in time. Pure.
+//! Decides whether snapshots are stored in time. Pure.
 //!
-//! A full snapshot is overdue when the next one was due longer ago than a snapshot may take. Deltas are
-//! overdue when the members haven't reported for three delta periods and [`REPORT_INTERVAL`] that backups are
-//! up to date.
+//! A full snapshot is overdue when its scheduled time and the timeout of a snapshot have passed. Deltas are overdue
+//! when the members haven't reported for three delta periods plus [`REPORT_INTERVAL`] that the backups are up to date.
+//!
+//! # Example
+//!
+//! The delta period is 20 seconds, and the backup owner last reported that all writes until 10:00 are stored. Without
+//! another report, `BackupReady` becomes False at 10:13. If the owner reports a failure, it becomes False at once.
 
 use std::time::Duration;
 
@@ -17,8 +21,8 @@ use jiff::Timestamp;
 use super::reported::ReportedBackups;
 use crate::member::saturating_add;
 
-/// While there are no writes, members report every ten minutes that backups are up to date. Two more are for
-/// delays.
+/// While there are no writes, members report every ten minutes that the backups are up to date. Two more minutes allow
+/// for delays.
 const REPORT_INTERVAL: Duration = Duration::from_mins(12);
 
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +55,7 @@ impl BackupSchedule {
         })
     }
 
-    /// When the full snapshot after one of `last` is overdue.
+    /// When the next full snapshot is overdue, if the newest one was taken at `last`.
     fn full_overdue_at(&self, last: Timestamp) -> Timestamp {
         let due = self.full.next_after(last);
         due.map_or(Timestamp::MAX, |due| saturating_add(due, self.timeout))
@@ -66,19 +70,32 @@ impl BackupSchedule {
     }
 }
 
-/// `BackupReady`; `FullBackupReady` and `DeltaBackupReady` unless the spec is invalid; and when one of them changes if nothing is
-/// reported. `previous` is the last `BackupReady`.
+/// The conditions on backups, as far as the schedule and the members' reports decide them.
+pub(super) struct Timeliness {
+    /// `BackupReady`.
+    pub(super) ready: Condition,
+    /// `FullBackupReady` and, if deltas are taken, `DeltaBackupReady`. Empty if the spec is invalid.
+    pub(super) by_type: Vec<Condition>,
+    /// When one of the conditions changes if nothing is reported.
+    pub(super) valid_until: Option<Timestamp>,
+}
+
+/// Compares the reported snapshots with the schedule. `previous` is the last `BackupReady`.
 pub(super) fn assess(
     spec: &EtcdSpec,
     reported: &ReportedBackups<'_>,
     previous: Option<&Condition>,
     now: Timestamp,
-) -> (Condition, Vec<Condition>, Option<Timestamp>) {
+) -> Timeliness {
     let schedule = match BackupSchedule::new(spec) {
         Ok(schedule) => schedule,
         Err(error) => {
             let unknown = condition(ConditionStatus::Unknown, backup_ready::UNKNOWN, error.to_string());
-            return (unknown, Vec::new(), None);
+            return Timeliness {
+                ready: unknown,
+                by_type: Vec::new(),
+                valid_until: None,
+            };
         }
     };
     let (condition, valid_until) = assess_schedule(&schedule, reported, previous, now);
@@ -90,12 +107,17 @@ pub(super) fn assess(
         .map(|until| schedule.delta_overdue_at(until));
     let changes = [valid_until, full, delta].into_iter().flatten();
     let valid_until = changes.filter(|at| *at > now && *at < Timestamp::MAX).min();
-    (condition, by_kind, valid_until)
+    Timeliness {
+        ready: condition,
+        by_type: by_kind,
+        valid_until,
+    }
 }
 
 /// The condition, and when it changes if nothing is reported.
 type TimedCondition = (Condition, Option<Timestamp>);
 
+/// `BackupReady`. A known cause of failure comes first, even if the stored snapshots aren't overdue yet.
 fn assess_schedule(
     schedule: &BackupSchedule,
     reported: &ReportedBackups<'_>,
@@ -198,8 +220,8 @@ fn without_full_snapshot(
     overdue("no full snapshot is stored")
 }
 
-/// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, has a new store, or was locked out, gets
-/// the time that a full snapshot may take.
+/// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, has a new store, or was locked
+/// out, gets the time that a full snapshot may take.
 fn pending_deadline(
     schedule: &BackupSchedule,
     previous: Option<&Condition>,
