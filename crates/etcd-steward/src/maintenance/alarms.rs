@@ -13,7 +13,7 @@ use crate::{
     operations::ProgressReporter,
 };
 
-/// Smaller gains are pages that etcd itself keeps free.
+/// The least that a defragmentation must free under NOSPACE. A smaller gain is only pages that etcd itself keeps free.
 const MIN_GAIN: Threshold = Threshold {
     bytes: 1 << 20,
     percent: 0,
@@ -65,7 +65,8 @@ impl Maintenance {
             .await
     }
 
-    /// Defragments the selected members. If NOSPACE is raised, it is disarmed, or the result says why it stays.
+    /// Defragments the selected members, and disarms NOSPACE if every database has enough room then. Otherwise the
+    /// alarm stays, and `still_full` in the result says why.
     pub async fn defragment_and_disarm(
         &self,
         selection: &Selection,

@@ -1,11 +1,21 @@
-//! Compaction of the history, at a revision at which etcd loses nothing.
+//! Chooses the revision at which the history is compacted, so that etcd loses no key.
 //!
-//! If a transaction deletes a key and puts it again, and the history is compacted at exactly that revision,
-//! etcd drops the live value of the key (etcd-io/etcd#22376). The member panics, or runs on and lacks the key
-//! after its next start. So the events of a revision are read before the history is compacted there.
+//! If a transaction deletes a key and puts it again, and the history is compacted at exactly that revision, etcd drops
+//! the live value of the key (etcd-io/etcd#22376). The member panics, or runs on and lacks the key after its next
+//! start. See docs/design/0017-history-compaction.md.
 //!
-//! The newest revision is compacted only if it deletes keys. Their values would otherwise stay until the next
-//! write, which a full database never takes.
+//! # Invariants
+//!
+//! - The steward starts a compaction at a revision only after it has read all events of that revision, and found no key
+//!   that is deleted and put again. The requested revision is therefore only an upper limit.
+//! - The newest revision is compacted only if it deletes keys. Their values would otherwise stay until the next write,
+//!   which a full database never accepts.
+//!
+//! # Example
+//!
+//! The cluster is at revision 120, and a caller requests a compaction at 100. The transaction of revision 100 deletes
+//! all keys from `/a` on, and puts `/b`, which was among them. So the steward tries revision 99, finds only a put,
+//! compacts there, and returns 99.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -39,8 +49,8 @@ enum Safety {
 }
 
 impl Maintenance {
-    /// Drops history before `revision`; 0: as much as is safe. The result has the revision at which it was
-    /// compacted, which may be an earlier one.
+    /// Compacts the history at `revision`, or at the newest safe revision before it. With 0, it compacts as much as is
+    /// safe. The result has the revision that was chosen.
     pub async fn compact(&self, revision: i64) -> Result<CompactResult, MaintenanceError> {
         let mut client = self.connector.local().await?;
         let current = etcd::revision(&mut client).await?;
@@ -75,7 +85,8 @@ impl Maintenance {
     }
 }
 
-/// Returns when the client's member has deleted the old records, even if somebody else began that compaction.
+/// Compacts at `revision` without any check, and returns when the client's member has deleted the old records. If
+/// somebody else has begun that compaction, it only waits for its end.
 pub(super) async fn compact_physically(client: &mut Client, revision: i64) -> Result<(), EtcdError> {
     let limit = COMPACTION_TIMEOUT + disk_time_of(client).await;
     let compacting = client.compact(revision, Some(CompactionOptions::new().with_physical()));
@@ -95,7 +106,8 @@ pub(super) async fn is_readable(client: &mut Client, revision: i64) -> Result<bo
     }
 }
 
-/// The revision at which the member's history is compacted. It must be later than `lost`, whose state [is gone](is_readable).
+/// The revision at which the local member's history is compacted. `lost` must be a revision that [can't be
+/// read](is_readable) any more: etcd rejects a watch from there, and names its compact revision in the answer.
 pub(super) async fn compact_revision(connector: &Connector, lost: i64) -> Result<i64, MaintenanceError> {
     let mut watch = Watch::all_keys(connector, lost).await?;
     while let Some(response) = timeout(CALL_TIMEOUT, watch.message()).await.unwrap_or(Ok(None))? {
@@ -111,13 +123,15 @@ pub(super) async fn compact_revision(connector: &Connector, lost: i64) -> Result
     ))
 }
 
-/// Reads the events of a revision. `None` if the history is compacted up to there already.
+/// Reads the events of `revision` to find out whether a compaction there is safe. `None` if the history is compacted up
+/// to there already.
 async fn check_revision(
     connector: &Connector,
     client: &mut Client,
     revision: i64,
 ) -> Result<Option<Safety>, MaintenanceError> {
-    // The compact revision may have no events, as after a restore, and a watch would wait for later ones.
+    // Check this before the watch. The compact revision may have no events, as after a restore, and the watch would
+    // then wait for later ones.
     if revision > 1 && !is_readable(client, revision - 1).await? {
         return Ok(None);
     }
@@ -139,7 +153,8 @@ async fn check_revision(
         if response.canceled() {
             return Err(MaintenanceError::WatchEnded(response.cancel_reason().to_owned()));
         }
-        // etcd splits a revision only among the fragments of one response.
+        // etcd splits a revision only among the fragments of one response. So the revision is complete after a response
+        // that isn't a fragment, or at an event of a later revision.
         let mut is_complete = !response.0.fragment && !response.0.events.is_empty();
         for event in response.0.events {
             let is_delete = is_delete(&event);

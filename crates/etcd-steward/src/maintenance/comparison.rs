@@ -1,8 +1,22 @@
-//! Finds members whose data differs, by comparing the hashes of one revision. The majority decides. etcd's
-//! own checks are off by default, and blame the member that isn't the leader.
+//! Finds members whose data differs, by comparing their hashes of one revision. The majority decides. etcd's own
+//! corruption checks are off by default, and blame the follower even if the leader's data is wrong.
 //!
-//! etcd has two kinds of hashes. For a *scan* it reads its whole database, and applies no write meanwhile (`hashByRev` in
-//! `mvcc/kvstore.go`). A *compaction* reads all records up to its revision anyway, in small batches, and etcd keeps their hash.
+//! etcd has two kinds of hashes. For a *scan* it reads its whole database, and applies no write meanwhile (`hashByRev`
+//! in `mvcc/kvstore.go`). A *compaction* reads all records up to its revision anyway, in small batches, and etcd keeps
+//! their hash.
+//!
+//! # Invariants
+//!
+//! - The reference hash is shared by a majority of all members, not only of those that answer. Otherwise a corrupt
+//!   member could outvote an intact one.
+//! - Only hashes with the same compact revision are compared. Otherwise a member that compacts a moment later than the
+//!   others would look corrupt.
+//!
+//! # Example
+//!
+//! At revision 900, `main-0` and `main-2` return the hash `a1`, and `main-1` returns `b2`. If all three were last
+//! compacted at revision 500, `main-1` differs. If `main-1` is still at the compaction before, no member differs, but
+//! they don't all agree either. If `main-2` doesn't answer, no hash has a majority, and there is no result.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +29,7 @@ use crate::etcd::{self, Consistency, call, list_members};
 
 /// A member reads its whole database for its hash.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long a member's compaction is waited for. That is short, because the leader handles no alarm meanwhile.
+/// How long to wait for a member's compaction. The wait is short, because the scheduler handles no alarm meanwhile.
 const COMPACTION_WAIT: Duration = Duration::from_secs(10);
 
 /// The hash of a member's data. It covers the history too, so only hashes after the same compaction are
@@ -26,7 +40,7 @@ struct DataHash {
     hash: u32,
 }
 
-/// A member and its ID, since its successor has the same name.
+/// Identifies a member. The name isn't enough, because a replaced member rejoins under the same name with a new ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberId {
     pub(super) id: u64,
@@ -51,13 +65,15 @@ impl Comparison {
     }
 }
 
+/// The outcome of [`Maintenance::compare_compaction`].
 #[derive(Debug)]
 pub(super) enum CompactionResult {
     /// The compaction of a member has not ended yet.
     Running,
-    /// A member had no hash, and has scanned instead. It has restarted, or its compactions overlap.
+    /// A member didn't have the hash of the compaction, and has scanned its database instead. That happens after a
+    /// restart, or if its compactions overlap.
     HashLost,
-    /// As the result of [`Maintenance::compare`].
+    /// The hashes were compared. The value means the same as the result of [`Maintenance::compare`].
     Compared(Option<Comparison>),
 }
 
@@ -72,7 +88,7 @@ impl Maintenance {
         Ok(compare_members(listed.members(), &hashes))
     }
 
-    /// Compares the data up to a compaction that has just begun.
+    /// Compares the hashes that the members compute while they compact the history at `revision`.
     pub(super) async fn compare_compaction(
         &self,
         revision: i64,
@@ -89,7 +105,8 @@ impl Maintenance {
             }
         }
         let hashes = self.hashes(listed.members(), revision).await;
-        // The hash of a compaction names the compaction before it.
+        // A hash that was kept from a compaction has the previous compact revision. A hash with this one is from a
+        // scan.
         if hashes.iter().any(|(_, hash)| hash.compact_revision == revision) {
             return Ok(CompactionResult::HashLost);
         }
@@ -128,6 +145,7 @@ impl Maintenance {
     }
 }
 
+/// Like [`compare_hashes`], but also covers a single member and learners.
 fn compare_members(members: &[Member], hashes: &[(MemberId, DataHash)]) -> Option<Comparison> {
     // A single member has nothing to be compared with, and isn't asked for a hash.
     if members.len() == 1 {
@@ -144,6 +162,7 @@ fn compare_members(members: &[Member], hashes: &[(MemberId, DataHash)]) -> Optio
     })
 }
 
+/// Finds the hash that a majority of all `members` has, and the members that differ from it. `None` if there is none.
 fn compare_hashes(hashes: &[(MemberId, DataHash)], members: usize) -> Option<Comparison> {
     let mut counts = BTreeMap::new();
     for (_, hash) in hashes {
@@ -188,9 +207,9 @@ mod tests {
         for (hashes, result) in [
             (&[("a", 5, 1), ("b", 5, 2), ("c", 5, 1)][..], expected("b", false)),
             (&[("a", 5, 1), ("b", 5, 1), ("c", 5, 1)], expected("", true)),
-            // One doesn't answer.
+            // Member c doesn't answer.
             (&[("a", 5, 1), ("b", 5, 1)], expected("", false)),
-            // One has compacted later.
+            // Member b hasn't compacted yet.
             (&[("a", 5, 1), ("b", 4, 2), ("c", 5, 1)], expected("", false)),
             // No majority.
             (&[("a", 5, 1), ("b", 5, 2)], None),

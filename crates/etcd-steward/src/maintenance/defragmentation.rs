@@ -1,7 +1,8 @@
-//! Defragmentation of all members, one at a time, since a member doesn't serve meanwhile. All members have to
-//! serve and to have caught up before the next one is defragmented. The leader is the last, and hands over
-//! first, so that writes stall for no longer than an election. The clients of a member with a large database leave before,
-//! unless that would fail their requests.
+//! Defragments the members one at a time, because a member doesn't serve during its defragmentation.
+//!
+//! Before each member, all members have to serve and to have caught up. The leader goes last, and transfers the
+//! leadership first, so that writes stall for no longer than an election. A member with a large database is drained
+//! first, unless that would fail its clients' requests.
 
 use std::{
     collections::BTreeSet,
@@ -29,20 +30,23 @@ use crate::{
     operations::ProgressReporter,
 };
 
-/// The time that a member with a small database gets.
+/// The timeout for defragmenting a small database.
 const MIN_TIMEOUT: Duration = Duration::from_mins(1);
-/// A member may be elected again after it has handed over the leadership. It tries so often in all.
-const MAX_LEADER_MOVES: usize = 5;
-/// Bytes in use from which the clients are moved. The pause for less disturbs them less than the restart of etcd.
+/// A member may be elected again after it has transferred the leadership. A defragmentation of the cluster fails if it
+/// needs more transfers than this.
+const MAX_TRANSFERS: usize = 5;
+/// A member is drained only from this many bytes in use. A smaller database is defragmented so quickly that the pause
+/// disturbs its clients less than a restart of etcd.
 const DRAIN_FROM_BYTES: u64 = 128 << 20;
 
 /// How much space a defragmentation has to free to be worth the pause. All conditions must hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Threshold {
+    /// The least number of bytes to free.
     pub bytes: u64,
-    /// Share of the database file.
+    /// The least share of the database file to free.
     pub percent: u64,
-    /// Size of the database file in bytes.
+    /// The least size of the database file, in bytes.
     pub size: u64,
 }
 
@@ -55,7 +59,7 @@ impl Threshold {
             && free.saturating_mul(100) >= size.saturating_mul(self.percent)
     }
 
-    /// For a database whose size in use isn't known.
+    /// Drops the conditions on the gain, for a database whose size in use can't be trusted.
     fn of_size_alone(self) -> Self {
         Self {
             size: self.size,
@@ -86,7 +90,10 @@ impl Selection {
 }
 
 impl Maintenance {
-    /// Defragments the selected members. Elections meanwhile don't end it.
+    /// Defragments the selected members. An election doesn't end the operation.
+    ///
+    /// Each pass of the loop checks all members again, and then takes one step for the next member: it skips the
+    /// member, transfers the leadership away from it, drains it, or defragments it.
     pub async fn defragment(
         &self,
         selection: &Selection,
@@ -94,7 +101,7 @@ impl Maintenance {
     ) -> Result<DefragmentResult, MaintenanceError> {
         let _lock = self.lock.lock().await;
         let (mut done, mut result) = (BTreeSet::new(), DefragmentResult::default());
-        let (threshold, mut leader_moves) = (selection.threshold, 0);
+        let (threshold, mut transfers) = (selection.threshold, 0);
         let (mut drained, mut asked_to_drain) = (None, BTreeSet::new());
         loop {
             let mut members = self.intact_members().await?;
@@ -104,7 +111,8 @@ impl Maintenance {
             done.extend(excluded.map(|member| member.id));
             let total = i64::try_from(members.len()).unwrap_or(i64::MAX);
             let count = i64::try_from(done.len()).unwrap_or(i64::MAX);
-            // Sorted anew each time: another member may lead by now.
+            // Members that aren't done come first, and the leader last among them. The order is computed in each pass,
+            // because another member may lead by now.
             members
                 .sort_by_key(|member| (done.contains(&member.id), member.is_leader(), member.name.clone()));
             let successor = successor(&members).map(|other| other.id);
@@ -113,8 +121,8 @@ impl Maintenance {
                 return Ok(result);
             };
             progress.report(&next.name, count, total, "members");
-            let full_at = self.may_make_room(next).await?;
-            let threshold = full_at.map_or(threshold, |_| threshold.of_size_alone());
+            let compacted_at = self.prepare_full_database(next).await?;
+            let threshold = compacted_at.map_or(threshold, |_| threshold.of_size_alone());
             if !threshold.is_reached(next.db_size(), next.db_size_in_use()) {
                 done.insert(next.id);
                 let skipped = skipped(next, threshold);
@@ -123,15 +131,15 @@ impl Maintenance {
                 continue;
             }
             if let (true, Some(successor)) = (next.is_leader(), successor) {
-                leader_moves += 1;
+                transfers += 1;
                 match next.move_leader(successor).await {
-                    Ok(()) if leader_moves <= MAX_LEADER_MOVES => continue,
-                    Err(error) if error.is_election() && leader_moves <= MAX_LEADER_MOVES => continue,
+                    Ok(()) if transfers <= MAX_TRANSFERS => continue,
+                    Err(error) if error.is_election() && transfers <= MAX_TRANSFERS => continue,
                     Ok(()) => return Err(MaintenanceError::LeadsAgain(next.name.clone())),
                     Err(error) => return Err(error),
                 }
             }
-            if self.moves_clients_of(next) && asked_to_drain.insert(next.id) {
+            if self.needs_drain(next) && asked_to_drain.insert(next.id) {
                 progress.report(
                     &format!("{}: moving its clients", next.name),
                     count,
@@ -140,7 +148,7 @@ impl Maintenance {
                 );
                 drop(drained.take());
                 drained = Some(drain(&self.context, &next.name).await);
-                // That takes time, so all members are checked again.
+                // A drain takes time, so all members are checked again before the defragmentation.
                 continue;
             }
             done.insert(next.id);
@@ -148,7 +156,7 @@ impl Maintenance {
                 |note: &str| progress.report(&format!("{}: {note}", next.name), count, total, "members");
             let defragmented = self.defragment_member(next, &selection.reason, report).await?;
             drop(drained.take());
-            if let Some(revision) = full_at {
+            if let Some(revision) = compacted_at {
                 self.record_attempt(next.id, revision, defragmented.db_size_after_bytes)
                     .await;
             }
@@ -157,14 +165,16 @@ impl Maintenance {
         }
     }
 
-    fn moves_clients_of(&self, member: &ConnectedMember) -> bool {
-        // All members have the same options, except during a rollout, in which a drain is skipped.
+    /// Whether the member is drained before its defragmentation.
+    fn needs_drain(&self, member: &ConnectedMember) -> bool {
+        // The local options stand in for the member's. They differ only during a rollout, and then the member's steward
+        // skips the drain anyway.
         let is_harmless = || {
             self.running_config
                 .options()
                 .is_ok_and(|options| stops_gracefully(&options))
         };
-        // While the alarm is raised, no member accepts writes, and making room comes first.
+        // While NOSPACE is raised, no member accepts writes, and making room comes first.
         member.db_size_in_use() >= DRAIN_FROM_BYTES
             && !member.has_no_space_alarm()
             && self.defragmentation_restart.unwrap_or_else(is_harmless)
@@ -206,8 +216,11 @@ impl Maintenance {
         })
     }
 
-    /// Makes a single call and waits for as long as it takes: etcd continues when the caller disconnects, and a
-    /// second call would only wait for the first one. Returns the size of the database afterwards.
+    /// Defragments the member, and returns the size of its database afterwards.
+    ///
+    /// The call is never repeated: etcd continues when the caller disconnects, and a second call would only queue
+    /// behind the first one. So after the expected time this function warns and waits on, and after a lost connection
+    /// it waits until the member reads its database again.
     async fn call_defragment(
         &self,
         member: &ConnectedMember,

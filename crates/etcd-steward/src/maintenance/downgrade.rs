@@ -1,5 +1,5 @@
-//! etcd's downgrade: it converts the data of all members for the minor version before, so that they can be replaced by
-//! that version one after the other.
+//! Drives etcd's downgrade API. A downgrade converts the data of all members for the previous minor version, so that
+//! they can then be restarted with that version one after the other.
 
 use etcd_client::{DowngradeInfo, DowngradeOptions, StatusResponse};
 use etcd_storage::schema::MinorVersion;
@@ -11,22 +11,24 @@ use crate::{
     member::view::ConnectedMember,
 };
 
-/// An error of etcd that is part of the normal course.
+/// etcd's answer while the cluster's version is still behind that of its members. The caller only has to try again.
 const VERSION_NOT_RAISED_YET: &str = "etcdserver: invalid downgrade target version";
 
 impl Maintenance {
     /// Enables the downgrade to `target`, unless it is enabled already. Returns the members whose data isn't converted
-    /// yet.
+    /// yet. The call is idempotent, and the caller repeats it until the list is empty.
     pub async fn enable_downgrade(&self, target: MinorVersion) -> Result<Vec<String>, MaintenanceError> {
         let mut local = self.connector.local().await?;
-        // This needs no quorum: the other members may be broken, and that is a reason to go back.
+        // The local member is asked first, which needs no quorum. The other members may be broken by the newer version,
+        // and that may be the very reason for the downgrade.
         let status = call("status", CALL_TIMEOUT, local.status()).await?;
         if running(&status).is_some_and(|version| version <= target) {
             return Ok(Vec::new());
         }
         let listed = list_members(&mut local, Consistency::Quorum).await?;
         let view = self.view(&listed).await;
-        // The cluster has no later version than any of its members, and neither has the data.
+        // The version of the cluster, and of its data, is never later than that of any member. So if one member still
+        // runs `target` or an earlier version, there is nothing to convert.
         let mut statuses = view.members.iter().filter_map(|member| member.status.as_ref());
         if statuses.any(|status| running(status).is_some_and(|version| version <= target)) {
             return Ok(Vec::new());
@@ -47,7 +49,7 @@ impl Maintenance {
         let enabling = maintenance.downgrade(DowngradeOptions::Enable(target.version().to_owned()));
         match call("enable the downgrade", CALL_TIMEOUT, enabling).await {
             Ok(_) => info!(%target, "enabled the downgrade of etcd as requested"),
-            // Some seconds after the last member was updated, the cluster gets the version of its members.
+            // etcd raises the cluster's version only some seconds after the last member was upgraded.
             Err(error) if error.message() == VERSION_NOT_RAISED_YET => {}
             Err(error) => return Err(error.into()),
         }
@@ -58,7 +60,7 @@ impl Maintenance {
     pub async fn cancel_downgrade(&self) -> Result<(), MaintenanceError> {
         let mut local = self.connector.local().await?;
         cancel_downgrade(&local).await?;
-        // From 3.6 on, etcd also answers so if that has failed.
+        // From 3.6 on, etcd gives the same answer if the cancellation has failed, so only the status shows the result.
         let status = call("status", CALL_TIMEOUT, local.status()).await?;
         if status.downgrade_info().is_some_and(DowngradeInfo::enabled) {
             return Err(MaintenanceError::DowngradeNotCancelled);
@@ -67,7 +69,7 @@ impl Maintenance {
     }
 }
 
-/// etcd goes back by one minor version at a time.
+/// Fails unless all members run the minor version right after `target`, because etcd downgrades by one at a time.
 fn require_next_version(members: &[ConnectedMember], target: MinorVersion) -> Result<(), MaintenanceError> {
     let next = MinorVersion::ALL.into_iter().find(|version| *version > target);
     match members.iter().find(|member| running(&member.status) != next) {
@@ -84,7 +86,7 @@ fn running(status: &StatusResponse) -> Option<MinorVersion> {
     status.version().parse().ok()
 }
 
-/// The version of etcd that the data is for. From 3.6 on, members report it.
+/// The version of etcd that the member's data is stored for. Members report it from 3.6 on.
 fn stored(status: &StatusResponse) -> Option<MinorVersion> {
     status.storage_version().parse().ok()
 }

@@ -32,7 +32,7 @@ pub enum MaintenanceError {
     NoSafeRevision(i64),
     #[error("read the history that is to be compacted: {0}")]
     WatchEnded(String),
-    /// The members that etcd's alarm names.
+    /// The alarm CORRUPT is raised. The text lists the members that it names.
     #[error(
         "alarm CORRUPT is raised for {0}: nothing is rewritten while it isn't known whose data is right. \
          Maintenance goes on when the alarm is cleared"
@@ -58,7 +58,8 @@ pub enum MaintenanceError {
          cluster would take no writes"
     )]
     NoSuccessor(String),
-    /// Maintenance chooses the leader itself, and takes members out of service.
+    /// A removal or a leadership transfer was requested during other maintenance, which chooses the leader itself and
+    /// takes members out of service.
     #[error("maintenance is running, and the leadership isn't moved meanwhile")]
     InProgress,
     #[error("the members run etcd {0}: hashes are only compared for sure among members of one version")]
@@ -82,7 +83,7 @@ pub enum MaintenanceError {
 }
 
 impl MaintenanceError {
-    /// Whether it failed because a leader is being elected.
+    /// Whether the operation failed only because a leader is being elected.
     pub(super) fn is_election(&self) -> bool {
         match self {
             Self::NoLeader(_) => true,

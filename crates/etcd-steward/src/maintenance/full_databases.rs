@@ -1,8 +1,18 @@
-//! When a full database is defragmented although etcd reports too little to gain.
+//! Decides whether a full database is defragmented although etcd reports too little to gain.
 //!
-//! etcd counts its free pages anew only when it writes, which the alarm NOSPACE prevents. So the size in use may be too high
-//! for good, and only a defragmentation shows what there is to gain. Once it has shown that the data itself is too large,
-//! only a compaction can change that.
+//! etcd recounts its free pages only when it writes, which the alarm NOSPACE prevents. So the reported size in use may
+//! stay too high, and only a defragmentation shows what there is to gain.
+//!
+//! # Invariants
+//!
+//! - A defragmentation that has made no room isn't repeated on that ground until the history is compacted again or the
+//!   quota is raised. The data itself is too large then, and each repetition would pause the member for nothing.
+//!
+//! # Example
+//!
+//! A database has reached its quota of 2 GiB, its history is compacted at revision 700, and etcd reports no free pages.
+//! It is defragmented anyway, and stays at 2 GiB, so the next attempts skip it. Somebody deletes keys, and the history
+//! is compacted at revision 705. The database is defragmented again, although etcd may still report no free pages.
 
 use etcd_client::ResponseHeader;
 
@@ -12,7 +22,7 @@ use super::{
 };
 use crate::member::view::ConnectedMember;
 
-/// NOSPACE is disarmed once this part of the quota is free: one in 20.
+/// NOSPACE is disarmed once a twentieth of the quota is free.
 const MIN_FREE_DIVISOR: u64 = 20;
 
 /// The last defragmentation of a member's full database.
@@ -23,15 +33,16 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// Whether a defragmentation at `compact_revision` can't make room either.
+    /// Whether this attempt shows that a defragmentation at `compact_revision` can't make room either.
     fn rules_out(self, compact_revision: i64, quota_bytes: u64) -> bool {
         self.compact_revision == compact_revision && !has_space(self.size_after_bytes, quota_bytes)
     }
 }
 
 impl Maintenance {
-    /// If the member's database keeps the alarm raised, and a defragmentation may make room: its compact revision.
-    pub(super) async fn may_make_room(
+    /// Returns the member's compact revision if its database keeps NOSPACE raised, and a defragmentation may make room.
+    /// In that case it first waits until the member has finished that compaction.
+    pub(super) async fn prepare_full_database(
         &self,
         member: &ConnectedMember,
     ) -> Result<Option<i64>, MaintenanceError> {
@@ -43,7 +54,8 @@ impl Maintenance {
         let last = self.attempts.lock().await.get(&member.id).copied();
         let is_futile = last.is_some_and(|last| last.rules_out(revision, quota_bytes));
         if !is_futile && revision > 1 {
-            // A compaction waits only for the member that was asked. A slower one would copy what it is about to delete.
+            // A request for a compaction waits only for the member that was asked. If this member is slower, its
+            // defragmentation would copy records that it is about to delete.
             let finished = compact_physically(&mut member.client.clone(), revision).await;
             finished.map_err(|error| member.error(error))?;
         }
@@ -59,12 +71,14 @@ impl Maintenance {
     }
 }
 
+/// Whether a database of `size` bytes is far enough below the quota for NOSPACE to be disarmed.
 pub fn has_space(size: u64, quota: u64) -> bool {
     size <= quota - quota / MIN_FREE_DIVISOR
 }
 
-/// The oldest revision that the member can read, by a binary search. The calls that name it are expensive: a hash reads the
-/// whole database, and a watch has etcd load all of a history that was never compacted into memory.
+/// Finds the oldest revision that the member can read, by a binary search. The calls that return it directly are
+/// expensive: a hash reads the whole database, and a watch makes etcd load the whole history into memory if it was
+/// never compacted.
 async fn compact_revision(member: &ConnectedMember) -> Result<i64, MaintenanceError> {
     let mut client = member.client.clone();
     let (mut low, mut high) = (1, member.status.header().map_or(0, ResponseHeader::revision));

@@ -1,7 +1,21 @@
-//! Moves the leadership, and with it the backups, from a member that can't reach the store to one that can.
+//! Decides whether a leader that can't reach the store transfers the leadership to a member that can. Only the leader's
+//! steward takes backups, so without a transfer one node with a broken network would stop them.
 //!
-//! Both take the same test, a listing of the store. A fault that all members share fails it on both sides or on neither, so
-//! the leadership stays where it is. A wrong Secret reaches the pods at different times, so a refusal has to outlast that race.
+//! # Invariants
+//!
+//! - The leader and the candidates take the same test, a listing of the store. A fault that all members share fails it
+//!   on both sides or on neither, so it causes no transfer. Otherwise the leadership would keep changing during an
+//!   outage of the store.
+//! - If the store refuses the leader's credentials, the difference has to last for longer than the kubelet takes to
+//!   update a Secret. A wrong Secret reaches the pods at different times, and that race looks like a fault of one
+//!   member.
+//!
+//! # Example
+//!
+//! `main-0` leads, and its backups fail because its node can't reach the store. In three rounds, five seconds apart,
+//! its own listing fails, while that of `main-1` succeeds each time and that of `main-2` only twice. The leadership
+//! goes to `main-1`. If the store had answered `main-0` with "access denied", `main-1` would have had to pass 25
+//! rounds.
 
 use std::time::Duration;
 
@@ -17,23 +31,26 @@ use steward_proto::v1::{GetLatestSnapshotsRequest, snapshots_service_client::Sna
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::{LeaderMove, Maintenance};
+use super::{LeadershipTransfer, Maintenance};
 use crate::{backup_handle::BackupHandle, member::peer_stewards::connect};
 
-/// A successor has to pass the test so many times in a row, while this member fails it. Once may be the luck of a store that
-/// drops requests, or comes back.
+/// A successor has to pass the test this many times in a row, while this member fails it. A single difference may be
+/// chance, if the store drops some requests or has just come back.
 const ROUNDS: usize = 3;
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// As many rounds if the store refuses this member. They take longer than a kubelet to bring a changed Secret to a pod.
+/// The number of rounds if the store refuses this member. Together they take longer than the kubelet needs to bring a
+/// changed Secret to a pod.
 const ROUNDS_AFTER_REFUSAL: usize = 25;
-/// The pause after a search without a result, and after a move that has failed.
+/// The pause after a search that found no successor, and after a transfer that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// A successor gets less time, so that a store which is slow for all moves nothing.
+/// This member gets more time for its listing than a successor, so that a store that is slow for all causes no
+/// transfer.
 const OWN_TIMEOUT: Duration = Duration::from_secs(30);
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Maintenance {
-    /// Hands the backups over whenever that helps. The store must be the same for all members, which a Local one may not be.
+    /// Transfers the leadership whenever this member's backups fail and another member reaches the store. All members
+    /// must use the same store, so don't call this for a Local one, which may be a different folder on each node.
     pub async fn hand_over_failing_backups(self, backups: BackupHandle) {
         let mut status = self.context.status.subscribe();
         while status.wait_for(is_failing_owner).await.is_ok() {
@@ -47,7 +64,7 @@ impl Maintenance {
         }
     }
 
-    /// The members that reach the store while this one doesn't.
+    /// The members that reach the store in every round. Empty as soon as this member reaches it too.
     async fn find_successors(&self, backups: &BackupHandle) -> Vec<&ClusterMember> {
         let mut successors: Vec<_> = self.context.other_members().collect();
         for round in 1..=ROUNDS_AFTER_REFUSAL {
@@ -72,7 +89,7 @@ impl Maintenance {
         successors
     }
 
-    /// Stewards of all releases list the store for this call.
+    /// Whether the member's steward can list the store. `GetLatestSnapshots` does that in every release of the steward.
     async fn reaches_store(&self, member: &ClusterMember) -> bool {
         let list = async {
             let mut client = SnapshotsServiceClient::new(connect(&self.context, member).await?);
@@ -89,8 +106,8 @@ impl Maintenance {
     async fn hand_over(&self, successors: &[&ClusterMember]) -> bool {
         let is_successor = |name: &str| successors.iter().any(|member| member.name == name);
         match self.move_leader_among(is_successor).await {
-            Ok(LeaderMove { moved: false, .. }) => true,
-            Ok(LeaderMove { leader, .. }) => {
+            Ok(LeadershipTransfer { moved: false, .. }) => true,
+            Ok(LeadershipTransfer { leader, .. }) => {
                 let note = format!("this member can't reach the store: {leader} can, and leads now");
                 warn!(note, "the backups are handed over");
                 if let Some(kubernetes) = &self.context.kubernetes {
@@ -123,7 +140,8 @@ fn is_refusal(kind: ErrorKind) -> bool {
     )
 }
 
-/// The second store has a condition of its own, and moves nothing.
+/// Whether this member leads, and its backups fail. The secondary store has a condition of its own, and its failures
+/// cause no transfer.
 fn is_failing_owner(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Leader)
         && find_condition(&status.conditions, condition::BACKUP_READY).is_some_and(Condition::is_false)

@@ -1,4 +1,4 @@
-//! Moves the leadership on request, so that a leader can be stopped without an election.
+//! Transfers the leadership on request, so that a leader can be stopped without waiting for an election timeout.
 
 use etcd_client::ResponseHeader;
 use tracing::info;
@@ -9,19 +9,19 @@ use crate::{
     member::view::successor,
 };
 
-/// The result of a request to move the leadership.
+/// The result of a request for a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderMove {
+pub struct LeadershipTransfer {
     /// Name of the member that leads now.
     pub leader: String,
-    /// Whether the request has changed that.
+    /// Whether this request has changed the leader.
     pub moved: bool,
 }
 
 impl Maintenance {
-    /// Transfers the leadership from this steward's member to its [`successor`]. Does
-    /// nothing if this member doesn't lead.
-    pub async fn move_leader(&self) -> Result<LeaderMove, MaintenanceError> {
+    /// Transfers the leadership from this steward's member to its [`successor`]. Does nothing if this member doesn't
+    /// lead, so the call is idempotent.
+    pub async fn move_leader(&self) -> Result<LeadershipTransfer, MaintenanceError> {
         self.move_leader_among(|_| true).await
     }
 
@@ -29,7 +29,7 @@ impl Maintenance {
     pub(super) async fn move_leader_among(
         &self,
         accepts: impl Fn(&str) -> bool,
-    ) -> Result<LeaderMove, MaintenanceError> {
+    ) -> Result<LeadershipTransfer, MaintenanceError> {
         let _lock = self.lock.try_lock().map_err(|_| MaintenanceError::InProgress)?;
         let mut local = self.connector.local().await?;
         let status = call("status", CALL_TIMEOUT, local.status()).await?;
@@ -43,7 +43,7 @@ impl Maintenance {
             return Err(MaintenanceError::NoLeader(name(own)));
         }
         if status.leader() != own {
-            return Ok(LeaderMove {
+            return Ok(LeadershipTransfer {
                 leader: name(status.leader()),
                 moved: false,
             });
@@ -56,7 +56,7 @@ impl Maintenance {
         info!(to = successor.name, "moving the leadership");
         let moving = local.move_leader(successor.id);
         call("move the leadership", CALL_TIMEOUT, moving).await?;
-        Ok(LeaderMove {
+        Ok(LeadershipTransfer {
             leader: successor.name.clone(),
             moved: true,
         })

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an election may take. Calls that fail because of one are repeated until then.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// What a slow disk reads or rewrites.
+/// The throughput that is assumed for a slow disk.
 const MIN_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// How long a slow disk takes for a database of `size` bytes. Work on a whole database gets this time on top of its timeout.
@@ -26,13 +26,13 @@ pub(super) fn disk_time(size: u64) -> Duration {
     Duration::from_secs(size / MIN_BYTES_PER_SECOND)
 }
 
-/// The [`disk_time`] of the client's member; none if that doesn't answer.
+/// The [`disk_time`] for the database of the client's member. Zero if the member doesn't answer.
 pub(super) async fn disk_time_of(client: &mut Client) -> Duration {
     let status = call("status", CALL_TIMEOUT, client.status()).await;
     disk_time(status.map_or(0, |status| status.db_size().try_into().unwrap_or(0)))
 }
 
-/// The member if it serves, or why it keeps maintenance from going on.
+/// Returns the connection to the member if it serves, or else the error that blocks maintenance.
 pub(super) fn require_serving(asked: Asked) -> Result<ConnectedMember, MaintenanceError> {
     let Asked {
         name: member,
@@ -46,7 +46,8 @@ pub(super) fn require_serving(asked: Asked) -> Result<ConnectedMember, Maintenan
         NotServing::NoLeader => MaintenanceError::NoLeader(member),
         NotServing::Busy(after) => MaintenanceError::StillRunning { member, after },
         NotServing::Behind => {
-            // After a long pause, such as a defragmentation, the leader sends its whole database.
+            // After a long pause, such as a defragmentation, the leader sends its whole database to the member. So the
+            // time to catch up grows with the size.
             let size = status.map_or(0, |status| status.db_size().unsigned_abs());
             MaintenanceError::NotCaughtUp {
                 member,
@@ -133,7 +134,7 @@ impl Maintenance {
         loop {
             let members = async {
                 if check_alarm {
-                    // First, since some versions of etcd refuse reads while the alarm is raised.
+                    // The alarm is checked first, because some versions of etcd refuse reads while it is raised.
                     self.require_no_corrupt_alarm().await?;
                 }
                 self.wait_until_caught_up().await

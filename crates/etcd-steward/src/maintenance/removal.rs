@@ -12,8 +12,10 @@ use crate::{
 };
 
 impl Maintenance {
-    /// Removes the member for which `is_named` is true, after it has handed over the leadership. Returns false if
-    /// the cluster doesn't list it. `name` is for messages: a member that has never started has none.
+    /// Removes the member for which `is_named` is true. Returns false if the cluster doesn't list it, so the call is
+    /// idempotent. `name` is only for messages, because etcd lists no name for a member that has never started.
+    ///
+    /// A voter is removed only if the others have a quorum without it. If it leads, it transfers the leadership first.
     pub async fn remove_member(
         &self,
         name: &str,
@@ -26,6 +28,7 @@ impl Maintenance {
             return Ok(false);
         };
         let id = member.id();
+        // A connection to the member that is removed, if it may be asked to remove itself as a last resort.
         let mut leaving = None;
         if !member.is_learner() {
             let view = self.view(&listed).await;
@@ -50,8 +53,9 @@ impl Maintenance {
         }
         info!(member = name, id = hex_id(id), "removing a member as requested");
         match (remove(&mut client, id).await, leaving) {
-            // A message that fails late, as when members start together, makes etcd take a connected peer for inactive until
-            // they connect again (etcd-io/etcd#14523). All that stay may be affected, so the member that leaves is asked too.
+            // etcd's own quorum check can be wrong. If a message to a peer fails late, as when members start together,
+            // etcd takes the connected peer for inactive until they reconnect (etcd-io/etcd#14523). All remaining
+            // members may be affected, so the leaving member is asked to remove itself.
             (Err(refusal), Some(mut leaving)) if refusal.message().contains("unhealthy cluster") => {
                 if let Err(error) = remove(&mut leaving, id).await {
                     let listed = list_members(&mut client, Consistency::Quorum).await?;
@@ -72,15 +76,15 @@ async fn remove(client: &mut Client, id: u64) -> Result<(), EtcdError> {
         .map(drop)
 }
 
-/// Whether all voters have the same leader, which is one of them. Only that shows that they reach each other without the
-/// member that leaves. `leaders` has the leader of each voter.
+/// Whether the remaining voters all follow the same leader, which is one of them. Only that shows that they reach each
+/// other without the leaving member. `leaders` maps the ID of each remaining voter to the ID of its leader.
 fn follow_one_of_them(leaders: &BTreeMap<u64, u64>) -> bool {
     leaders
         .keys()
         .any(|voter| leaders.values().all(|leader| leader == voter))
 }
 
-/// Fails unless the voter with this ID, which messages call `member`, can be removed.
+/// Fails unless the other voters have a quorum without the voter `id`. `member` is its name, for the error.
 pub(super) fn require_quorum_without(
     view: &MemberView,
     id: u64,

@@ -1,5 +1,19 @@
-//! Replaces a member whose data differs from the majority's: it is removed from the cluster, and its own
-//! steward has it join again. The old data stays on its volume under another name.
+//! Replaces a member whose data differs from the majority's. The member is removed from the cluster, and its own
+//! steward then has it rejoin. The old data stays on its volume under another name.
+//!
+//! # Invariants
+//!
+//! - A member is removed only if a fresh comparison under the lock still finds it different. The caller's comparison
+//!   may be stale.
+//! - No member is removed while the serving members run different versions of etcd, whose hashes may differ for equal
+//!   data.
+//! - No member is removed while there is a learner, or if the others would have no quorum.
+//!
+//! # Example
+//!
+//! `main-0` leads, and its hash differs from the one that `main-1` and `main-2` share. Its steward only transfers the
+//! leadership, say to `main-1`. The steward of `main-1` makes its own comparisons, finds the same difference, and
+//! removes `main-0`, which rejoins with an empty data directory and gets the majority's data.
 
 use etcd_client::AlarmType;
 use tracing::warn;
@@ -15,9 +29,9 @@ use crate::{
 /// What was done about a member whose data differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Replacement {
-    /// It led, and has handed over: the next leader removes it.
-    LeaderMoved,
-    /// It was removed from the cluster. Holds its name.
+    /// The member was the leader, and has transferred the leadership. The next leader's steward removes it.
+    LeadershipTransferred,
+    /// The member with this name was removed from the cluster.
     Removed(String),
 }
 
@@ -31,7 +45,7 @@ impl Maintenance {
         let _lock = self.lock.lock().await;
         let view = self.voters().await?;
         require_one_version(&view)?;
-        // Again under the lock: another task may have replaced a member since.
+        // Compare again under the lock, because another task may have replaced a member since the caller's comparison.
         let Some(current) = self.compare().await? else {
             return Ok(None);
         };
@@ -46,7 +60,7 @@ impl Maintenance {
         };
         if let (true, Some(successor)) = (member.is_leader(), successor) {
             member.move_leader(successor).await?;
-            return Ok(Some(Replacement::LeaderMoved));
+            return Ok(Some(Replacement::LeadershipTransferred));
         }
         let (name, id) = (member.name.clone(), member.id);
         require_quorum_without(&view, id, &name)?;
@@ -60,7 +74,8 @@ impl Maintenance {
         Ok(Some(Replacement::Removed(name)))
     }
 
-    /// Fails if there is a learner: it may become a voter at any moment, which would change the size of the quorum.
+    /// Queries all members. Fails if one is a learner, because it may be promoted at any moment, which would change the
+    /// size of the quorum.
     async fn voters(&self) -> Result<MemberView, MaintenanceError> {
         let mut local = self.connector.local().await?;
         let listed = list_members(&mut local, Consistency::Quorum).await?;
@@ -70,9 +85,10 @@ impl Maintenance {
         Ok(self.view(&listed).await)
     }
 
-    /// Disarms CORRUPT for all members. Returns whether it was raised. Call it only when all members have
-    /// been found to have the same data: etcd may name a member that has been replaced, the wrong one, or
-    /// none, as etcd 3.5 does.
+    /// Disarms CORRUPT for all members, and returns whether it was raised.
+    ///
+    /// Call this only after a comparison in which all members agree. It isn't enough to replace the member that the
+    /// alarm names: etcd may name one that has been replaced already, the wrong one, or none, as etcd 3.5 does.
     pub(super) async fn disarm_corrupt(&self) -> Result<bool, MaintenanceError> {
         let members = self.alarms().await?.corrupt;
         let mut client = self.connector.local().await?;

@@ -1,5 +1,23 @@
-//! Automatic maintenance by the steward beside the leader: defragmentation when a database comes close to its quota, alarms,
-//! and comparisons of the members' data. Without Kubernetes, also defragmentation by schedule.
+//! Decides when the leader's steward starts maintenance by itself. It defragments a database that comes close to its
+//! quota, handles etcd's alarms, and compares the members' data. Without Kubernetes, it also defragments by schedule.
+//!
+//! This work is urgent, so it must not depend on a controller. See docs/design/0041-maintenance.md.
+//!
+//! # Invariants
+//!
+//! - Only the leader's steward starts work. Work that has begun continues after a change of leaders, because a
+//!   defragmentation itself transfers the leadership.
+//! - With a store, the scheduler compacts the history only up to the last revision in the backups. Otherwise the next
+//!   delta snapshot would lack its events.
+//! - A member is replaced only if it differs in two comparisons in a row, and a steward replaces at most one member an
+//!   hour. If members keep differing, the cause isn't one damaged disk.
+//!
+//! # Example
+//!
+//! etcd raises NOSPACE at revision 950, and the backups end at 900. Within ten seconds the scheduler sees the alarm,
+//! and takes a delta snapshot up to 950. It compacts the history, defragments all members, and disarms the alarm if
+//! each database has a twentieth of its quota free. If the store is down, it compacts only up to 900. If that makes no
+//! room, it tries again with a backoff.
 
 mod consistency;
 mod large_database;
@@ -37,14 +55,16 @@ const MIN_GAIN: Threshold = Threshold {
     percent: MIN_GAIN_PERCENT,
     size: 0,
 };
-/// Between the scheduled times a database is defragmented when it has reached this part of its quota…
+/// A database is defragmented outside the schedule when it has reached this share of its quota, and the gain is at
+/// least [`MIN_QUOTA_GAIN_PERCENT`].
 const QUOTA_PRESSURE_PERCENT: u64 = 80;
-/// … and at least this part of the quota would become free.
+/// The share of the quota that a defragmentation outside the schedule has to free.
 const MIN_QUOTA_GAIN_PERCENT: u64 = 10;
 /// etcd has no watch for alarms.
 const ALARM_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a former leader goes on reporting a member that differs, for the next leader to read.
-const DOUBT_HANDOVER_TIME: Duration = Duration::from_mins(1);
+/// How long a former leader keeps its condition `DataConsistent` after it has found a difference, so that the next
+/// leader can read it.
+const DIFFERENCE_REPORT_TIME: Duration = Duration::from_mins(1);
 /// What the Events of maintenance have as their action.
 const ACTION: &str = "Maintain";
 
@@ -52,26 +72,26 @@ const ACTION: &str = "Maintain";
 pub struct MaintenanceScheduler {
     pub context: MemberContext,
     pub maintenance: Maintenance,
-    /// `None` if the opstask-controller follows it.
+    /// `None` in Kubernetes, where the opstask-controller follows the schedule.
     pub defragmentation_schedule: Option<Schedule>,
-    /// `None`: the members' data is compared only when etcd reports corruption, and no member is replaced.
+    /// How often the members' data is compared. With `None`, it is compared only when etcd raises CORRUPT, and the
+    /// result is only reported: no member is replaced, and the alarm isn't disarmed.
     pub comparison_period: Option<Duration>,
     pub operations: Operations,
     pub backups: Option<BackupHandle>,
 }
 
 impl MaintenanceScheduler {
-    /// Works while this member leads. Work that has begun continues when the leadership moves: defragmentation
-    /// itself moves it.
+    /// Runs maintenance whenever this member leads, until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
         let mut earlier = EarlierTerms::default();
         let terms = async {
             loop {
-                self.wait_for_leadership(true).await;
+                self.wait_until_leader().await;
                 earlier = self.lead(earlier).await;
                 self.context.metrics.set_differing(0);
                 if earlier.has_difference {
-                    let _ = timeout(DOUBT_HANDOVER_TIME, self.wait_for_leadership(true)).await;
+                    let _ = timeout(DIFFERENCE_REPORT_TIME, self.wait_until_leader()).await;
                 }
                 self.context.status.remove_condition(condition::DATA_CONSISTENT);
             }
@@ -79,7 +99,7 @@ impl MaintenanceScheduler {
         shutdown.run_until_cancelled(terms).await;
     }
 
-    /// Works until another member leads.
+    /// Runs maintenance until this member loses the leadership. Returns what to keep for its next term.
     async fn lead(&self, earlier: EarlierTerms) -> EarlierTerms {
         let mut term = TermState::new(
             self.defragmentation_schedule.as_ref(),
@@ -92,20 +112,21 @@ impl MaintenanceScheduler {
                 () = sleep(ALARM_POLL_INTERVAL) => {}
                 () = sleep_until(term.next_defragmentation) => {}
                 () = sleep_until(term.next_comparison) => {}
-                () = self.wait_for_leadership(false) => break,
+                () = self.wait_until_not_leader() => break,
             }
             if is_due(term.next_defragmentation) {
                 let succeeded = self.defragment(reason::SCHEDULED).await;
                 term.defragmented(self.defragmentation_schedule.as_ref(), succeeded);
             } else if !self.has_quota_pressure() {
-                // The pause is only for a defragmentation that hasn't helped.
+                // The pressure is gone, so the next defragmentation needn't wait. The minimum interval applies only
+                // after one that hasn't helped.
                 term.last_unscheduled_defragmentation = None;
             } else if term.may_defragment_unscheduled() {
                 term.last_unscheduled_defragmentation = Some(Instant::now());
                 self.defragment(reason::NEAR_QUOTA).await;
             }
             self.handle_alarms(&mut term, &session).await;
-            self.spare_large_database(&mut term, &session).await;
+            self.compare_without_scan(&mut term, &session).await;
             if is_due(term.next_comparison) {
                 self.check_consistency(&mut term).await;
             }
@@ -118,11 +139,18 @@ impl MaintenanceScheduler {
         status.read(|status| status.role == Some(MemberRole::Leader))
     }
 
-    /// Waits until this member leads, or until it doesn't.
-    async fn wait_for_leadership(&self, leads: bool) {
+    async fn wait_until_leader(&self) {
+        self.wait_for_role(|role| role == Some(&MemberRole::Leader)).await;
+    }
+
+    async fn wait_until_not_leader(&self) {
+        self.wait_for_role(|role| role != Some(&MemberRole::Leader)).await;
+    }
+
+    async fn wait_for_role(&self, is_wanted: fn(Option<&MemberRole>) -> bool) {
         let mut status = self.context.status.subscribe();
         if status
-            .wait_for(|status| (status.role == Some(MemberRole::Leader)) == leads)
+            .wait_for(|status| is_wanted(status.role.as_ref()))
             .await
             .is_err()
         {
@@ -142,7 +170,7 @@ impl MaintenanceScheduler {
         }
     }
 
-    /// Returns whether all members are done.
+    /// Defragments the members that have enough to gain. Returns whether the operation has succeeded.
     async fn defragment(&self, cause: &str) -> bool {
         info!(cause, "defragmenting the members that are worth it");
         let (maintenance, selection) = (self.maintenance.clone(), Selection::new(MIN_GAIN, cause));
@@ -194,7 +222,7 @@ fn is_due(time: Option<Timestamp>) -> bool {
     time.is_some_and(|time| time <= Timestamp::now())
 }
 
-/// `None` is never.
+/// Sleeps until `time`, or forever if it is `None`.
 async fn sleep_until(time: Option<Timestamp>) {
     match time {
         Some(time) => sleep(until(time)).await,

@@ -26,6 +26,7 @@ use crate::{
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
 impl MaintenanceScheduler {
+    /// Compares the members' data, schedules the next comparison, and acts on the result.
     pub(super) async fn check_consistency(&self, term: &mut TermState) {
         let result = self.compare_twice().await;
         let all_agree = matches!(&result, Ok(Some(comparison)) if comparison.all_agree);
@@ -34,7 +35,8 @@ impl MaintenanceScheduler {
         term.has_difference = match &result {
             Ok(None) => true,
             Ok(Some(comparison)) if !comparison.differing.is_empty() => true,
-            // The member that differs may not have answered.
+            // An earlier difference stands until all members agree, because the member that differs may not have
+            // answered this time.
             _ => term.has_difference && !all_agree,
         };
         if mem::take(&mut term.has_unreported_corruption) {
@@ -48,7 +50,7 @@ impl MaintenanceScheduler {
                 self.report_differences(&comparison).await;
                 if comparison.all_agree {
                     term.last_replacement_note = None;
-                    // A single member has nothing to be compared with.
+                    // A single member agrees with itself, which is no evidence against the alarm.
                     if comparison.members > 1 {
                         self.disarm_corrupt().await;
                     }
@@ -61,6 +63,7 @@ impl MaintenanceScheduler {
         }
     }
 
+    /// Compares the members' data. A member counts as differing only if a second comparison confirms it.
     async fn compare_twice(&self) -> Result<Option<Comparison>, MaintenanceError> {
         let Some(first) = self.maintenance.compare().await? else {
             return Ok(None);
@@ -82,7 +85,7 @@ impl MaintenanceScheduler {
         let is_removed = matches!(result, Ok(Some(Replacement::Removed(_))));
         let (reason, note) = match result {
             Ok(None) => return,
-            Ok(Some(Replacement::LeaderMoved)) => {
+            Ok(Some(Replacement::LeadershipTransferred)) => {
                 let note =
                     "this member's data differs from that of the majority: it leads no more".to_owned();
                 ("LeadershipMoved", note)
@@ -103,6 +106,7 @@ impl MaintenanceScheduler {
                 ("MemberNotReplaced", note)
             }
         };
+        // Retries that end the same way publish only one Event.
         if term.last_replacement_note.replace(note.clone()).as_ref() != Some(&note) {
             warn!(reason, note, "members differ");
             self.publish_warning(reason, &note).await;
@@ -112,7 +116,7 @@ impl MaintenanceScheduler {
         }
     }
 
-    /// The newest backups may have the data of the member that was replaced.
+    /// Begins a new chain, because the newest backups may have been taken from the member that was replaced.
     async fn take_full_snapshot(&self) {
         let Some(backups) = &self.backups else { return };
         if let Err(error) = backups.take(SnapshotKind::Full, SnapshotMarks::default()).await {

@@ -1,10 +1,19 @@
-//! Spares a large database the [scans](crate::maintenance::comparison) that would stall its clients, by comparing the hashes of
-//! its compactions.
+//! Decides whether the [scan](crate::maintenance::comparison) of a large database can be postponed. A scan stalls the
+//! member's clients, so the scheduler compares the hashes that etcd computes during each compaction instead.
 //!
-//! Invariants:
-//! - A steward that has led for a whole period without a comparison scans.
-//! - While the data is in doubt, no scan is postponed. A new leader inherits the doubt.
-//! - Compactions only raise a doubt. The usual comparison decides whether a member is replaced.
+//! # Invariants
+//!
+//! - A steward that has led for a whole period without any comparison scans. Otherwise a cluster that is never
+//!   compacted would never be checked.
+//! - No scan is postponed while a member is suspected of differing. A new leader takes that suspicion from the
+//!   EtcdMember of the previous one.
+//! - The hashes of a compaction only raise a suspicion. Scans decide whether a member is replaced.
+//!
+//! # Example
+//!
+//! The database has 1 GiB, the period is an hour, and etcd compacts every five minutes. At each compaction the three
+//! hashes are equal, which postpones the scan to an hour later, so it never runs. At revision 8000, the hash of
+//! `main-2` differs. The scheduler scans at once, and replaces `main-2` only if the scans confirm the difference.
 
 use api::{
     conditions::member as condition,
@@ -27,21 +36,23 @@ use crate::{
     },
 };
 
-/// Bytes in use from which clients notice a scan.
+/// From this many bytes in use, a scan takes long enough for clients to notice.
 const LARGE_FROM_BYTES: u64 = 128 << 20;
 
 impl MaintenanceScheduler {
-    pub(super) async fn spare_large_database(&self, term: &mut TermState, session: &Session) {
+    /// For a large database, compares the hashes of a new compaction, and postpones the next scan unless they differ.
+    pub(super) async fn compare_without_scan(&self, term: &mut TermState, session: &Session) {
         let in_use = self
             .context
             .status
             .read(|status| quantity::bytes(status.db_size_in_use.as_ref()?).ok());
         let is_large = in_use.is_some_and(|bytes| bytes >= LARGE_FROM_BYTES);
-        let Some(period) = self.comparison_period.filter(|_| is_large && !term.is_in_doubt()) else {
+        let may_postpone = is_large && !term.suspects_difference();
+        let Some(period) = self.comparison_period.filter(|_| may_postpone) else {
             term.compactions = Compactions::Unseen;
             return;
         };
-        if term.compactions == Compactions::Unseen && self.may_others_doubt().await {
+        if term.compactions == Compactions::Unseen && self.others_report_difference().await {
             term.has_difference = true;
             return;
         }
@@ -61,8 +72,9 @@ impl MaintenanceScheduler {
         term.postpone_scan(period);
     }
 
-    /// Whether an earlier leader still reports a member that differs, or its record can't be read.
-    async fn may_others_doubt(&self) -> bool {
+    /// Whether an earlier leader still reports a member that differs. An EtcdMember that can't be read counts as such a
+    /// report.
+    async fn others_report_difference(&self) -> bool {
         let Some(kubernetes) = &self.context.kubernetes else {
             return false;
         };
@@ -75,7 +87,8 @@ impl MaintenanceScheduler {
         })
     }
 
-    /// `None` also if no compaction has ended since the last call.
+    /// Compares the hashes of the newest compaction. `None` if none has ended since the last call, or if there is no
+    /// result for it.
     async fn compare_new_compaction(
         &self,
         compactions: &mut Compactions,

@@ -1,4 +1,4 @@
-//! Frees space when etcd has raised an alarm because a database has reached its quota.
+//! Reacts to etcd's alarms: frees space after NOSPACE, and schedules a comparison of the members' data after CORRUPT.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,8 @@ use crate::{
     operations::{OperationFailure, wait},
 };
 
-/// How long the compaction waits for a snapshot. One that takes longer is a reason for another attempt.
+/// How long the compaction waits for the delta snapshot. A snapshot that finishes later changes [`Revisions`], which
+/// brings the next attempt forward.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl MaintenanceScheduler {
@@ -41,6 +42,7 @@ impl MaintenanceScheduler {
         term.alarms = alarms;
     }
 
+    /// Makes one attempt to free space, unless the backoff after the last one still lasts.
     async fn recover_space_if_due(&self, term: &mut TermState) -> Result<(), MaintenanceError> {
         let current = etcd::revision(&mut self.maintenance.connector.local().await?).await?;
         if !term.may_recover_space(self.revisions(current)) {
@@ -59,7 +61,8 @@ impl MaintenanceScheduler {
         Ok(())
     }
 
-    /// Backups still need the history after their last revision, and all of it while that revision isn't known.
+    /// Finds out how far the history may be compacted. The backups still need the history after their last revision,
+    /// and all of it while that revision isn't known.
     fn revisions(&self, current: i64) -> Revisions {
         let compactable = match &self.backups {
             None => Some(current),
@@ -68,7 +71,8 @@ impl MaintenanceScheduler {
         Revisions { current, compactable }
     }
 
-    /// A deletion frees space only once it is in the backups, and the next scheduled snapshot may be hours away.
+    /// Takes a delta snapshot if the backups end before `current`. A deletion can be compacted only once it is in the
+    /// backups, and the next scheduled snapshot may be hours away.
     async fn store_up_to(&self, current: i64) -> Result<(), BackupError> {
         let stored = self.revisions(current).compactable;
         if let Some(backups) = &self.backups

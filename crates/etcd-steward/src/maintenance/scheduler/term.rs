@@ -12,44 +12,50 @@ use crate::maintenance::alarms::Alarms;
 const FIRST_RETRY: Duration = Duration::from_mins(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_hours(1);
 const UNSCHEDULED_DEFRAGMENTATION_INTERVAL: Duration = Duration::from_hours(1);
-/// Between attempts that free no space in a full database.
+/// The backoff between attempts that free no space in a full database.
 const SPACE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
-/// After a deletion the next attempt waits only so many times as long as the last one took. Leases go on expiring in a
-/// full cluster, which must not keep its members defragmenting.
+/// If keys were deleted since a failed attempt, the next one needn't wait for the backoff. It still waits this many
+/// times as long as the last one took: etcd's leases go on expiring in a full cluster, and those deletions must not
+/// keep the members defragmenting.
 const SPACE_PAUSE_FACTOR: u32 = 5;
-/// A scheduled defragmentation that may be unfinished is repeated so long after a change of leaders. The
-/// leader before may still be at it: it defragments itself last, when it doesn't lead any more.
+/// A new leader waits this long before it repeats a scheduled defragmentation that may be unfinished. The previous
+/// leader's steward may still be working on it, because it defragments its own member last, after the leadership
+/// transfer.
 const UNFINISHED_RETRY_AFTER: Duration = Duration::from_mins(15);
-/// The members' data is compared so long after a change of leaders, since no leader may last for a whole
-/// period.
+/// A new leader compares the members' data after this time. If it waited for a whole period, a cluster whose leader
+/// changes more often would never be compared.
 const FIRST_COMPARISON_AFTER: Duration = Duration::from_mins(2);
-/// Between two replacements: more than a damaged disk is wrong if members differ again at once.
+/// The least time between two replacements. If members differ again at once, the cause is more than a damaged disk.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_hours(1);
 
-/// The revisions on which it depends how much space can be freed.
+/// The revisions that determine how much space an attempt can free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Revisions {
     pub(super) current: i64,
-    /// The history up to here isn't needed. `None` while it isn't known what the backups hold.
+    /// The backups don't need the history up to this revision. `None` while their last revision isn't known.
     pub(super) compactable: Option<i64>,
 }
 
 /// When an attempt that freed no space is repeated.
 #[derive(Debug, Clone, Copy)]
 struct SpaceRetry {
+    /// The revisions of the failed attempt.
     tried: Revisions,
     due: Instant,
+    /// The time of the next attempt if the revisions differ from `tried`, which may be earlier than `due`.
     due_if_changed: Instant,
 }
 
 /// What the leader knows about the compactions of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compactions {
-    /// Nothing yet. Members may have lost the hashes of those before the first look.
+    /// The leader hasn't looked yet. The compaction that it finds first isn't compared, because members may have lost
+    /// its hash.
     Unseen,
-    /// The oldest revision that could be read at the last look.
+    /// The compact revision at the last check. Once that revision can't be read, there is a new compaction.
     SeenUntil(i64),
-    /// A member has lost a hash. If that goes on, each compaction would cost a scan, so none is compared until the next scan.
+    /// A member has lost the hash of a compaction. If that went on, each compaction would cost a scan, so none is
+    /// compared until the next regular scan.
     Ignored,
 }
 
@@ -57,7 +63,7 @@ pub(super) enum Compactions {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct EarlierTerms {
     last_replacement: Option<Instant>,
-    /// How long it has led since its last comparison.
+    /// How long this member has led in total since its last comparison.
     uncompared: SignedDuration,
     pub(super) has_difference: bool,
 }
@@ -73,7 +79,8 @@ pub(super) struct TermState {
     pub(super) alarms: Alarms,
     pub(super) next_comparison: Option<Timestamp>,
     comparison_backoff: Backoff,
-    /// Since when this steward has led without a comparison, as if its terms had no gaps between them.
+    /// The time of the last comparison, shifted by the gaps between this member's terms, so that only time as the
+    /// leader counts.
     uncompared_since: Timestamp,
     /// Whether a comparison has found a member that differs, or no majority, and not all members have agreed since.
     pub(super) has_difference: bool,
@@ -81,7 +88,7 @@ pub(super) struct TermState {
     /// CORRUPT was raised, and the next comparison has to be reported.
     pub(super) has_unreported_corruption: bool,
     pub(super) last_replacement: Option<Instant>,
-    /// Note of the last Event about a replacement, so that it isn't published twice.
+    /// The note of the last Event about a replacement, so that it isn't published twice.
     pub(super) last_replacement_note: Option<String>,
 }
 
@@ -93,6 +100,8 @@ impl TermState {
     ) -> Self {
         let now = Timestamp::now();
         let backoff = Backoff::new(FIRST_RETRY, MAX_RETRY_INTERVAL);
+        // Nothing records whether the previous leader has finished a scheduled defragmentation. So one that was due in
+        // the last hour is repeated, which skips the members that have nothing to gain.
         let recently = now.checked_sub(UNFINISHED_RETRY_AFTER * 4).unwrap_or(now);
         let unfinished = defragmentation
             .and_then(|schedule| schedule.last_until(now))
@@ -126,7 +135,7 @@ impl TermState {
         }
     }
 
-    /// Sets the time of the next comparison: earlier than the period says unless all members agree.
+    /// Sets the time of the next comparison: after the period if all members agree, and otherwise after a backoff.
     pub(super) fn compared(&mut self, period: Option<Duration>, all_agree: bool) {
         let retry = if all_agree {
             self.comparison_backoff.reset();
@@ -139,18 +148,21 @@ impl TermState {
             period.and_then(|period| self.uncompared_since.checked_add(period.min(retry)).ok());
     }
 
-    /// Leaves out the scans that would come before the period is over: a new leader's first one, and retries.
+    /// Postpones the next scan until a whole period has passed without a comparison. This drops a new leader's early
+    /// scan, and retries.
     pub(super) fn postpone_scan(&mut self, period: Duration) {
         self.next_comparison = self
             .next_comparison
             .max(self.uncompared_since.checked_add(period).ok());
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
+    /// Whether a comparison or etcd's alarm suggests that the data of a member differs.
+    pub(super) fn suspects_difference(&self) -> bool {
         self.has_difference || !self.alarms.corrupt.is_empty()
     }
 
-    /// Sets the time of the next defragmentation. It skips the members that are done, so a retry is cheap.
+    /// Sets the time of the next defragmentation. A retry is cheap, because members that are done have nothing to gain,
+    /// and are skipped.
     pub(super) fn defragmented(&mut self, schedule: Option<&Schedule>, succeeded: bool) {
         let now = Timestamp::now();
         let scheduled = schedule.and_then(|schedule| schedule.next_after(now));
@@ -174,6 +186,7 @@ impl TermState {
         has_passed(self.last_replacement, REPLACEMENT_INTERVAL)
     }
 
+    /// Whether the next attempt to free space is due. See [`SPACE_PAUSE_FACTOR`].
     pub(super) fn may_recover_space(&self, revisions: Revisions) -> bool {
         let now = Instant::now();
         self.space_retry

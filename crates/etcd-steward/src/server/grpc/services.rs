@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 use super::CallOptions;
 use crate::{
     backup_handle::{Finality, NewestChain, SnapshotMarks},
-    maintenance::LeaderMove,
+    maintenance::LeadershipTransfer,
     member::defragmentation,
     operations::{updates, wait},
     server::{Api, actions::snapshot, error::ApiError},
@@ -238,7 +238,8 @@ impl MembersService for Api {
         &self,
         _: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        let LeaderMove { leader, moved } = self.maintenance.move_leader().await.map_err(ApiError::from)?;
+        let LeadershipTransfer { leader, moved } =
+            self.maintenance.move_leader().await.map_err(ApiError::from)?;
         Ok(Response::new(MoveLeaderResponse { leader, moved }))
     }
 
