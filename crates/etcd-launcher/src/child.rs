@@ -47,7 +47,7 @@ pub(crate) struct Etcd {
     volume: PathBuf,
     /// Gets etcd's fatal error when its log has ended.
     log_end: oneshot::Receiver<Option<String>>,
-    /// The signals with which the watchdog ends it.
+    /// Receives the signals that the watchdog wants sent to a hung etcd.
     watchdog: mpsc::UnboundedReceiver<Signal>,
     hung: bool,
 }
@@ -91,12 +91,12 @@ impl Etcd {
         self.pid
     }
 
-    /// Its process ID, as the steward's API has it.
+    /// The process ID, in the type that the steward's API uses.
     pub(crate) fn pid(&self) -> u32 {
         self.pid.as_raw().unsigned_abs()
     }
 
-    /// Waits until it ends by itself, or is ended because it hangs, and writes the exit record. Cancel safe.
+    /// Waits until etcd exits by itself, or is killed because it hangs, and writes the exit record. Cancel safe.
     pub(crate) async fn ended(&mut self) -> io::Result<ExitRecord> {
         let status = loop {
             tokio::select! {
@@ -112,7 +112,7 @@ impl Etcd {
         Ok(self.record(status, false))
     }
 
-    /// Sends SIGTERM, kills it when it still runs after `grace`, and writes the exit record.
+    /// Sends SIGTERM, kills etcd if it still runs after `grace`, and writes the exit record.
     pub(crate) async fn stop(&mut self, grace: Duration) -> io::Result<ExitRecord> {
         if let Some(status) = self.child.try_wait()? {
             return Ok(self.record(status, false));
@@ -140,7 +140,8 @@ impl Etcd {
     }
 
     fn record(&self, status: ExitStatus, requested: bool) -> ExitRecord {
-        // Go answers SIGQUIT with the exit code of a panic, for which the steward would suspect the data.
+        // Go exits on the watchdog's SIGQUIT with the exit code of a panic, which would make the steward suspect the
+        // data. So the signal is recorded instead.
         let status = match status.code() {
             Some(_) if self.hung => ExitStatus::from_raw(Signal::SIGQUIT as i32),
             _ => status,
@@ -158,8 +159,8 @@ impl Etcd {
     }
 }
 
-/// A requested stop isn't enough for a clean exit: etcd may have been killed or have panicked on its way.
-/// After SIGTERM etcd closes its database and then ends by that same signal.
+/// Decides whether an exit is clean. It must have been requested, and etcd must not have been killed or have panicked
+/// on its way. Death by SIGTERM is clean, because etcd closes its database and then raises that signal again.
 fn state(status: ExitStatus, requested: bool) -> ExitState {
     let in_order = status.success() || status.signal() == Some(Signal::SIGTERM as i32);
     if requested && in_order {

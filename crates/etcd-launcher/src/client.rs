@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// etcd's metrics have less than a tenth of it.
+/// The size limit of a response. etcd's metrics are less than a tenth of it.
 const MAX_BODY_BYTES: usize = 16 << 20;
 
 /// Sends a GET request in plain HTTP, and returns the status of the response.
@@ -18,7 +18,8 @@ pub async fn get_status(address: SocketAddr, path: &str) -> anyhow::Result<Statu
 }
 
 pub(crate) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
-    // The kernel accepts connections for etcd, so one that isn't made says nothing about etcd.
+    // The kernel accepts connections even for a hung etcd. So a connection that isn't made is no sign of a hang, and
+    // must not keep the watchdog waiting.
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // It ends when the sender and the response are dropped.

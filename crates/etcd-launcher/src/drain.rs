@@ -1,5 +1,7 @@
-//! Moves clients to other members before etcd stops. A Service only directs new connections, and etcd only asks its clients
-//! to connect again when it shuts down. So the pod leaves the Service first, and etcd then has to shut down gracefully.
+//! The launcher's part of a drain, which makes clients reconnect to other members before etcd stops.
+//!
+//! A Service directs only new connections, and etcd asks its clients to reconnect only when it shuts down. So the pod
+//! leaves the Service first, and etcd then has to shut down gracefully. See docs/design/0048-draining.md.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -20,7 +22,7 @@ const FAILURE_THRESHOLD: u8 = 3;
 const PROPAGATION_TIME: Duration = Duration::from_secs(1);
 /// How long requests that are under way may take.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// Clients that have sent nothing for so long have heard that etcd shuts down.
+/// After this time without a request, all clients are assumed to have learned that etcd shuts down.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,7 +40,7 @@ pub(crate) struct Endpoint {
 pub(crate) type SharedEndpoint = watch::Sender<Endpoint>;
 
 impl Endpoint {
-    /// Follows what the kubelet concludes from the result of a readiness probe.
+    /// Mirrors the kubelet's count of failed readiness probes, to know when the pod has left the Service.
     pub(crate) fn record_probe(&mut self, is_ready: bool) {
         self.failures_left = if is_ready {
             FAILURE_THRESHOLD
@@ -47,7 +49,7 @@ impl Endpoint {
         };
     }
 
-    /// Whether the Service leads here, and could do without this member.
+    /// Whether the pod is in the client Service, and other members could take its clients.
     pub(crate) fn can_be_drained(self) -> bool {
         self.client_port.is_some() && self.failures_left > 0
     }

@@ -1,4 +1,4 @@
-//! Passes etcd's log on, and keeps the error with which etcd ends: its exit code is 1 for all of them.
+//! Passes etcd's log on, and extracts the error with which etcd exits. The exit code doesn't tell the errors apart.
 
 use std::io::{self, BufRead, Write};
 

@@ -35,7 +35,8 @@ pub fn run(args: &Args, name: &str) -> anyhow::Result<()> {
             .with_context(|| format!("copy {CA_BUNDLE} to {}", folder.display()))?;
     }
     if let Some(hosts) = &args.hosts {
-        // In place: when a pod's sandbox is created again, the kubelet keeps its mounts of the copy.
+        // The file is written in place and not renamed, because the kubelet keeps its mounts of it when a pod's sandbox
+        // is created again.
         fs::read_to_string(hosts)
             .and_then(|text| fs::write(args.folder.join("hosts"), text + HOSTS_MARKER))
             .with_context(|| format!("copy {} to {}", hosts.display(), args.folder.display()))?;

@@ -35,8 +35,8 @@ use crate::{
     watchdog::Watchdog,
 };
 
-/// Pause between two attempts to connect to the steward. It runs in the same pod: it is about to start, or
-/// restarts.
+/// The pause between two attempts to connect to the steward. It is short, because the steward runs in the same pod, and
+/// is only absent while it starts or restarts.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The default of `--hang-timeout`.
@@ -103,7 +103,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         _ = term.recv() => info!("SIGTERM: stopping"),
         _ = int.recv() => info!("SIGINT: stopping"),
     }
-    // Kubernetes takes a pod that terminates out of its Services, without a probe.
+    // Kubernetes takes a terminating pod out of its Services without a probe. So the pod counts as withdrawn, and
+    // `stop` drains etcd.
     launcher
         .endpoint
         .send_modify(|endpoint| endpoint.is_withdrawn |= endpoint.can_be_drained());
@@ -221,7 +222,8 @@ impl Launcher {
         events: mpsc::Sender<RunRequest>,
         mut commands: Streaming<RunResponse>,
     ) -> anyhow::Result<tonic::Status> {
-        // An earlier steward names no port, and so gets no report: each message makes it prepare the start anew.
+        // A steward of an earlier release sends no client port, so `in_service` stays false, and no `InService` is
+        // sent. That matters, because each message makes such a steward prepare etcd's start again.
         let (mut endpoint, mut in_service) = (self.endpoint.subscribe(), false);
         endpoint.mark_changed();
         loop {
@@ -296,6 +298,7 @@ impl Launcher {
         Ok(Event::Started(started))
     }
 
+    /// Stops etcd, after a drain if the pod has left the client Service. `None` if etcd doesn't run.
     async fn stop(&mut self) -> anyhow::Result<Option<ExitRecord>> {
         let Some(etcd) = &mut self.etcd else {
             return Ok(None);

@@ -9,7 +9,7 @@ use crate::client::get;
 pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
-    /// `None` if etcd doesn't listen. It has no timeout.
+    /// Reads the metrics, or returns `None` if etcd doesn't listen. There is no timeout for the answer.
     pub(crate) async fn read(etcd: SocketAddr) -> Option<Self> {
         let (_, body) = get(etcd, "/metrics").await.ok()?;
         String::from_utf8(body.into()).ok().map(Self)

@@ -45,6 +45,7 @@ async fn started(State(probes): State<Probes>) -> (StatusCode, &'static str) {
     }
 }
 
+/// Answers the readiness probe. It fails on purpose while the pod is withdrawn for a drain.
 async fn ready(State(probes): State<Probes>, headers: HeaderMap) -> (StatusCode, String) {
     let mut answer = etcd_ready(&probes).await;
     let agent = headers.get(USER_AGENT);
@@ -53,6 +54,7 @@ async fn ready(State(probes): State<Probes>, headers: HeaderMap) -> (StatusCode,
             let text = "clients are moved to other members\n";
             answer = (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
         }
+        // Only the kubelet's own probes count towards its failure threshold.
         if agent.is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/")) {
             endpoint.record_probe(answer.0.is_success());
         }

@@ -20,16 +20,16 @@ use tokio::{
 };
 use tracing::debug;
 
-/// Pause while etcd is a zombie that [`crate::child`] hasn't waited for yet: it may hide others that have
-/// ended.
+/// The pause while etcd is a zombie that [`crate::child`] hasn't waited for yet. Until then `waitid` may keep returning
+/// etcd, and hide other zombies.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The process ID of etcd, which isn't reaped here. Locked while etcd is started, so that it isn't taken for
 /// an orphan.
 pub(crate) type EtcdPid = Arc<Mutex<Option<Pid>>>;
 
-/// Reaps orphans in the background from now on. They come here even where the launcher isn't the first
-/// process.
+/// Starts to reap orphans in the background. The launcher becomes a subreaper, so it gets them even where it isn't PID
+/// 1.
 pub(crate) fn start(etcd: EtcdPid) -> io::Result<()> {
     prctl::set_child_subreaper(true)?;
     let exits = signal(SignalKind::child())?;

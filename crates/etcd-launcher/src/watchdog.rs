@@ -1,7 +1,18 @@
-//! Tells an etcd that hangs from one that is busy or lacks a quorum, and has it ended.
+//! Decides whether etcd hangs, as opposed to being busy or lacking a quorum, and has a hung etcd killed.
 //!
-//! etcd hangs if it owes an answer that needs no other member, and does no work meanwhile. Neither is enough alone: a
-//! defragmentation or a slow disk holds up all answers, and an etcd without clients is idle.
+//! # Invariants
+//!
+//! - Only work that needs no other member counts as overdue: a local read, or applying committed entries. Otherwise the
+//!   loss of the quorum would get the surviving members killed.
+//! - etcd is killed only if such work is overdue and its process is idle too. Neither is enough alone: a
+//!   defragmentation or a slow disk delays all answers, and an etcd without clients is idle.
+//!
+//! # Example
+//!
+//! The timeout is 60 seconds. A member without a quorum fails `/readyz`, but answers `/livez` and has applied all that
+//! is committed, so it is left alone. Another member is stuck at the applied index 500 with 510 committed. If its
+//! threads wait for the disk, it counts as working. If they all sleep in 60 samples, one per second, it gets SIGQUIT,
+//! and SIGKILL ten seconds later.
 
 mod process;
 
@@ -17,23 +28,24 @@ use tracing::error;
 use self::process::Activity;
 use crate::{client::get, metrics::Metrics};
 
-/// How often within the timeout etcd is asked, and its threads are looked at.
-const QUESTIONS: u32 = 6;
-const SAMPLES: u32 = 60;
-/// How long etcd may take to write its goroutines.
+/// How often etcd is probed within the timeout.
+const PROBES_PER_TIMEOUT: u32 = 6;
+/// How often the state of etcd's threads is sampled within the timeout.
+const SAMPLES_PER_TIMEOUT: u32 = 60;
+/// How long etcd may take to dump its goroutines after SIGQUIT.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Watchdog {
     /// Where etcd serves health and metrics in plain HTTP.
     pub(crate) etcd: SocketAddr,
-    /// For how long etcd has to hang.
+    /// How long etcd has to hang before it is killed.
     pub(crate) timeout: Duration,
 }
 
 impl Watchdog {
-    /// Watches etcd until the receiver is dropped. It gets the signals that end an etcd which hangs: only the parent
-    /// knows whether `pid` is still etcd's.
+    /// Watches etcd until the receiver is dropped. The watchdog sends no signal itself, but passes it to the receiver,
+    /// because only the parent process knows whether `pid` is still etcd's.
     pub(crate) fn watch(self, pid: Pid) -> mpsc::UnboundedReceiver<Signal> {
         let (signals, receiver) = mpsc::unbounded_channel();
         tokio::spawn(async move {
@@ -47,10 +59,10 @@ impl Watchdog {
 
     async fn end_when_hung(self, pid: Pid, signals: &mpsc::UnboundedSender<Signal>) {
         loop {
-            sleep(self.timeout / QUESTIONS).await;
+            sleep(self.timeout / PROBES_PER_TIMEOUT).await;
             tokio::select! {
                 biased;
-                () = self.sign_of_life(pid) => {}
+                () = self.wait_until_responsive(pid) => {}
                 () = idle_for(self.timeout, || Activity::of(pid)) => break,
             }
         }
@@ -62,14 +74,15 @@ impl Watchdog {
         let _ = signals.send(Signal::SIGKILL);
     }
 
-    /// Waits for as long as etcd owes something. An error is an answer too: etcd doesn't listen while it starts or stops.
-    async fn sign_of_life(self, pid: Pid) {
-        let interval = self.timeout / QUESTIONS;
+    /// Returns once etcd has answered a local read, isn't stuck applying entries, and isn't stopped by a signal. For a
+    /// hung etcd it never returns. An error counts as an answer, because etcd doesn't listen while it starts or stops.
+    async fn wait_until_responsive(self, pid: Pid) {
+        let interval = self.timeout / PROBES_PER_TIMEOUT;
         let ready = timeout(interval, get(self.etcd, "/readyz?exclude=data_corruption")).await;
         if matches!(ready, Ok(Ok((status, _))) if status.is_success()) {
             return;
         }
-        // A read from the member's own database.
+        // etcd may just lack a quorum. `/livez` reads only the member's own database, so it has to answer anyway.
         let _ = get(self.etcd, "/livez").await;
         if let Some(stalled) = self.stalled_index().await {
             sleep(interval).await;
@@ -93,12 +106,13 @@ fn applied_index_if_behind(metrics: &Metrics) -> Option<u64> {
     (applied < metrics.sum("etcd_server_proposals_committed_total", "")?).then_some(applied)
 }
 
-/// Returns when etcd has been idle for `duration` more than it has worked. One that hangs still runs its timers, and one that
-/// is busy works in nearly each sample. Samples are counted instead of time, so that a pause of the machine adds nothing.
+/// Returns when etcd has been idle for `duration` longer than it has worked. A single working sample doesn't reset the
+/// count, because a hung etcd still runs its timers, while a busy one works in nearly every sample. Samples are counted
+/// instead of time, so that a pause of the whole machine adds nothing.
 async fn idle_for(duration: Duration, mut sample: impl FnMut() -> Activity) {
     let mut idle = 0_u32;
-    while idle < SAMPLES {
-        sleep(duration / SAMPLES).await;
+    while idle < SAMPLES_PER_TIMEOUT {
+        sleep(duration / SAMPLES_PER_TIMEOUT).await;
         idle = match sample() {
             Activity::Idle | Activity::Stopped => idle + 1,
             Activity::Working => idle.saturating_sub(1),

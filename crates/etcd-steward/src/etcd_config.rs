@@ -168,7 +168,8 @@ pub fn with_scheme(url: &str, scheme: &str) -> String {
     }
 }
 
-/// etcd exits at once when a certificate is missing. A volume that isn't filled yet is worth waiting for.
+/// Fails if a certificate or key is missing, because etcd would exit at once. The volume may just not be filled yet, so
+/// it is better to wait.
 fn require_certificates(config: &Map<String, Value>) -> Result<(), ConfigError> {
     match tls_files(config, &["cert-file", "key-file", "trusted-ca-file"]).find(|path| !path.exists()) {
         Some(missing) => Err(ConfigError::CertificateMissing(missing)),

@@ -1,10 +1,25 @@
-//! Rolls out a changed etcd configuration, or a changed CA, by restarting the etcd
-//! process. One member restarts at a time, and only while all others serve: the followers in the order of
-//! their ordinals, then the leader, after it has handed over the leadership.
+//! Decides when this member restarts its etcd process, to apply a changed configuration or CA, or for a drain. The pod
+//! stays, and no controller is involved. See docs/design/0008-process-restarts.md.
 //!
-//! The members coordinate through their EtcdMembers. A member first sets its `Restarting` condition, then
-//! reads those of the others: since the API server orders the writes, at least one of two members that do so
-//! at the same time sees the other one and steps back.
+//! # Invariants
+//!
+//! - A member that votes restarts only while all other members serve. Two restarts at once could cost the quorum.
+//! - A member announces its restart before its last check of the others: it stores the condition `Restarting` in its
+//!   EtcdMember, and then reads theirs. The API server orders these requests, so if two members race, at least one sees
+//!   the other's condition and backs off.
+//! - For a new configuration, the followers restart in the order of their ordinals, and the leader last, after a
+//!   leadership transfer. If etcd can't start with the configuration, the others keep waiting for the first member.
+//! - A member that hasn't voted for a minute or more restarts without these checks. The quorum doesn't depend on it,
+//!   and it may need the new configuration to work at all. The same goes for an etcd that refuses its steward's new
+//!   certificate.
+//! - etcd serves its peers with the scheme, `http` or `https`, that the cluster has recorded for it. Otherwise they
+//!   can't reach it. See docs/design/0023-switching-peer-tls.md.
+//!
+//! # Example
+//!
+//! The quota changes while `main-1` leads. `main-0` finds that the others serve, announces its restart, checks them
+//! again, leaves the client Service, and restarts etcd. `main-2` waits until `main-0` serves and reports the new
+//! configuration, and then does the same. Finally `main-1` transfers the leadership, and restarts as a follower.
 
 mod drain;
 mod peers;
@@ -42,12 +57,12 @@ use crate::{
 
 /// Pause before a waiting member checks the others again.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Some changes of mounted Secrets cause no file event.
+/// How often the files are checked without a notification. Some changes of mounted Secrets cause no file event.
 const RECHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// A member that hasn't voted for this long restarts without the others' agreement: the cluster doesn't
 /// depend on it, and it may need the new configuration to work at all.
 const RESTART_ALONE_AFTER: Duration = Duration::from_mins(1);
-/// Added per ordinal, so that such members don't all restart at the same time.
+/// This is added to [`RESTART_ALONE_AFTER`] for each ordinal, so that members without a vote don't all restart at once.
 const RESTART_ALONE_STAGGER: Duration = Duration::from_secs(20);
 const OUTDATED_CONFIG: &str = "the mounted configuration is outdated";
 
@@ -55,7 +70,7 @@ const OUTDATED_CONFIG: &str = "the mounted configuration is outdated";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
     Configuration,
-    /// Its clients are to move to other members.
+    /// The member is drained, so that its clients reconnect to other members.
     Drain,
 }
 
@@ -116,7 +131,7 @@ impl Rollout {
         without_vote_since: &mut Option<Instant>,
     ) -> Result<Duration, RolloutError> {
         let Some(running) = running else {
-            // Its next start uses the current configuration.
+            // etcd doesn't run, and its next start uses the current configuration anyway.
             return Ok(RECHECK_INTERVAL);
         };
         let context = &self.context;
@@ -131,6 +146,8 @@ impl Rollout {
         }
         let config = read_config(context, &context.member.name)?;
         let recorded = recorded_peer_urls(context).await;
+        // `old_scheme` is set if the configuration changes the peer scheme. That is allowed only while all members can
+        // reach peers of both schemes.
         let old_scheme = match check_peer_scheme(&recorded, etcd_config::peer_scheme(&config)) {
             Ok(()) => None,
             Err(_) if context.cluster.mixed_peer_schemes => recorded.iter().find_map(|url| scheme_of(url)),
@@ -141,7 +158,8 @@ impl Rollout {
         };
         let ordinal = u32::try_from(context.ordinal()).unwrap_or(0);
         let limit = RESTART_ALONE_AFTER + RESTART_ALONE_STAGGER * ordinal;
-        // An etcd that refuses the new certificate of its steward refuses those of all clients.
+        // After a change of the CAs, etcd may vote but refuse its steward's new certificate. It then refuses those of
+        // all clients too, so it counts like a member without a vote.
         let serves = context.status.read(votes)
             && (running.trusted_cas == configured.trusted_cas || self.accepts_connections().await);
         let may_restart = if has_no_vote_for(limit, without_vote_since, serves) {
@@ -160,9 +178,13 @@ impl Rollout {
         Ok(POLL_INTERVAL)
     }
 
-    /// Has the cluster record the configured scheme, if this member may restart now. The mounted files lag, and the switch may
-    /// have been taken back. The second check follows the announcement of the restart: either it finds the etcd-controller's
-    /// newer hash, or the etcd-controller finds the announcement, and leaves the others their certificates.
+    /// Updates this member's peer URLs in the cluster to the configured scheme, if it may restart now. Returns whether
+    /// it has done so, in which case etcd has to restart at once.
+    ///
+    /// The mounted files lag, so the etcd-controller may have reverted the change already, and may be about to take the
+    /// peer certificates from the other members. The second `is_wanted` closes that race, because it follows the
+    /// announcement of the restart. Either it sees the etcd-controller's newer hash, or the etcd-controller sees the
+    /// announcement and leaves the certificates in place.
     async fn switch_scheme(&self, configured: &ConfigHash) -> Result<bool, RolloutError> {
         let may_switch = self.is_wanted(configured).await?
             && self.coordinate(Cause::Configuration).await?
@@ -173,6 +195,7 @@ impl Rollout {
         Ok(may_switch)
     }
 
+    /// Whether the mounted configuration is still the one that the etcd-controller has ordered in the EtcdMember.
     async fn is_wanted(&self, configured: &ConfigHash) -> Result<bool, RolloutError> {
         let Some(kubernetes) = &self.context.kubernetes else {
             return Ok(true);
@@ -185,7 +208,8 @@ impl Rollout {
         Ok(is_wanted)
     }
 
-    /// Whether a member that has had no vote for long gets another configuration by a restart.
+    /// Decides for a member that hasn't voted for a long time. It may restart without coordination, unless the restart
+    /// would change nothing.
     fn may_restart_alone(
         &self,
         running: &ConfigHash,
@@ -193,7 +217,8 @@ impl Rollout {
         old_scheme: Option<&str>,
     ) -> Result<bool, RolloutError> {
         if let Some(old_scheme) = old_scheme {
-            // The cluster's record can't be changed now, so etcd would be started with the old scheme.
+            // This member can't update its peer URLs in the cluster now, so etcd would start with the old scheme again.
+            // A restart helps only if something else has changed too.
             set_peer_scheme(&mut config, old_scheme);
             if *running == ConfigHash::of(&config)? {
                 return Ok(false);
@@ -212,27 +237,30 @@ impl Rollout {
         query.await.is_ok()
     }
 
-    /// Whether the other members let this one restart now.
+    /// Takes the next step towards a restart. Returns true if it is this member's turn, and it has announced the
+    /// restart.
     async fn coordinate(&self, cause: Cause) -> Result<bool, RolloutError> {
         match self.decide(cause).await? {
             RestartDecision::Restart => return self.claim_restart(cause).await,
             RestartDecision::Wait(why) if cause == Cause::Drain => debug!(why, "a drain waits for its turn"),
             RestartDecision::Wait(why) => self.report_waiting(&why),
-            // This member restarts when the successor leads.
-            RestartDecision::HandOver => self.hand_over().await?,
+            // This member restarts in a later check, as a follower.
+            RestartDecision::TransferLeadership => self.transfer_leadership().await?,
         }
         Ok(false)
     }
 
+    /// Queries the members, and decides by their present state.
     async fn decide(&self, cause: Cause) -> Result<RestartDecision, RolloutError> {
         let context = &self.context;
         if let Some(kubernetes) = &context.kubernetes
             && let Some(own) = kubernetes.own_member().await?
             && kubernetes.lacks_members(&own)
         {
-            // The members that it lacks can't be asked.
+            // The mounted configuration lacks some members, so this steward can't check that they serve.
             return Ok(RestartDecision::Wait(OUTDATED_CONFIG.to_owned()));
         }
+        // A single member has nobody to wait for, and can't avoid the downtime.
         if context.cluster.members.len() <= 1 {
             return Ok(RestartDecision::Restart);
         }
@@ -243,7 +271,8 @@ impl Rollout {
         })
     }
 
-    /// Returns false if another member was faster, or has failed meanwhile.
+    /// Announces the restart, and takes the announcement back unless the checks after it pass. Returns false if another
+    /// member was faster, or has failed meanwhile.
     async fn claim_restart(&self, cause: Cause) -> Result<bool, RolloutError> {
         self.report_restarting(cause);
         let is_claimed = self.announce_and_withdraw(cause).await;
@@ -255,11 +284,13 @@ impl Rollout {
             Cause::Configuration => self.report_waiting("another member is restarting"),
             Cause::Drain => self.end_drain(),
         }
+        // Both members of a race may have backed off. The jitter keeps them from colliding again.
         sleep(POLL_INTERVAL.mul_f64(rand::random())).await;
         is_claimed
     }
 
-    /// Announces the restart, and leaves the client Service. After each step, it checks the others again.
+    /// Stores the announcement in the EtcdMember, and takes the pod out of the client Service. Each step takes time, so
+    /// the other members are checked again after each. Returns whether this member may still restart.
     async fn announce_and_withdraw(&self, cause: Cause) -> Result<bool, RolloutError> {
         if let Some(kubernetes) = &self.context.kubernetes {
             kubernetes.report_now(&self.context.status).await?;
@@ -273,7 +304,8 @@ impl Rollout {
         )
     }
 
-    async fn hand_over(&self) -> Result<(), RolloutError> {
+    /// Transfers the leadership to the best follower that serves, if there is one.
+    async fn transfer_leadership(&self) -> Result<(), RolloutError> {
         let mut client = self.context.connector.local().await?;
         let listed = list_members(&mut client, Consistency::Local).await?;
         let view = view_of_peers(&self.context, &listed).await;
@@ -341,7 +373,7 @@ impl Rollout {
         }
     }
 
-    /// Returns whether the message is new.
+    /// Sets the condition `Restarting` to false. Returns whether the message is new, so that callers log it only once.
     fn set_not_restarting(&self, reason: &str, message: &str) -> bool {
         let is_new = self.context.status.read(|status| {
             let current = find_condition(&status.conditions, condition::RESTARTING);

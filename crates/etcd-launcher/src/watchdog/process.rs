@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 pub(super) enum Activity {
     /// A thread runs, or waits for a processor or the disk. Also if the threads can't be read.
     Working,
-    /// A defragmentation may be idle for long: it waits for those who are downloading a snapshot.
+    /// etcd is defragmenting. It may be idle for long then, because it waits for clients that download a snapshot.
     Defragmenting,
     /// All threads sleep.
     Idle,
@@ -52,8 +52,8 @@ fn thread_states(pid: Pid) -> io::Result<Vec<char>> {
     Ok(entries(pid, "task")?.filter_map(state).collect())
 }
 
-/// Whether etcd has the copy open that a defragmentation writes, whoever has asked for it. Its metric says the same, but
-/// `/metrics` doesn't answer while a compaction waits for the defragmentation.
+/// Whether etcd has the temporary file of a defragmentation open, whoever has requested that. etcd has a metric for it,
+/// but `/metrics` doesn't answer while a compaction waits for the defragmentation.
 fn is_defragmenting(pid: Pid) -> bool {
     let is_copy = |file: PathBuf| {
         file.file_name()

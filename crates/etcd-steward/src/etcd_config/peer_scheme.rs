@@ -1,6 +1,17 @@
-//! Guards the scheme with which etcd serves its peers. The cluster records each member's peer URLs, scheme included.
-//! Peers can't reach an etcd that is started with the other one, and a rollout would cost the quorum. So the scheme
-//! only changes together with the record, and only if all members reach peers of both schemes.
+//! Guards the scheme, `http` or `https`, with which etcd serves its peers. See docs/design/0023-switching-peer-tls.md.
+//!
+//! # Invariants
+//!
+//! - etcd is started only with the scheme that the cluster has recorded in its peer URLs. Otherwise its peers can't
+//!   reach it, and a rollout would cost the quorum.
+//! - The recorded scheme changes only while all members can reach peers of both schemes.
+//!
+//! # Example
+//!
+//! The cluster has recorded `http://main-0:2380`, and the mounted configuration listens on `https`. If that
+//! configuration doesn't have `mixedPeerSchemes`, the steward refuses it. If it does, the steward updates the member's
+//! peer URLs in its turn, and restarts etcd. Should etcd restart before that for another reason, it is started with
+//! `http`.
 
 use serde_json::{Map, Value};
 
@@ -19,7 +30,7 @@ pub struct PeerSchemeMismatch {
     configured: String,
 }
 
-/// Compares the peer URLs that the cluster has recorded with the scheme in a configuration.
+/// Fails if none of the recorded peer URLs has the configured scheme. Passes if either side is unknown.
 pub fn check_peer_scheme(recorded: &[String], configured: Option<&str>) -> Result<(), PeerSchemeMismatch> {
     let Some(configured) = configured else {
         return Ok(());

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::{ConfigError, parse};
 
-/// In bytes. A configuration of the etcd-controller has a few KiB.
+/// The size limit of the file, in bytes. A configuration of the etcd-controller has a few KiB.
 const MAX_SIZE: u64 = 1 << 20;
 /// etcd's default for `quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;

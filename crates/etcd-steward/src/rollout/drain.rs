@@ -1,5 +1,6 @@
-//! Moves this member's clients to the others on request, before a defragmentation or its removal: etcd is restarted while
-//! the pod is out of the client Service, and the pod stays out until the request ends.
+//! Drains this member on request, before its defragmentation or removal. etcd is restarted while the pod is out of the
+//! client Service, so its clients reconnect to other members. The pod stays out until the request ends. See
+//! docs/design/0048-draining.md.
 
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ use super::{
 use crate::etcd::{Consistency, list_members};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long the others may take to let this member restart. One of them may just have been drained.
+/// How long a drain waits for its turn to restart. Another member may just have been drained, and still be coming back.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
-/// etcd refuses to remove a member until it has been connected for so long.
+/// etcd counts a peer as healthy only after it has been connected for this long, and may refuse a removal until then.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Rollout {
-    /// Answers a pending request, and returns when clients may come again.
+    /// Carries out a pending request for a drain, if there is one. Returns when the request has ended, and the pod may
+    /// rejoin the client Service.
     pub(super) async fn follow_drain_request(&self) {
         let drain = &self.context.etcd.drain;
         if !drain.is_pending() {
@@ -33,6 +35,7 @@ impl Rollout {
                     info!("restarting etcd, so that its clients move to other members");
                     self.restart_until_serving().await;
                     drain.answer(DrainState::Drained);
+                    // The member stays drained until the caller releases the request, or the request expires.
                     return std::future::pending().await;
                 }
                 Ok(false) => info!("the clients stay: etcd can't be restarted now"),
@@ -47,7 +50,8 @@ impl Rollout {
         self.end_drain();
     }
 
-    /// Also if etcd hasn't come back: while the member is reported as drained, nobody takes that for a fault.
+    /// Lets the pod rejoin the client Service, and stops reporting the member as drained. This must happen even if etcd
+    /// hasn't come back, because an unready member doesn't count as a fault while it is reported as drained.
     pub(super) fn end_drain(&self) {
         self.context.etcd.drain.admit();
         self.context
@@ -55,6 +59,8 @@ impl Rollout {
             .update(|status| status.conditions.retain(|old| old.reason != condition::DRAINED));
     }
 
+    /// Waits until this member may restart for the drain. Returns false if its turn doesn't come in time, or if its
+    /// configuration has changed.
     async fn take_turn(&self) -> Result<bool, RolloutError> {
         let deadline = Instant::now() + TURN_TIMEOUT;
         while self.runs_current_config()? && Instant::now() < deadline {
@@ -69,12 +75,15 @@ impl Rollout {
         Ok(false)
     }
 
-    /// A restart would apply a new configuration, which has its own order and checks.
+    /// Whether etcd runs with the mounted configuration. If it doesn't, a drain is skipped: its restart would apply the
+    /// new configuration, and bypass the order and the checks for that.
     fn runs_current_config(&self) -> Result<bool, RolloutError> {
         let configured = configured_hash(&self.context, &self.context.member.name)?;
         Ok(self.context.etcd.running().borrow().as_ref() == Some(&configured))
     }
 
+    /// Restarts etcd, and waits until it completes a linearizable read. A member that is about to be removed also waits
+    /// for [`HEALTH_INTERVAL`].
     async fn restart_until_serving(&self) {
         let mut running = self.context.etcd.running();
         self.context.etcd.request_restart();

@@ -33,7 +33,8 @@ pub(super) enum RolloutError {
     Kubernetes(#[from] kube::Error),
 }
 
-/// A pod whose replacement was announced this long ago has stopped, and may be back.
+/// How long after the announcement of its replacement a pod counts as restarting. By then the old pod has stopped, so
+/// whatever answers is the new one.
 const REPLACEMENT_TIME: Duration = Duration::from_mins(1);
 
 /// The current configuration of any member.
@@ -41,13 +42,13 @@ pub(super) fn read_config(context: &MemberContext, member: &str) -> Result<Map<S
     etcd_config::read(&context.config_folder.etcd_file(member))
 }
 
-/// What the member's etcd should run with.
+/// The hash of the mounted configuration, which the member's etcd should run with.
 pub(super) fn configured_hash(context: &MemberContext, member: &str) -> Result<ConfigHash, ConfigError> {
     ConfigHash::of(&read_config(context, member)?)
 }
 
-/// Asks this member's etcd whether it leads. The member's status may be a second old, and a defragmentation asks for a drain
-/// as soon as it has moved the leadership.
+/// Asks this member's etcd whether it leads. The steward's cached status may be a second old, which isn't good enough:
+/// a defragmentation requests a drain right after it has transferred the leadership.
 pub(super) async fn query_own(context: &MemberContext) -> Result<OwnMember, RolloutError> {
     let mut client = context.connector.local().await?;
     let status = call("status", CALL_TIMEOUT, client.status()).await?;
@@ -57,7 +58,7 @@ pub(super) async fn query_own(context: &MemberContext) -> Result<OwnMember, Roll
     })
 }
 
-/// Asks all other wanted members. Also returns how many members etcd lists.
+/// Queries all other members in the configuration. Also returns how many members etcd lists.
 pub(super) async fn query_peers(context: &MemberContext) -> Result<(Vec<Peer>, usize), RolloutError> {
     let mut client = context.connector.local().await?;
     let listed = list_members(&mut client, Consistency::Local).await?;
@@ -75,14 +76,14 @@ pub(super) async fn query_peers(context: &MemberContext) -> Result<(Vec<Peer>, u
     Ok((peers, listed.members().len()))
 }
 
-/// The other wanted members among the `listed` ones.
+/// Queries those `listed` members that are in the configuration, except this one.
 pub(super) async fn view_of_peers(context: &MemberContext, listed: &MemberListResponse) -> MemberView {
     let mut peers = listed.members().to_vec();
     peers.retain(|member| context.other_members().any(|other| other.name == member.name()));
     MemberView::query(&context.connector, cluster_of(listed), &peers).await
 }
 
-/// What the records say about a peer, which doesn't count as serving yet.
+/// Builds a peer from its EtcdMember and etcd's member list. The caller fills in `serves` and `is_leader`.
 async fn query_peer(
     context: &MemberContext,
     ordinal: usize,
@@ -144,7 +145,7 @@ mod tests {
         for (announced, state, since, expected) in [
             ("2026-01-01T11:59:01Z", "Initializing", "11:59:00", true),
             ("2026-01-01T11:59:01Z", "Initializing", "11:59:09", false),
-            // The leader hands over before its pod is deleted.
+            // The leader transfers the leadership before its pod is deleted.
             ("2026-01-01T11:59:01Z", "Started", "11:59:02", true),
             ("2026-01-01T11:59:00Z", "Started", "11:00:00", false),
             ("yesterday", "Started", "11:00:00", false),

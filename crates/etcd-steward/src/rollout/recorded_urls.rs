@@ -9,8 +9,8 @@ use crate::{
     member::MemberContext,
 };
 
-/// Asks this member's etcd, then the other members. If none answers, returns the URLs that etcd was started
-/// with.
+/// The peer URLs that the cluster has recorded for this member, according to its own etcd or else another member. If
+/// none answers, returns the URLs at which etcd was started to listen.
 pub(super) async fn recorded_peer_urls(context: &MemberContext) -> Vec<String> {
     let id = context.member_id();
     let is_own = |member: &&Member| Some(member.id()) == id || member.name() == context.member.name;
@@ -38,8 +38,8 @@ pub(super) async fn recorded_peer_urls(context: &MemberContext) -> Vec<String> {
         .collect()
 }
 
-/// Has the cluster record this member's configured peer URLs. From then on the others use those, so etcd has to be
-/// restarted at once.
+/// Updates this member's peer URLs in the cluster to the configured ones. The other members use them from then on, so
+/// etcd has to be restarted at once.
 pub(super) async fn update_peer_urls(context: &MemberContext) -> Result<(), EtcdError> {
     let mut client = context.connector.local().await?;
     let Some(id) = context.member_id() else {

@@ -1,4 +1,4 @@
-//! Decides whether this member may restart now.
+//! The order of restarts, as pure functions of the members' state. The parent module has the invariants.
 
 use crate::member::drain::MIN_VOTERS;
 
@@ -8,31 +8,33 @@ pub(super) struct OwnMember {
     pub(super) is_leader: bool,
 }
 
-/// Another wanted member.
+/// Another member in this steward's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) ordinal: usize,
     pub(super) name: String,
+    /// The member ID, or 0 if the cluster doesn't list the member as a voter.
     pub(super) id: u64,
-    /// See [`crate::member::view`].
+    /// Whether it votes and completes a linearizable read. See [`crate::member::view`].
     pub(super) serves: bool,
     pub(super) is_leader: bool,
     /// Whether it runs with its current configuration; `None` if that isn't known.
     pub(super) is_updated: Option<bool>,
-    /// Whether it reports that it restarts.
+    /// Whether it has announced a restart, or its pod is being replaced.
     pub(super) is_restarting: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RestartDecision {
     Restart,
-    /// Move the leadership to one of the peers first.
-    HandOver,
+    /// Transfer the leadership to one of the peers first.
+    TransferLeadership,
     /// Check again later. The text says why.
     Wait(String),
 }
 
-/// All other members have to serve, and those that restart before this one have to be updated.
+/// Decides about a restart for a new configuration. All other members have to serve, and none may be restarting. Those
+/// that come earlier in the order have to run with their new configuration already.
 pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision {
     let wait = |peer: &Peer, why: &str| RestartDecision::Wait(format!("member {} {why}", peer.name));
     if let Some(down) = peers.iter().find(|peer| !peer.serves) {
@@ -41,6 +43,7 @@ pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision 
     if let Some(other) = peers.iter().find(|peer| peer.is_restarting) {
         return wait(other, "is restarting");
     }
+    // The leader waits for all others, and a follower for the followers with lower ordinals.
     let restarts_before = |peer: &&Peer| own.is_leader || (!peer.is_leader && peer.ordinal < own.ordinal);
     for peer in peers.iter().filter(restarts_before) {
         match peer.is_updated {
@@ -50,20 +53,22 @@ pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision 
         }
     }
     if own.is_leader && !peers.is_empty() {
-        RestartDecision::HandOver
+        RestartDecision::TransferLeadership
     } else {
         RestartDecision::Restart
     }
 }
 
-/// A restart that only moves clients has no order, and must leave a quorum: each of the `listed` members of etcd has to be a
-/// voter whose state is known.
+/// Decides about a restart for a drain. Drains have no order, but they are optional, and so must never cost the quorum.
+/// `listed` is the number of members that etcd lists. There have to be at least [`MIN_VOTERS`], and each has to be a
+/// voter of this Etcd that serves.
 pub(super) fn decide_drain(own: OwnMember, mut peers: Vec<Peer>, listed: usize) -> RestartDecision {
     // The mounted configuration may still have a member that was removed.
     peers.retain(|peer| peer.id != 0);
     if listed < MIN_VOTERS || listed != peers.len() + 1 {
         return RestartDecision::Wait("the cluster isn't known to have a voter to spare".to_owned());
     }
+    // Treating all peers as updated switches the order off, and keeps the other checks.
     for peer in &mut peers {
         peer.is_updated = Some(true);
     }
@@ -103,7 +108,7 @@ mod tests {
     fn decide(ordinal: usize, is_leader: bool, peers: &[Peer]) -> String {
         match decide_restart(OwnMember { ordinal, is_leader }, peers) {
             RestartDecision::Restart => "restart".to_owned(),
-            RestartDecision::HandOver => "hand over".to_owned(),
+            RestartDecision::TransferLeadership => "hand over".to_owned(),
             RestartDecision::Wait(why) => why,
         }
     }
