@@ -23,16 +23,17 @@ use tokio::{net::TcpStream, time::timeout};
 use self::{logins::Login, user::StewardUser};
 use crate::etcd_config::{running::RunningConfig, with_scheme};
 
-/// A peer that runs accepts at once, and one that doesn't must not delay a start.
+/// The timeout for checking whether a peer listens. One that runs accepts at once, and one that doesn't must not delay
+/// a start.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How current a list of members has to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// It has all changes that a quorum has agreed on. For decisions.
+    /// The list is linearizable: it has all committed changes. Use this for decisions.
     Quorum,
-    /// It is what the called member has stored, with or without a quorum. To be shown, or compared with other
-    /// lists.
+    /// The list is what the called member has stored. It needs no quorum, and may be stale. Use this to show it, or to
+    /// compare it with other lists.
     Local,
 }
 
@@ -83,8 +84,9 @@ impl Connector {
         self.remote(&self.urls_of(listed.name(), &advertised)).await
     }
 
-    /// One of the Etcd's own members is called at its pod, because what it advertises may be meant for another network.
-    /// Only the scheme is taken from there: until a restart, it may differ from the configured one.
+    /// The URLs at which a listed member is called. One of the Etcd's own members is called at its pod, because the
+    /// URLs that it advertises may be meant for another network. Only their scheme is used, which may differ from the
+    /// configured one until the member restarts.
     fn urls_of(&self, name: &str, advertised: &[String]) -> Vec<String> {
         let own = self.members.iter().find(|member| member.name == name);
         match own.zip(advertised.first().and_then(|url| url.split_once("://"))) {
@@ -171,6 +173,7 @@ impl Connector {
         )
     }
 
+    /// Connects with the first login that etcd accepts: each known password in turn, and then the client certificate.
     async fn connect(&self, urls: &[&str], name: Option<&str>) -> Result<Client, EtcdError> {
         let options = options();
         let tls = if urls.iter().any(|url| url.starts_with("https://")) {
@@ -178,7 +181,8 @@ impl Connector {
         } else {
             None
         };
-        // A password that etcd accepts hides the certificate, even if its user has no rights.
+        // If the certificate is known to be the right login, no password is tried. etcd prefers a valid password to the
+        // certificate, even if the password's user has no rights.
         if tls.is_some() && matches!(self.user.proven(), Some(Login::Certificate { .. })) {
             return connect(urls, options, tls.as_ref()).await;
         }
@@ -186,7 +190,7 @@ impl Connector {
         for (user, password) in self.passwords() {
             let login = options.clone().with_user(user, password);
             match connect(urls, login.with_auto_token_refresh(true), tls.as_ref()).await {
-                // The passwords are there before authentication is enabled.
+                // The passwords reach the pod before authentication is enabled.
                 Err(error) if error.message().contains("authentication is not enabled") => {
                     return connect(urls, options, tls.as_ref()).await;
                 }
@@ -196,7 +200,8 @@ impl Connector {
         }
         match refusal {
             Some(error) if tls.is_none() => Err(error),
-            // The certificate may get in. A member that joins has no database yet that would prove it.
+            // There is no password, or the certificate may work where all passwords have failed. A member that joins
+            // has no database yet in which it could check that.
             _ => connect(urls, options, tls.as_ref()).await,
         }
     }
@@ -207,7 +212,7 @@ impl Connector {
     }
 }
 
-/// `None` if the configuration can't be read.
+/// The scheme with which the running etcd serves its clients. `None` if the configuration can't be read.
 fn running_scheme(running: &RunningConfig) -> Option<&'static str> {
     let urls = running.option("listen-client-urls")?;
     Some(if urls.as_str()?.starts_with("https://") {
@@ -253,7 +258,7 @@ pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
 pub fn alarms(status: &StatusResponse) -> impl Iterator<Item = (u64, Alarm)> {
     status.errors().iter().filter_map(|text| {
         let (member, alarm) = text.split_once("alarm:")?;
-        // The ID 0 is left out.
+        // etcd omits `memberID` if it is 0.
         let id = member
             .split_once("memberID:")
             .and_then(|(_, id)| id.trim().parse().ok());
@@ -261,8 +266,9 @@ pub fn alarms(status: &StatusResponse) -> impl Iterator<Item = (u64, Alarm)> {
     })
 }
 
-/// A member may also advertise a Service that leads to all members, as those of Bitnami's chart do. The hosts of its peer
-/// URLs are its own, so the others are left out if each of these has a client URL.
+/// The client URLs that lead to this member alone. A member may also advertise a Service that leads to all members, as
+/// in Bitnami's chart. The hosts of its peer URLs are certainly its own. So if each of those has a client URL, the
+/// client URLs on other hosts are dropped.
 fn own_client_urls(clients: &[String], peers: &[String]) -> Vec<String> {
     let host = |url: &String| Some(url.parse::<http::Uri>().ok()?.host()?.to_owned());
     let is_among = |url: &String, others: &[String]| others.iter().any(|other| host(other) == host(url));
@@ -277,7 +283,7 @@ pub fn host_port(url: &str) -> Option<String> {
     Some(format!("{}:{}", uri.host()?, uri.port_u16()?))
 }
 
-/// A member publishes its client URLs when it starts for the first time.
+/// Whether the member is a learner that has never started. A member publishes its client URLs at its first start.
 pub fn is_unstarted_learner(member: &Member) -> bool {
     member.is_learner() && member.client_urls().is_empty()
 }

@@ -1,5 +1,23 @@
-//! Keeps etcd's authentication, and the users that Druid makes. They are compared in the member's own database, which
-//! takes no request, and written only where they differ: each write voids all JWTs, and causes a full snapshot.
+//! Manages etcd's authentication, and the users that Druid creates. [`switch`] turns authentication on or off, and
+//! maintains the stewards' own user. [`Users`] applies the users of EtcdUsers. See docs/design/0052-users.md.
+//!
+//! Both read the present users from the member's database file, which needs no request to etcd and no login.
+//!
+//! # Invariants
+//!
+//! - Only what differs is written, because each write invalidates all JWTs and causes a full snapshot.
+//! - The database is the only state, so after a crash any steward can continue from what it finds there.
+//! - Applying EtcdUsers deletes only users and roles whose names end in `.etcduser`. All others belong to somebody
+//!   else.
+//! - While the cluster has foreign voters, users and permissions are only added. Those voters may belong to another
+//!   Etcd with its own EtcdUsers, and the two would otherwise keep undoing each other's changes.
+//!
+//! # Example
+//!
+//! The database has `app.etcduser`, which may read `/a/` and `/b/`, as well as `old.etcduser` and `admin`. The
+//! etcd-controller wants only `app.etcduser`, with `/a/`. The steward deletes the user and the role `old.etcduser`,
+//! revokes `/b/`, and leaves `admin` alone. A second call writes nothing. With a foreign voter in the cluster, the
+//! first call would write nothing either, and report `app.etcduser` as deferred.
 
 mod access;
 mod changes;
@@ -29,9 +47,10 @@ use crate::{
     volume::VolumeError,
 };
 
-/// The time after which the database has all that etcd has applied.
+/// etcd commits its database in batches. After this time, the file has all that etcd had applied.
 const COMMIT_DELAY: Duration = Duration::from_millis(250);
-/// No further user is begun after this time. Each password takes a tenth of a second, and callers wait for ten.
+/// A call starts no work on another user after this time. Each password takes a tenth of a second, and callers time out
+/// after ten seconds.
 const CALL_BUDGET: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +61,8 @@ pub enum UsersError {
     Database(#[source] io::Error),
     #[error(transparent)]
     Volume(#[from] VolumeError),
-    /// The stewards of another Etcd may have the same user.
+    /// The stewards' user isn't repaired, because the stewards of another Etcd in the cluster may depend on its
+    /// password.
     #[error(
         "Druid's user isn't made while the cluster has voters that aren't this Etcd's: correct spec.etcd.authSecretRef"
     )]
@@ -60,11 +80,11 @@ impl Reason for UsersError {
     }
 }
 
-/// Clones share their state.
+/// Applies the users of EtcdUsers. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Users {
     context: MemberContext,
-    /// Held while the users of EtcdUsers are applied.
+    /// The lock also serializes the calls of [`Self::apply`].
     passwords: Arc<Mutex<PasswordChecks>>,
 }
 
@@ -76,18 +96,21 @@ impl Users {
         }
     }
 
-    /// Makes these the only users of EtcdUsers, as far as the time of a call allows. Foreign voters may belong to another
-    /// Etcd with EtcdUsers of its own, so nothing is taken away while there are any.
+    /// Makes `wanted` the only users of EtcdUsers in etcd. If the time for a call runs out, the response isn't
+    /// `complete`, and the caller has to call again. While there are foreign voters, nothing is removed or changed,
+    /// only added.
     pub async fn apply(&self, wanted: &[User]) -> Result<ApplyUsersResponse, UsersError> {
         let mut passwords = self.passwords.lock().await;
         let mut client = self.context.connector.local().await?;
-        // The member may be behind, or cut off.
+        // The linearizable read prevents a stale read of the database file: it waits for a member that is behind, and
+        // fails on one that is cut off.
         revision(&mut client).await?;
         sleep(COMMIT_DELAY).await;
         let accounts = accounts(&self.context).await?;
-        // The list comes after the users: whoever has made one of them is in it.
+        // The members are listed after the users were read. So if another Etcd has created one of those users, its
+        // voters have joined by then, and the list shows them.
         let listed = list_members(&mut client, Consistency::Local).await?;
-        let is_shared = !foreign_voters::among(&self.context, listed.members()).is_empty();
+        let has_foreign_voters = !foreign_voters::among(&self.context, listed.members()).is_empty();
         let deadline = Instant::now() + CALL_BUDGET;
         let mut response = ApplyUsersResponse {
             authentication_enabled: accounts.state.enabled,
@@ -95,12 +118,12 @@ impl Users {
         };
         for removal in changes::removals(&accounts, wanted)
             .into_iter()
-            .filter(|_| !is_shared)
+            .filter(|_| !has_foreign_voters)
         {
             if Instant::now() > deadline {
                 return Ok(response);
             }
-            carry_out(&mut client, removal).await?;
+            apply_change(&mut client, removal).await?;
         }
         for user in wanted {
             if Instant::now() > deadline {
@@ -108,11 +131,11 @@ impl Users {
             }
             let password = passwords.compare(&accounts, &user.name, &user.password).await;
             let mut due = changes::of_user(&accounts, user, password);
-            if is_shared && changes::keep_additions(&accounts, user, password, &mut due) {
+            if has_foreign_voters && changes::keep_additions(&accounts, user, password, &mut due) {
                 response.deferred_users.push(user.name.clone());
             }
             for change in due {
-                carry_out(&mut client, change).await?;
+                apply_change(&mut client, change).await?;
             }
         }
         passwords.0.retain(|name, _| accounts.users.contains_key(name));
@@ -121,7 +144,8 @@ impl Users {
     }
 }
 
-/// Isn't cached by the revision of the authentication, since a restore can bring other users with the same one.
+/// Reads the users and roles from the member's database file. They aren't cached by their auth revision, because a
+/// restore can bring other users with the same revision.
 async fn accounts(context: &MemberContext) -> Result<Accounts, UsersError> {
     let data_dir = context.data_dir.clone();
     let read = spawn_blocking(move || Accounts::of_data_dir(&data_dir)).await;
@@ -129,14 +153,22 @@ async fn accounts(context: &MemberContext) -> Result<Accounts, UsersError> {
         .map_err(UsersError::Database)
 }
 
-fn check_own_cluster(context: &MemberContext) -> Result<(), UsersError> {
+/// Fails if the member's status names foreign voters.
+fn require_no_foreign_voters(context: &MemberContext) -> Result<(), UsersError> {
     let is_own = context.status.read(|status| status.foreign_voters.is_empty());
     is_own.then_some(()).ok_or(UsersError::ForeignVoters)
 }
 
-/// The last comparison for each user, because bcrypt is slow on purpose: hash and password, and whether they match.
+/// Caches the last password check of each user by name, because bcrypt is slow on purpose.
 #[derive(Default)]
-struct PasswordChecks(HashMap<String, ((String, String), bool)>);
+struct PasswordChecks(HashMap<String, PasswordCheck>);
+
+/// Whether a password matches a stored bcrypt hash.
+struct PasswordCheck {
+    hash: String,
+    password: String,
+    matches: bool,
+}
 
 /// Omits the passwords, which must not get into logs.
 impl std::fmt::Debug for PasswordChecks {
@@ -146,7 +178,8 @@ impl std::fmt::Debug for PasswordChecks {
 }
 
 impl PasswordChecks {
-    /// Finds out what is to be done for a user to have this password. An empty one asks for nothing.
+    /// Decides whether the user's password has to be set, by checking `password` against the stored hash. An empty
+    /// `password` leaves the stored one as it is.
     async fn compare<'a>(&mut self, accounts: &Accounts, name: &str, password: &'a str) -> Password<'a> {
         if password.is_empty() {
             return Password::Keep;
@@ -154,16 +187,20 @@ impl PasswordChecks {
         let Some(user) = accounts.users.get(name) else {
             return Password::Set(password);
         };
-        let pair = (user.password.clone(), password.to_owned());
         let matches = match self.0.get(name) {
-            Some((compared, matches)) if *compared == pair => *matches,
+            Some(last) if last.hash == user.password && last.password == password => last.matches,
             _ => {
-                let (hash, password) = pair.clone();
+                let (hash, password) = (user.password.clone(), password.to_owned());
                 let verified = spawn_blocking(move || bcrypt::verify(password, &hash)).await;
                 matches!(verified, Ok(Ok(true)))
             }
         };
-        self.0.insert(name.to_owned(), (pair, matches));
+        let check = PasswordCheck {
+            hash: user.password.clone(),
+            password: password.to_owned(),
+            matches,
+        };
+        self.0.insert(name.to_owned(), check);
         if matches {
             Password::Keep
         } else {
@@ -172,7 +209,8 @@ impl PasswordChecks {
     }
 }
 
-async fn carry_out(client: &mut Client, change: Change<'_>) -> Result<(), EtcdError> {
+/// Sends one change to etcd.
+async fn apply_change(client: &mut Client, change: Change<'_>) -> Result<(), EtcdError> {
     info!(?change, "changing etcd's authentication");
     let request = async {
         match change {

@@ -13,7 +13,7 @@ use super::{Connector, EtcdError};
 pub struct Logins {
     /// The stewards' own user, with `spec.etcd.authentication: true`.
     pub own: Option<Login>,
-    /// That of `spec.etcd.authSecretRef`.
+    /// The login of `spec.etcd.authSecretRef`.
     pub named: Option<Login>,
     /// The client certificate, if etcd serves with TLS.
     pub certificate: Option<Login>,

@@ -1,4 +1,5 @@
-//! Requests to the port for peers of the steward's own member. etcd checks the members' certificate there, and no users.
+//! Requests to the peer port of the steward's own member. etcd checks only the peer certificate there, and no users, so
+//! these requests work during a lock-out.
 
 use std::{io, sync::Arc};
 
@@ -22,7 +23,7 @@ const CLUSTER_HEADER: &str = "X-Etcd-Cluster-ID";
 const NO_CONTENT: &str = "204";
 /// `raftpb.MsgProp`, with which a follower passes a write on to its leader.
 const PROPOSAL: i32 = 2;
-/// In bytes. A list of members has a few KiB.
+/// The size limit of an answer, in bytes. A list of members has a few KiB.
 const MAX_ANSWER: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -94,7 +95,7 @@ impl PeerPort {
             .map(drop)
     }
 
-    /// Returns the body. With HTTP/1.0 it has no chunks.
+    /// Sends a request, and returns the body of the answer. It uses HTTP/1.0, so that the body isn't chunked.
     async fn request(&self, line: &str, headers: &str, body: &[u8]) -> io::Result<String> {
         let (address, length) = (&self.address, body.len());
         let head = format!("{line} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n{headers}\r\n");
@@ -123,7 +124,8 @@ impl PeerPort {
     }
 }
 
-/// Reads the head and the body, which is one line. etcd may close the connection only seconds later.
+/// Sends `request`, and reads the head and the one-line body of the answer. It doesn't read to the end of the stream,
+/// because etcd may close the connection only seconds later.
 async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> io::Result<String> {
     stream.write_all(request).await?;
     stream.flush().await?;

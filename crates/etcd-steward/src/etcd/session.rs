@@ -1,5 +1,6 @@
-//! A connection to the steward's own member that is kept for long. Meanwhile, authentication may be switched on, the
-//! password may change, and each change of a user voids its JWT. The client library logs in again after none of these.
+//! A long-lived connection to the steward's own member, which logs in again when needed. During its life,
+//! authentication may be turned on, the password may change, and any change of a user invalidates its JWT. The client
+//! library handles none of these.
 
 use std::sync::Arc;
 
@@ -53,7 +54,8 @@ impl Session {
     }
 }
 
-/// Without a token, etcd takes the certificate's common name for a user, who has no rights.
+/// Whether a new login may fix the error. This includes a denied permission: without a token, etcd takes the
+/// certificate's common name for a user, who has no rights.
 fn has_outdated_login(error: &EtcdError) -> bool {
     error.is_login_refused() || error.message().contains("revision of auth store is old")
 }

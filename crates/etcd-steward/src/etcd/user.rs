@@ -1,6 +1,8 @@
-//! The stewards' own user in etcd. Its password comes from the Secret. The volume keeps the one that its database accepts,
-//! so that the steward gets in, and can set the new one, whatever has become of the Secret and the Etcd. The volume keeps
-//! the accepted login of `spec.etcd.authSecretRef` for the same reason.
+//! The stewards' own user in etcd, whose password comes from a Secret.
+//!
+//! The volume keeps the password that its database accepts. So whatever becomes of the Secret or the Etcd, the steward
+//! can still log in, and set the new password. The volume keeps the accepted login of `spec.etcd.authSecretRef` for the
+//! same reason.
 
 use std::{io, path::PathBuf};
 
@@ -12,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::volume::{self, VolumeError};
 
-/// etcd's default.
+/// The bcrypt cost that etcd uses by default.
 const BCRYPT_COST: u32 = 10;
 /// The file on the volume with the user name and, after a line end, the password.
 const NAMED_LOGIN: &str = "etcd-login";
@@ -96,7 +98,8 @@ impl StewardUser {
         hash.map_err(VolumeError::at("hash the password in", &self.secret))
     }
 
-    /// What restored data starts with. Backups may be from before a switch, or of another Etcd.
+    /// The authentication that a restore writes into the database, or `None` to keep that of the backup. A backup may
+    /// be from before a change of `spec.etcd.authentication`, or of another Etcd.
     pub fn wanted_auth(&self) -> Result<Option<WantedAuth>, VolumeError> {
         let Some(password) = self.wanted_password() else {
             return Ok(self.sets_auth().then_some(WantedAuth::Off));

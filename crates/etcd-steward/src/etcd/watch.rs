@@ -14,7 +14,8 @@ use super::{CALL_TIMEOUT, Connector, EtcdError, batching, call};
 
 /// The largest response that is taken in one piece, unless it deletes many keys.
 const MAX_WHOLE_BYTES: usize = 16 << 20;
-/// What each deleted key adds to that. Its event needs about as much memory, with or without fragments.
+/// Each deleted key raises the limit of [`MAX_WHOLE_BYTES`] by this much. Its event needs about as much memory, with or
+/// without fragments.
 const BYTES_PER_DELETED_KEY: usize = 512;
 /// `mvccpb.Event.EventType` of a deletion.
 const DELETE: i32 = 1;
@@ -24,13 +25,13 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const CALL: &str = "watch etcd";
 
-/// How responses are asked for. Each mode follows when a response is too large for the one before.
+/// How a watch requests its responses. It changes to the next mode when a response is too large for the current one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Whole,
-    /// One response, with room for the keys that have been deleted.
+    /// The next response is taken whole, with a higher limit for the keys that have been deleted.
     MassDeletion,
-    /// Until the watch has caught up.
+    /// Responses come in fragments, until the watch has caught up.
     Fragments,
 }
 
@@ -138,7 +139,7 @@ impl Watch {
     async fn open(&mut self) -> Result<(), EtcdError> {
         let mut limit = MAX_WHOLE_BYTES;
         if self.mode == Mode::MassDeletion {
-            // Without the number, fragments are slower but as complete.
+            // If the keys can't be counted, the watch falls back to fragments, which are slower but lose nothing.
             let deleted = Box::pin(keys_lost_since(&self.connector, self.next - 1)).await;
             match deleted.unwrap_or(0).saturating_mul(BYTES_PER_DELETED_KEY) {
                 bytes if bytes < MAX_WHOLE_BYTES => self.mode = Mode::Fragments,

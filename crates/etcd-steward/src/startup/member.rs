@@ -18,7 +18,7 @@ use crate::{
         rewind::stop_for_rewinds,
     },
     rollout::Rollout,
-    users::switch::Switch,
+    users::switch::AuthSwitch,
 };
 
 pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> anyhow::Result<()> {
@@ -44,7 +44,7 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
     tasks.spawn("recovery", async { recovery.await.unwrap_or(()) });
     let rewinds = shutdown().run_until_cancelled_owned(stop_for_rewinds(context()));
     tasks.spawn("rewind", async { rewinds.await.unwrap_or(()) });
-    let switch = shutdown().run_until_cancelled_owned(Switch::new(context()).run());
+    let switch = shutdown().run_until_cancelled_owned(AuthSwitch::new(context()).run());
     tasks.spawn("authentication", async {
         switch.await;
     });

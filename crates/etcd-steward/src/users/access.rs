@@ -1,8 +1,16 @@
-//! Decides with which login the steward gets into its database. Pure.
+//! Decides which login the steward uses for its etcd. The functions are pure. See docs/design/0055-access.md.
 //!
-//! Invariants:
-//! - Only the users in the database decide, never the spec, a manifest or TLS.
-//! - A login that has worked stays in use until one of the spec works.
+//! # Invariants
+//!
+//! - Only the users in the database decide whether a login works. The spec, a manifest or TLS can't tell, because users
+//!   also come with restored data, and change with `etcdctl`.
+//! - A login that has worked stays in use until one of the spec works. Otherwise a wrong edit would stop the backups.
+//!
+//! # Example
+//!
+//! The steward logs in as `root`, and its volume keeps that password. Somebody points `spec.etcd.authSecretRef` at the
+//! user `app`, which lacks the role `root`. The result is [`Access::Fallback`] with the kept login: the steward goes on
+//! as `root`, and reports what is wrong with `app`. Once `app` has the role, the result is [`Access::Granted`].
 
 use etcd_storage::auth::Accounts;
 
@@ -21,12 +29,13 @@ pub(super) enum Access {
 }
 
 impl Access {
-    /// Takes a bcrypt hash for each password that it tries.
-    pub(super) fn judge(accounts: &Accounts, logins: &Logins) -> Self {
+    /// Tries the logins of the spec, and then the fallbacks. This is slow: each password costs a bcrypt hash.
+    pub(super) fn evaluate(accounts: &Accounts, logins: &Logins) -> Self {
         if !accounts.state.enabled {
             return Self::Open;
         }
-        // Whoever names a login wants that one, and has to learn that only the certificate works.
+        // If the spec names a login, the certificate counts only as a fallback, so that a broken named login is
+        // reported.
         let certificate = logins.certificate.as_ref().filter(|_| logins.named.is_none());
         let mut faults = Vec::new();
         for (login, source) in [
@@ -121,14 +130,14 @@ mod tests {
                 }),
                 kept: Vec::from_iter(kept),
             };
-            let found = match Access::judge(&accounts, &logins) {
+            let found = match Access::evaluate(&accounts, &logins) {
                 Access::Open => "open".to_owned(),
                 Access::Granted(login) => format!("granted to {}", login.user()),
                 Access::Fallback(login, why) => format!("{}, since {why}", login.user()),
                 Access::LockedOut(why) => format!("locked out, since {why}"),
             };
             assert!(found.starts_with(expected), "{logins:?}: {found}");
-            assert_eq!(Access::judge(&Accounts::default(), &logins), Access::Open);
+            assert_eq!(Access::evaluate(&Accounts::default(), &logins), Access::Open);
         }
     }
 }

@@ -1,5 +1,18 @@
-//! The writes that bring etcd's users and roles to a wanted state. Any of them may be the last one before a crash, so
-//! rights are taken before others are given, and authentication is on only while the stewards have a user. Pure.
+//! Computes the writes that bring etcd's users and roles to a wanted state. The functions are pure.
+//!
+//! # Invariants
+//!
+//! etcd has no transactions for users, so any write may be the last one before a crash. The order makes that safe:
+//!
+//! - A user's surplus roles and key ranges are revoked before anything is granted to it.
+//! - The stewards' user is created before authentication is enabled, and deleted after it is disabled. Otherwise the
+//!   stewards would lock themselves out.
+//!
+//! # Example
+//!
+//! Enabling authentication in an empty cluster takes five writes: add the stewards' user, grant it the role `root`, add
+//! the user `root`, grant it that role, and enable. If the steward crashes after the third, authentication is still
+//! off, and the next steward computes only the last two.
 
 use std::fmt;
 
@@ -22,15 +35,16 @@ pub(super) enum Change<'a> {
     RevokeRole(&'a str, &'a str),
     AddRole(&'a str),
     DeleteRole(&'a str),
-    /// Replaces what the role has for the same range.
+    /// Grants a permission to a role, and replaces the one that the role has for the same key range.
     Permit(&'a str, Permission),
+    /// Revokes a permission from a role.
     Revoke(&'a str, Permission),
 }
 
 /// What is to become of a user's password.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Password<'a> {
-    /// A new user has none.
+    /// The password stays as it is. A new user gets none.
     Keep,
     Set(&'a str),
 }
@@ -44,14 +58,16 @@ impl fmt::Debug for Password<'_> {
 
 /// Deletes the users and roles of EtcdUsers that aren't wanted.
 pub(super) fn removals<'a>(accounts: &'a Accounts, wanted: &[proto::User]) -> Vec<Change<'a>> {
-    let is_left = |name: &&str| name.ends_with(USER_SUFFIX) && wanted.iter().all(|user| user.name != *name);
-    let users = accounts.users.keys().map(String::as_str).filter(is_left);
-    let roles = accounts.roles.keys().map(String::as_str).filter(is_left);
+    let is_unwanted =
+        |name: &&str| name.ends_with(USER_SUFFIX) && wanted.iter().all(|user| user.name != *name);
+    let users = accounts.users.keys().map(String::as_str).filter(is_unwanted);
+    let roles = accounts.roles.keys().map(String::as_str).filter(is_unwanted);
     let users = users.map(Change::DeleteUser);
     users.chain(roles.map(Change::DeleteRole)).collect()
 }
 
-/// Makes the user of an EtcdUser, with its role and no other.
+/// The changes after which the user of an EtcdUser exists, and has only the role of the same name, with exactly the
+/// wanted permissions.
 pub(super) fn of_user<'a>(
     accounts: &'a Accounts,
     user: &'a proto::User,
@@ -82,14 +98,17 @@ pub(super) fn of_user<'a>(
 }
 
 /// Reduces the `changes` [of a user](of_user) to those that only add, so that two Etcds of one cluster never undo each
-/// other's. Only its password shows that an existing user is the wanted one. Returns whether a change was left out.
+/// other's work. Returns whether a change was left out.
+///
+/// The other Etcd may have a user of the same name, and only the password shows whose it is. If the stored password
+/// isn't the wanted one, all changes are left out.
 pub(super) fn keep_additions(
     accounts: &Accounts,
     user: &proto::User,
     password: Password<'_>,
     changes: &mut Vec<Change<'_>>,
 ) -> bool {
-    let is_of_another = accounts.users.get(&user.name).is_some_and(|stored| {
+    let belongs_to_other_etcd = accounts.users.get(&user.name).is_some_and(|stored| {
         password != Password::Keep || (user.password.is_empty() && !stored.password.is_empty())
     });
     let stored = accounts.roles.get(&user.name);
@@ -102,12 +121,14 @@ pub(super) fn keep_additions(
         _ => false,
     };
     let before = changes.len();
-    changes.retain(|change| !is_of_another && is_addition(change));
+    changes.retain(|change| !belongs_to_other_etcd && is_addition(change));
     changes.len() < before
 }
 
-/// Makes the stewards' user, and enables authentication. `others` are further users with the role `root`, each with the
-/// password that it gets if it is missing.
+/// The changes after which the stewards' user has the role `root`, and authentication is on.
+///
+/// If authentication is still off, the users in `others` get the role `root` too. Each is a name, and the password for
+/// the case that the user has to be created.
 pub(super) fn to_enabled<'a>(
     accounts: &Accounts,
     password: Password<'a>,
@@ -138,7 +159,7 @@ pub(super) fn to_disabled(accounts: &Accounts) -> Vec<Change<'static>> {
     changes.into_iter().flatten().collect()
 }
 
-/// Makes a user that has a role.
+/// The changes after which the user `name` exists, and has `password` and `role`.
 fn with_role<'a>(
     accounts: &Accounts,
     name: &'a str,
@@ -150,6 +171,7 @@ fn with_role<'a>(
         return vec![add, grant];
     };
     let is_set = password != Password::Keep;
+    // etcd doesn't give a password to a user that was created without one, so the user is created again.
     if is_set && stored.options.is_some_and(|options| options.no_password) {
         return vec![Change::DeleteUser(name), add, grant];
     }
@@ -161,10 +183,11 @@ fn with_role<'a>(
     changes.into_iter().flatten().collect()
 }
 
+/// Converts a permission for a prefix to etcd's form, a key range.
 fn permission(wanted: &proto::Permission) -> Permission {
     let key = wanted.prefix.clone().into_bytes();
     let mut range_end = key.clone();
-    // No byte of UTF-8 is 0xff.
+    // The increment can't overflow, because no byte of UTF-8 is 0xff.
     if let Some(last) = range_end.last_mut() {
         *last += 1;
     }

@@ -23,34 +23,46 @@ const REPORT_AFTER: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct LoginCheck {
-    /// The last verdict with its inputs, because bcrypt is slow on purpose.
-    last: Option<(Arc<Accounts>, Logins, Access)>,
+    /// The last result is cached with its inputs, because bcrypt is slow on purpose.
+    last: Option<Evaluation>,
     /// The reason of the present refusal, and when that began.
     refusal: Option<(&'static str, Instant)>,
 }
 
+/// The access that `logins` give to a database with `accounts`.
+#[derive(Debug)]
+struct Evaluation {
+    accounts: Arc<Accounts>,
+    logins: Logins,
+    access: Access,
+}
+
 impl LoginCheck {
-    /// Judges the database of a running voter. Any other may be outdated, or about to be replaced.
+    /// Checks which login the database accepts, makes new connections use it, and updates the condition. Only the
+    /// database of a running voter is checked. Any other may be outdated, or about to be replaced.
     pub(super) async fn run(&mut self, context: &MemberContext, accounts: Option<&Arc<Accounts>>) {
         let runs = context.etcd.running().borrow().is_some();
         let is_learner = context
             .status
             .read(|status| status.role == Some(MemberRole::Learner));
         let logins = context.connector.logins();
-        let is_judged =
-            |(known, tried, _): &(Arc<Accounts>, Logins, Access)| Some(known) == accounts && *tried == logins;
+        let is_current = |last: &Evaluation| Some(&last.accounts) == accounts && last.logins == logins;
         match accounts.filter(|_| runs && !is_learner).cloned() {
             None => (self.last, self.refusal) = (None, None),
-            Some(_) if self.last.as_ref().is_some_and(is_judged) => {}
+            Some(_) if self.last.as_ref().is_some_and(is_current) => {}
             Some(accounts) => {
-                let judged = spawn_blocking(move || {
-                    let access = Access::judge(&accounts, &logins);
-                    (accounts, logins, access)
+                let evaluated = spawn_blocking(move || {
+                    let access = Access::evaluate(&accounts, &logins);
+                    Evaluation {
+                        accounts,
+                        logins,
+                        access,
+                    }
                 });
-                self.last = judged.await.ok();
+                self.last = evaluated.await.ok();
             }
         }
-        let access = self.last.as_ref().map(|(_, _, access)| access.clone());
+        let access = self.last.as_ref().map(|last| last.access.clone());
         let proven = access.as_ref().and_then(Access::login).cloned();
         context.connector.user.proven.send_replace(proven);
         if let Some(access) = access {
@@ -67,18 +79,22 @@ impl LoginCheck {
     /// Keeps the login of `spec.etcd.authSecretRef` on the volume for as long as the steward depends on it.
     pub(super) fn record(&self, context: &MemberContext) -> Result<(), VolumeError> {
         let user = &context.connector.user;
-        match &self.last {
-            Some((_, logins, Access::Granted(login))) if logins.named.as_ref() == Some(login) => {
+        let Some(last) = &self.last else {
+            return Ok(());
+        };
+        match &last.access {
+            Access::Granted(login) if last.logins.named.as_ref() == Some(login) => {
                 user.record_named(Some(login))
             }
-            // The database of a member that doesn't serve yet may still be empty.
-            Some((_, _, Access::Open | Access::Granted(_))) if context.status.read(is_ready) => {
-                user.record_named(None)
-            }
+            // The steward doesn't need the named login, so it is removed. That waits until the member serves, because
+            // until then its database may be empty, and only seem to need no login.
+            Access::Open | Access::Granted(_) if context.status.read(is_ready) => user.record_named(None),
             _ => Ok(()),
         }
     }
 
+    /// Sets `LoginAccepted` to false once a refusal has lasted for [`REPORT_AFTER`], and removes it when the refusal
+    /// ends.
     fn report(&mut self, context: &MemberContext, access: &Access) {
         let Some((reason, message)) = describe(context, access) else {
             self.refusal = None;
@@ -107,16 +123,16 @@ impl LoginCheck {
 /// The reason and the message of `LoginAccepted`. `None` if nobody has to act.
 fn describe(context: &MemberContext, access: &Access) -> Option<(&'static str, String)> {
     let authentication = context.connector.user.authentication;
-    let is_shared = super::check_own_cluster(context).is_err();
+    let has_foreign_voters = super::require_no_foreign_voters(context).is_err();
     let remedy = match authentication {
-        _ if is_shared => "correct spec.etcd.authSecretRef, or its Secret",
+        _ if has_foreign_voters => "correct spec.etcd.authSecretRef, or its Secret",
         Some(true) => "Druid makes its user again",
         Some(false) | None => "set spec.etcd.authentication to true, or correct spec.etcd.authSecretRef",
     };
     match access {
         Access::Open | Access::Granted(_) => None,
         // The leader's steward is about to set the new password, or to switch authentication off.
-        Access::Fallback(..) if authentication.is_some() && !is_shared => None,
+        Access::Fallback(..) if authentication.is_some() && !has_foreign_voters => None,
         Access::Fallback(login, why) => {
             let user = login.user();
             let message = format!(

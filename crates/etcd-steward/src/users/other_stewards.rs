@@ -1,9 +1,19 @@
-//! Decides from the records of the other members whether this steward repairs the stewards' user. Pods get a changed Secret at
-//! different times, so a steward that is locked out may only have an outdated password.
+//! Decides from the other members' EtcdMembers and heartbeats whether this steward repairs the stewards' user. Pods get
+//! a changed Secret at different times, so a steward that is locked out may merely have an outdated password.
 //!
-//! Invariants:
-//! - No steward ends its own lock-out while another one gets in, or may: it would lock that one out.
-//! - If the leader's steward is locked out, one that gets in does its work.
+//! # Invariants
+//!
+//! - No steward ends its own lock-out while another one has access, or may have. It would set its own password, and
+//!   lock the other one out.
+//! - If the leader's steward is locked out, a steward that still has access repairs the user in its place. Otherwise
+//!   each would wait for the other.
+//!
+//! # Example
+//!
+//! The steward of the leader `main-0` is locked out, and that of `main-1` has access. `main-0` doesn't use the peer
+//! port, because `main-1` is ready and sends heartbeats. `main-1` sees a locked-out steward and no leader with access,
+//! so it repairs the user with its own login, if the user differs from its Secret. If the heartbeats of `main-1` end,
+//! and `main-2` is locked out or down, `main-0` repairs the user itself.
 
 use std::collections::HashMap;
 
@@ -13,9 +23,11 @@ use tokio::time::Instant;
 
 use crate::member::{MemberContext, is_locked_out, is_ready, kubernetes::heartbeat::Heartbeat};
 
+/// What is known about the steward of another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OtherSteward {
-    GetsIn {
+    /// Its member serves, and it reports no lock-out.
+    HasAccess {
         leads: bool,
     },
     LockedOut,
@@ -25,24 +37,27 @@ pub(super) enum OtherSteward {
     Unknown,
 }
 
+/// Whether a locked-out steward may repair the stewards' user: no other steward has access, and none is unknown.
 pub(super) fn may_unlock(others: &[OtherSteward]) -> bool {
     others
         .iter()
         .all(|other| matches!(other, OtherSteward::LockedOut | OtherSteward::Down))
 }
 
-/// Whether a steward that gets in has to stand in for the leader's. One that is locked out doesn't know its role.
-pub(super) fn must_stand_in(others: &[OtherSteward]) -> bool {
+/// Whether a follower's steward that has access must repair the user in place of the leader's. A locked-out steward
+/// doesn't know its role, so it is taken for the leader's if no other steward may be that.
+pub(super) fn must_repair_for_leader(others: &[OtherSteward]) -> bool {
     let may_lead = |other: &OtherSteward| {
         matches!(
             other,
-            OtherSteward::GetsIn { leads: true } | OtherSteward::Unknown
+            OtherSteward::HasAccess { leads: true } | OtherSteward::Unknown
         )
     };
     others.contains(&OtherSteward::LockedOut) && !others.iter().any(may_lead)
 }
 
-/// For each member, the time in its last heartbeat, and when this steward first saw that. The members' clocks may differ.
+/// For each member, the time in its last heartbeat, and when this steward first saw that heartbeat. Its age is measured
+/// from the latter, because the members' clocks may differ.
 #[derive(Debug, Default)]
 pub(super) struct OtherStewards(HashMap<String, (Timestamp, Instant)>);
 
@@ -59,7 +74,7 @@ impl OtherStewards {
             let heartbeat = kubernetes.last_heartbeat(&name).await;
             others.push(match (record, heartbeat) {
                 (Ok(Some(status)), Ok(Some(heartbeat))) => {
-                    self.judge(name, &status, heartbeat, Instant::now())
+                    self.classify(name, &status, heartbeat, Instant::now())
                 }
                 (Ok(_), Ok(_)) => OtherSteward::Down,
                 _ => OtherSteward::Unknown,
@@ -68,7 +83,7 @@ impl OtherStewards {
         others
     }
 
-    fn judge(
+    fn classify(
         &mut self,
         name: String,
         status: &EtcdMemberStatus,
@@ -85,7 +100,7 @@ impl OtherStewards {
             OtherSteward::LockedOut
         } else {
             let leads = status.role == Some(MemberRole::Leader);
-            OtherSteward::GetsIn { leads }
+            OtherSteward::HasAccess { leads }
         }
     }
 }
@@ -97,12 +112,12 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        OtherSteward::{Down, GetsIn, LockedOut, Unknown},
+        OtherSteward::{Down, HasAccess, LockedOut, Unknown},
         *,
     };
 
     #[test]
-    fn a_follower_that_gets_in_holds_up_an_unlock_until_its_heartbeats_end() {
+    fn a_follower_with_access_blocks_an_unlock_until_its_heartbeats_end() {
         let status = json!({"role": "Follower", "conditions": [{"type": "Ready", "status": "True"}]});
         let status = serde_json::from_value(status).unwrap();
         let (mut others, start) = (OtherStewards::default(), Instant::now());
@@ -112,15 +127,15 @@ mod tests {
                 valid_for: Duration::from_secs(40),
             };
             let now = start + Duration::from_secs(seconds);
-            let other = others.judge("t1-1".to_owned(), &status, heartbeat, now);
+            let other = others.classify("t1-1".to_owned(), &status, heartbeat, now);
             assert_eq!(may_unlock(&[other, LockedOut]), unlocks, "{seconds}");
         }
     }
 
     #[test]
     fn the_user_is_repaired_with_a_login_where_one_is_left() {
-        let (leader, follower) = (GetsIn { leads: true }, GetsIn { leads: false });
-        for (others, unlocks, stands_in) in [
+        let (leader, follower) = (HasAccess { leads: true }, HasAccess { leads: false });
+        for (others, unlocks, repairs) in [
             (&[][..], true, false),
             (&[LockedOut, Down], true, true),
             (&[LockedOut, follower], false, true),
@@ -129,8 +144,8 @@ mod tests {
             (&[follower, Down], false, false),
         ] {
             assert_eq!(
-                (may_unlock(others), must_stand_in(others)),
-                (unlocks, stands_in),
+                (may_unlock(others), must_repair_for_leader(others)),
+                (unlocks, repairs),
                 "{others:?}"
             );
         }

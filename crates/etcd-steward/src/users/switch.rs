@@ -1,6 +1,25 @@
-//! Follows `spec.etcd.authentication`. Each steward reports what its database has, and the leader's switches. All state is in
-//! the database, so another steward can go on after any step. With `true`, a steward that is locked out lets itself in again,
-//! unless [another one](super::other_stewards) gets in.
+//! Turns etcd's authentication on or off as `spec.etcd.authentication` says, and keeps the password of the stewards'
+//! user equal to the one in their Secret.
+//!
+//! Each steward reports the state of its own database, and the leader's steward makes the changes. If the field is
+//! `true`, a steward that is locked out repairs the stewards' user, unless [another one](super::other_stewards) still
+//! has access.
+//!
+//! # Invariants
+//!
+//! - Authentication is enabled only after each member that has ever run reports that its steward has the password.
+//!   Otherwise that steward would be locked out.
+//! - The volume keeps the password that the database accepts until the database has the new one. Otherwise a changed
+//!   Secret would lock out all stewards.
+//! - Nothing is changed if the field is unset, so a manifest from before the field existed never opens the data.
+//! - Nothing is changed while there are foreign voters, whose stewards may use the same user.
+//!
+//! # Example
+//!
+//! The field becomes `true`. The password reaches the pods of `main-0` and `main-1`, which report `Prepared`. The
+//! leader `main-0` waits until `main-2` does so too. Then it creates the stewards' user and `root`, and enables
+//! authentication. Each steward sees that in its own database, and reports `Enabled`. When the Secret gets another
+//! password later, `main-0` logs in with the old one from its volume, and sets the new one.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
@@ -19,11 +38,11 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    COMMIT_DELAY, PasswordChecks, UsersError, carry_out,
+    COMMIT_DELAY, PasswordChecks, UsersError, apply_change,
     changes::{self, Password},
-    check_own_cluster,
     login_check::LoginCheck,
-    other_stewards::{OtherStewards, may_unlock, must_stand_in},
+    other_stewards::{OtherStewards, may_unlock, must_repair_for_leader},
+    require_no_foreign_voters,
     unlock::unlock,
 };
 use crate::{
@@ -34,19 +53,22 @@ use crate::{
 /// etcd has no watch for users. A check reads a few pages of the local database.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(30);
-/// So many checks in a row may fail without a Warning: a restart of etcd or an election interrupts them.
-const USUAL_FAILURES: u32 = 3;
-/// The pause after a look at the others' records, or after proposals, during a lock-out.
+/// This many checks in a row may fail without a Warning Event, because a restart of etcd or an election interrupts
+/// them.
+const TOLERATED_FAILURES: u32 = 3;
+/// The pause during a lock-out, after the other members' records were read and a repair may have been tried.
 const UNLOCK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The accounts, and whether the cluster has foreign voters.
+/// The inputs of [`users_hash`]: the accounts, and whether the cluster has foreign voters.
 type HashInputs = (Arc<Accounts>, bool);
 
+/// The task that follows `spec.etcd.authentication`. It runs in every steward.
 #[derive(Debug)]
-pub struct Switch {
+pub struct AuthSwitch {
     context: MemberContext,
     /// `spec.etcd.authentication`.
     wanted: Option<bool>,
+    /// The accounts as they were last read from the database.
     known: Option<KnownAccounts>,
     /// The last [`users_hash`], with its inputs.
     hashed: Option<(HashInputs, Option<String>)>,
@@ -55,7 +77,7 @@ pub struct Switch {
     others: OtherStewards,
 }
 
-impl Switch {
+impl AuthSwitch {
     pub fn new(context: MemberContext) -> Self {
         Self {
             wanted: context.connector.user.authentication,
@@ -76,7 +98,7 @@ impl Switch {
             if let Err(error) = Box::pin(self.check(has_led)).await {
                 let note = error_chain(&error);
                 warn!(error = note, "failed to follow spec.etcd.authentication");
-                if retries.failures() >= USUAL_FAILURES {
+                if retries.failures() >= TOLERATED_FAILURES {
                     self.context
                         .warning_event("Authenticate", error.reason(), &note)
                         .await;
@@ -84,13 +106,16 @@ impl Switch {
                 sleep(retries.next_wait()).await;
             } else {
                 retries.reset();
-                // A new cluster is open from its first election until it is switched.
+                // An election ends the pause early, because a new cluster has no authentication from its first election
+                // until its leader's steward enables it.
                 let election = changes.wait_for(|status| leads(status) != has_led);
                 drop(timeout(CHECK_INTERVAL, election).await);
             }
         }
     }
 
+    /// One pass: reads the database, reports its state, records the accepted logins on the volume, and makes the
+    /// changes that are up to this steward.
     async fn check(&mut self, leads: bool) -> Result<(), UsersError> {
         let password = self.context.connector.user.wanted_password();
         let prepared = password.as_ref().map(|_| MemberAuthentication::Prepared);
@@ -107,17 +132,20 @@ impl Switch {
             }
         };
         let is_enabled = accounts.state.enabled;
-        let is_kept = is_enabled && (accounts.users.contains_key(STEWARD) || self.wanted == Some(false));
+        // `Enabled` is reported only for authentication that Druid manages: the stewards have their user, or it is yet
+        // to be turned off.
+        let is_managed = is_enabled && (accounts.users.contains_key(STEWARD) || self.wanted == Some(false));
         let users_hash = self.users_hash(&accounts);
         status.update(|status| {
-            status.authentication = is_kept.then_some(MemberAuthentication::Enabled).or(prepared);
+            status.authentication = is_managed.then_some(MemberAuthentication::Enabled).or(prepared);
             status.observed_users_hash = users_hash;
         });
         let own = password.as_deref().unwrap_or_default();
         let change = self.passwords.compare(&accounts, STEWARD, own).await;
         let is_accepted = !is_enabled || (password.is_some() && change == Password::Keep);
         let user = &self.context.connector.user;
-        // A full volume is no reason to leave the cluster open.
+        // An error of recording is returned only at the end, because a full volume is no reason to leave the cluster
+        // without authentication.
         let recorded = if is_accepted {
             user.record(password.as_deref())
         } else {
@@ -128,12 +156,12 @@ impl Switch {
             if password.is_some() {
                 self.end_lock_out(&accounts, change).await?;
             }
-        } else if check_own_cluster(&self.context).is_ok() {
+        } else if require_no_foreign_voters(&self.context).is_ok() {
             let change = password.is_some().then_some(change);
             if leads {
                 self.switch(&accounts, change).await?;
             } else if let Some(change) = change {
-                Box::pin(self.stand_in(&accounts, change)).await?;
+                Box::pin(self.repair_for_leader(&accounts, change)).await?;
             }
         }
         Ok(recorded?)
@@ -149,14 +177,15 @@ impl Switch {
     }
 
     fn users_hash(&mut self, accounts: &Arc<Accounts>) -> Option<String> {
-        let has_foreign_voters = check_own_cluster(&self.context).is_err();
+        let has_foreign_voters = require_no_foreign_voters(&self.context).is_err();
         let inputs = (Arc::clone(accounts), has_foreign_voters);
         self.hashed.take_if(|(hashed, _)| *hashed != inputs);
         let hash = || (inputs, users_hash(accounts, has_foreign_voters));
         self.hashed.get_or_insert_with(hash).1.clone()
     }
 
-    /// Any steward may do this: without a login, it may not know whether it leads.
+    /// Repairs the stewards' user through the peer port, if no other steward has access. Any steward may do this, not
+    /// only the leader's, because without a login it may not know whether its member leads.
     async fn end_lock_out(&mut self, accounts: &Accounts, password: Password<'_>) -> Result<(), UsersError> {
         let context = &self.context;
         if !context
@@ -173,27 +202,32 @@ impl Switch {
     }
 
     /// Repairs the stewards' user if the leader's steward is locked out, and this one still has a login.
-    async fn stand_in(&mut self, accounts: &Accounts, password: Password<'_>) -> Result<(), UsersError> {
+    async fn repair_for_leader(
+        &mut self,
+        accounts: &Accounts,
+        password: Password<'_>,
+    ) -> Result<(), UsersError> {
         let context = &self.context;
-        let gets_in = context.connector.user.proven().is_some() && context.status.read(is_ready);
-        if !gets_in || changes::to_enabled(accounts, password, []).is_empty() {
+        let has_access = context.connector.user.proven().is_some() && context.status.read(is_ready);
+        if !has_access || changes::to_enabled(accounts, password, []).is_empty() {
             return Ok(());
         }
-        if must_stand_in(&self.others.read(context).await) {
+        if must_repair_for_leader(&self.others.read(context).await) {
             self.switch(accounts, Some(password)).await?;
         }
         sleep(UNLOCK_INTERVAL).await;
         Ok(())
     }
 
-    /// `password` is `None` while this steward has none.
+    /// Makes the changes that `spec.etcd.authentication` asks for. `password` is `None` while this steward has none.
     async fn switch(&self, accounts: &Accounts, password: Option<Password<'_>>) -> Result<(), UsersError> {
         let connector = &self.context.connector;
         let (named, unknown);
         let changes = match (self.wanted, password) {
             (Some(true), Some(password)) if accounts.state.enabled || self.are_all_prepared().await => {
                 named = connector.named_login()?;
-                // Unlike a user without a password, this one can be given another.
+                // etcd enables authentication only if the user `root` exists. A missing one gets a random password that
+                // nobody knows, because a user without a password can't be given one later.
                 unknown = Alphanumeric.sample_string(&mut rand::rng(), 32);
                 let mut others = BTreeMap::from([(ROOT, unknown.as_str())]);
                 if let Some(Login::Password { user, password }) = &named {
@@ -207,14 +241,15 @@ impl Switch {
         if !changes.is_empty() {
             let mut client = connector.local().await?;
             for change in changes {
-                carry_out(&mut client, change).await?;
+                apply_change(&mut client, change).await?;
             }
             sleep(COMMIT_DELAY).await;
         }
         Ok(())
     }
 
-    /// Whether no steward would be locked out. One whose etcd has never run gets the password with its pod.
+    /// Whether all stewards have the password, so that enabling authentication locks none out. A member whose etcd has
+    /// never run doesn't count, because it gets the password with its pod.
     async fn are_all_prepared(&self) -> bool {
         let Some(kubernetes) = &self.context.kubernetes else {
             return true;
@@ -232,8 +267,9 @@ fn leads(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Leader)
 }
 
-/// Changes when the access of an EtcdUser may have changed. `None` if the database has nothing of one. Changes that were
-/// deferred are due when the cluster ceases to have foreign voters.
+/// A hash of the users and roles of EtcdUsers, or `None` if the database has none. The steward reports it, and a new
+/// value makes the etcd-controller apply the users again. It covers `has_foreign_voters`, because deferred changes are
+/// due when the last foreign voter has left.
 fn users_hash(accounts: &Accounts, has_foreign_voters: bool) -> Option<String> {
     let is_own = |name: &str| name.ends_with(USER_SUFFIX);
     let users: Vec<_> = accounts

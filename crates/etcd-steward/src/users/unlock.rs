@@ -1,9 +1,19 @@
-//! Ends a lock-out: makes the stewards' user without a login. See docs/design/0055-access.md.
+//! Ends a lock-out by creating or repairing the stewards' user without a login. See docs/design/0055-access.md.
 //!
-//! Invariants:
-//! - The changes go through the Raft log, so all members apply them at the same index, and none restarts. An edit of the
-//!   databases would let members disagree on whether a write is permitted.
+//! etcd checks no users on its peer port. The steward proposes the Raft entries there, as a follower forwards a write.
+//!
+//! # Invariants
+//!
+//! - The changes go through the Raft log, so all members apply them at the same index, and none restarts. An edit of
+//!   the databases would let members disagree on whether a write is permitted.
 //! - Only the stewards' own user changes, and only in a cluster without foreign voters.
+//!
+//! # Example
+//!
+//! Somebody deletes the stewards' user with `etcdctl`, and no other login works. A steward lists the members at its own
+//! member's peer port, and finds no foreign voter. It proposes two entries in the name of `root`: add the user with the
+//! password from the Secret, and grant it the role `root`. If a proposal is lost, the next check of the database finds
+//! the user still incomplete, and proposes what is missing.
 
 use std::io;
 
@@ -22,8 +32,8 @@ use crate::{
     member::{MemberContext, foreign_voters},
 };
 
-/// Proposes the changes after which the stewards' user is root, and has `password`. Only the database shows whether they
-/// were applied.
+/// Proposes the changes after which the stewards' user has the role `root` and `password`. A proposal may be lost, so
+/// only the database shows whether they were applied.
 pub(super) async fn unlock(
     context: &MemberContext,
     accounts: &Accounts,
@@ -48,7 +58,8 @@ pub(super) async fn unlock(
     Ok(())
 }
 
-/// The port of this member, and its ID. The status can't tell the voters: listing them takes a login.
+/// Returns this member's peer port and member ID. Fails if the cluster has foreign voters. The members are listed at
+/// the peer port, because the list behind the member's status needs a login, and may be stale.
 async fn own_port(context: &MemberContext) -> Result<(PeerPort, u64), UsersError> {
     let unknown = |what| UsersError::Unlock(io::Error::other(format!("{what} isn't known")));
     let cluster_id = match context.status.read(|status| status.cluster_id.clone()) {
@@ -76,7 +87,8 @@ async fn own_port(context: &MemberContext) -> Result<(PeerPort, u64), UsersError
     Err(failure)
 }
 
-/// The entry that etcd would log if `root` made this change. That user always has its role while authentication is on.
+/// The Raft entry that etcd would write if the user `root` made this change. That user always has the role `root` while
+/// authentication is on. `None` for any change that isn't about the stewards' user.
 fn request(change: &Change<'_>, hash: &str, auth_revision: u64) -> Option<RaftRequest> {
     let (name, hashed_password) = (STEWARD.to_owned(), hash.to_owned());
     let mut request = RaftRequest {
