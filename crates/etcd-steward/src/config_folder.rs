@@ -29,7 +29,8 @@ impl ConfigFolder {
         self.file(&etcd_file(member))
     }
 
-    /// Don't keep the result: a template's own file goes away when all pods have that template.
+    /// The path of the file for this pod's template, or else of the common one. Don't cache it: a template's own file
+    /// goes away when all pods have that template.
     fn file(&self, name: &str) -> PathBuf {
         let own = self
             .template

@@ -47,7 +47,7 @@ impl OperationFailure {
     }
 }
 
-/// With this an operation reports how far it is.
+/// The handle through which an operation reports its progress.
 #[derive(Debug, Clone)]
 pub struct ProgressReporter {
     operation: Arc<watch::Sender<Operation>>,
@@ -84,8 +84,7 @@ pub struct OperationRequest<'a> {
     pub request_id: &'a str,
 }
 
-/// An operation of the same type was started with this request ID and other parameters. Holds the operation's
-/// ID.
+/// The error for a request ID that was already used with other parameters. The text is the ID of that operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestIdReused(pub String);
 
@@ -145,7 +144,8 @@ impl Operations {
             .collect()
     }
 
-    /// Cancels an operation. Returns its state from before; `None` if there is no such operation.
+    /// Cancels the operation with this ID or request ID. Returns its state before the cancellation, or `None` if there
+    /// is no such operation.
     pub fn cancel(&self, id: &str) -> Option<Operation> {
         let entries = self.entries();
         let entry = entries.by_id.get(id).or_else(|| entries.newest_of_request(id))?;
@@ -153,7 +153,8 @@ impl Operations {
         Some(entry.operation.borrow().clone())
     }
 
-    /// No deadline of another caller cancels this operation any more.
+    /// Records that a caller wants this operation without a deadline, so that the deadlines of other callers don't
+    /// cancel it.
     pub fn lift_deadline(&self, id: &str) {
         if let Some(entry) = self.entries().by_id.get_mut(id) {
             entry.unlimited = true;

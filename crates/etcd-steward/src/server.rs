@@ -37,7 +37,8 @@ pub use self::{anonymous::AnonymousSnapshots, api::Api, checks::Checks};
 #[derive(Debug, Clone)]
 pub enum Security {
     MutualTls(Arc<Certificates>),
-    /// Not at all: every caller has all permissions. For tests; refused on other addresses than loopback.
+    /// Callers aren't authenticated, and have all permissions. This is for tests, and is refused on any address but
+    /// loopback.
     Loopback,
 }
 
@@ -121,7 +122,7 @@ async fn handshake(
     })
 }
 
-/// Answers callers without the permission that the call needs, and attaches the access of the others to their requests.
+/// Rejects a request that its caller may not make. Any other request gets its [`authorization::Access`] attached.
 async fn authorize(State(allows_anonymous): State<bool>, mut request: Request, next: Next) -> Response {
     let error = match authorization::access(&request, allows_anonymous) {
         Ok(access) => {

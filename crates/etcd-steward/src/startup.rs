@@ -32,6 +32,10 @@ use crate::{
     users::Users,
 };
 
+/// How often the API's certificates are read. They are polled and not watched, because the stewards of a node share the
+/// inotify instances of their user, and each needs two already.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(15);
+
 /// What the steward was started with.
 struct Setup {
     args: Args,
@@ -82,7 +86,7 @@ pub async fn run(args: Args) -> anyhow::Result<Stopped> {
     })
 }
 
-/// Returns what takes snapshots after etcd has stopped, if there is a store.
+/// Spawns all tasks. If there is a store, returns the handle that stores the last writes after etcd has stopped.
 async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSnapshots>> {
     let registry = Registry::default();
     let metrics = Metrics::new(&registry);
@@ -118,14 +122,14 @@ async fn start(setup: &Setup, tasks: &Tasks) -> anyhow::Result<Option<OfflineSna
         running_config: setup.running_config.clone(),
         registry,
     };
-    spawn(setup, api, tasks);
+    spawn_api(setup, api, tasks);
     Ok(offline_snapshots)
 }
 
 /// Cancels `shutdown` when the steward's configuration differs from `text`. etcd keeps running.
 fn stop_when_config_changes(args: &Args, text: String, shutdown: CancellationToken) {
     let folder = args.config_folder();
-    // Not a task: it blocks until the process ends, and the runtime would wait for it.
+    // This is a thread and not a task, because it may block until the process ends, and the runtime would wait for it.
     std::thread::spawn(move || match config::wait_for_change(&folder, &text) {
         Ok(()) => {
             info!("the configuration has changed: starting again with the new one");
@@ -135,13 +139,8 @@ fn stop_when_config_changes(args: &Args, text: String, shutdown: CancellationTok
     });
 }
 
-// FOLDED: Serves the steward's API.
-
-/// Files are read this often instead of being watched: the stewards of a node share the inotify instances of their user, and
-/// each needs two already.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
-
-fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
+/// Spawns the server of the steward's API and, with TLS, the task that reports its certificates.
+fn spawn_api(setup: &Setup, api: Api, tasks: &Tasks) {
     let (args, cluster) = (&setup.args, &setup.config.cluster);
     let port = u16::try_from(setup.config.backup.port()).unwrap_or_default();
     let address = args.listen.unwrap_or_else(|| ([0, 0, 0, 0], port).into());
@@ -150,7 +149,7 @@ fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
     } else {
         let folder = args.steward_tls.clone();
         let certificates = Arc::new(Certificates::new(folder, &cluster.namespace, &cluster.name));
-        let report = report_trusted_cas(Arc::clone(&certificates), api.context.status.clone());
+        let report = report_certificate_hashes(Arc::clone(&certificates), api.context.status.clone());
         let shutdown = tasks.shutdown.clone();
         tasks.spawn("certificates", async move {
             tokio::select! {
@@ -168,9 +167,9 @@ fn spawn(setup: &Setup, api: Api, tasks: &Tasks) {
     });
 }
 
-/// Reports whom this steward trusts, so that the etcd-controller can replace the CA, and each change of its Secret, which
-/// only the kubelet watches.
-async fn report_trusted_cas(certificates: Arc<Certificates>, status: Status) {
+/// Keeps two hashes in the member's status. That of the trusted CAs tells the etcd-controller when it can go on
+/// replacing a CA. That of the mounted Secret tells it of changes, because only the kubelet watches Secrets.
+async fn report_certificate_hashes(certificates: Arc<Certificates>, status: Status) {
     loop {
         if let Ok(loaded) = certificates.load() {
             let hash = loaded.ca_hash.clone();
@@ -178,6 +177,6 @@ async fn report_trusted_cas(certificates: Arc<Certificates>, status: Status) {
         }
         let hash = certificates.secret_hash();
         status.update(|status| status.observed_secret_hash = hash);
-        sleep(RECHECK_INTERVAL).await;
+        sleep(CERTIFICATE_POLL_INTERVAL).await;
     }
 }

@@ -40,13 +40,14 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    /// Of any type.
+    /// The newest operation of any type that has this request ID.
     pub(super) fn newest_of_request(&self, request_id: &str) -> Option<&Entry> {
         let mut entries = self.order.iter().rev().filter_map(|id| self.by_id.get(id));
         entries.find(|entry| !request_id.is_empty() && entry.operation.borrow().request_id == request_id)
     }
 
-    /// The operation with the same type and request ID that runs or has succeeded.
+    /// Finds the running or succeeded operation with the same type and request ID, which makes requests idempotent.
+    /// Fails if that request ID was used with other parameters.
     pub(super) fn find(
         &self,
         request: &OperationRequest<'_>,

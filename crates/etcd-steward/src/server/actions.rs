@@ -23,7 +23,9 @@ use crate::{
 const MAX_REQUEST_ID_LENGTH: usize = 128;
 
 impl Api {
-    /// `wanted` has the request ID, and what [`Api::check_store`] checks.
+    /// Starts a snapshot. It is taken from the database file if etcd is held and the snapshot is final, or if etcd is
+    /// stopped for a rewind and the snapshot is full. `wanted` has the request ID, and what [`Api::check_store`]
+    /// checks.
     pub(super) async fn start_snapshot(
         &self,
         wanted: &CreateSnapshotRequest,
@@ -39,7 +41,8 @@ impl Api {
         self.start_snapshot_of(offline, wanted, kind, marks).await
     }
 
-    /// Without `offline`, the backup owner takes the snapshot of the running cluster.
+    /// Starts a snapshot of the stopped etcd with `offline`. Without it, the snapshot is of the running cluster, and
+    /// this steward has to be the backup owner.
     pub(super) async fn start_snapshot_of(
         &self,
         offline: Option<OfflineSnapshots>,
@@ -83,8 +86,8 @@ impl Api {
         Ok(operation?)
     }
 
-    /// Why this steward takes no snapshots. If it should, callers aren't sent to the owner: they would come
-    /// back.
+    /// Explains why this steward takes no snapshots. If its own member leads, the error names no owner, because a
+    /// redirect would lead back here.
     async fn not_owner_error(&self, backups: &BackupHandle, wanted: &CreateSnapshotRequest) -> ApiError {
         match self.backup_owner().await {
             Some(owner) if owner.name != self.context.member.name => {
@@ -150,7 +153,8 @@ impl Api {
         Ok(operation?)
     }
 
-    /// Starts to compare keys in the backups with the cluster's, and with a consent to write them.
+    /// Starts to compare keys in the backups with the cluster's. The keys are written only if the request has a
+    /// consent.
     pub(super) fn start_key_restore(
         &self,
         wanted: &RestoreKeysRequest,
@@ -183,7 +187,7 @@ impl Api {
         Ok(operation?)
     }
 
-    /// Starts to hash the keys at `revision`; 0: at the current one.
+    /// Starts to hash the keys at `revision`, or at the current revision if that is 0.
     pub(super) fn start_hash(
         &self,
         revision: i64,
@@ -196,7 +200,7 @@ impl Api {
         })
     }
 
-    /// Starts the compaction of the history before `revision`; 0: all of it.
+    /// Starts to compact the history at `revision`, or as far as is safe if that is 0.
     pub(super) fn start_compaction(
         &self,
         revision: i64,
@@ -284,7 +288,7 @@ pub(super) fn snapshot(stored: &StoredSnapshot) -> Snapshot {
     }
 }
 
-/// The member reports that size of the snapshots that it has taken last.
+/// Adds the uncompressed size, which the member's status has only for the newest full and delta snapshots.
 fn with_uncompressed_size(mut snapshot: Snapshot, status: &EtcdMemberStatus) -> Snapshot {
     let mut newest = status
         .snapshots

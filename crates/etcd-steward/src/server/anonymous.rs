@@ -1,5 +1,7 @@
-//! Limits the snapshots of callers without a certificate. Gardener calls once and fails on any refusal, so the limit of the
-//! cluster only delays: all who wait share the next snapshot. Only an address that has had its share is refused.
+//! Rate-limits the snapshots of callers without a certificate.
+//!
+//! There are two limits. The limit for the cluster only delays, because Gardener calls once and fails on any refusal:
+//! all callers that wait share the next snapshot. The limit for each IP address refuses further calls.
 
 use std::{
     collections::HashMap,
@@ -17,17 +19,18 @@ use tokio::{
 use super::error::ApiError;
 use crate::operations::wait;
 
-/// After a burst of so many snapshots, one is allowed in each interval.
+/// The size of the token buckets. After this many snapshots in a row, one is allowed per [`INTERVAL`].
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_mins(1);
 /// A snapshot counts for at least this multiple of its duration, so that a large database isn't read without a pause.
 const DURATION_FACTOR: u32 = 4;
 
-/// A token bucket, as the time at which it is full again.
+/// A token bucket, stored as the time at which it is full again.
 #[derive(Debug, Clone, Copy, Default)]
-struct Allowance(Option<Instant>);
+struct TokenBucket(Option<Instant>);
 
-impl Allowance {
+impl TokenBucket {
+    /// The time until the bucket is full again.
     fn debt(self) -> Duration {
         self.0.map_or(Duration::ZERO, |full| {
             full.saturating_duration_since(Instant::now())
@@ -39,7 +42,7 @@ impl Allowance {
         self.debt().saturating_sub(INTERVAL * (BURST - 1))
     }
 
-    /// However often this is called, the delay is at most one `cost`.
+    /// Takes `cost` from the bucket. The debt is capped, so the delay never exceeds one `cost`.
     fn spend(&mut self, cost: Duration) {
         self.0 = Some(Instant::now() + self.debt().min(INTERVAL * (BURST - 1)) + cost);
     }
@@ -47,15 +50,15 @@ impl Allowance {
 
 #[derive(Debug, Default)]
 struct Snapshots {
-    allowance: Allowance,
-    /// The last snapshot with `final` and the last one without, and when they began.
+    bucket: TokenBucket,
+    /// The last snapshot and the time when it began, keyed by whether it was final.
     last: HashMap<bool, (Instant, watch::Receiver<Operation>)>,
 }
 
 /// Clones share their limits.
 #[derive(Debug, Clone, Default)]
 pub struct AnonymousSnapshots {
-    addresses: Arc<Mutex<HashMap<IpAddr, Allowance>>>,
+    addresses: Arc<Mutex<HashMap<IpAddr, TokenBucket>>>,
     /// Locked while a snapshot is awaited or taken. Callers get the lock in the order of their arrival.
     snapshots: Arc<tokio::sync::Mutex<Snapshots>>,
 }
@@ -70,14 +73,15 @@ impl AnonymousSnapshots {
             .delay()
     }
 
-    /// Counts a call that has got its snapshot. Calls that fail don't count: their repetition must not be refused.
+    /// Counts a call that has got its snapshot. Failed calls don't count, so that their retries aren't refused.
     pub(super) fn count(&self, address: IpAddr) {
         let mut addresses = self.addresses();
-        addresses.retain(|_, allowance| !allowance.debt().is_zero());
+        addresses.retain(|_, bucket| !bucket.debt().is_zero());
         addresses.entry(address).or_default().spend(INTERVAL);
     }
 
-    /// Returns a snapshot that has begun after this call: that of another caller, or the one of `start` when it is allowed.
+    /// Returns a snapshot that has begun after this call, and so has all of the caller's earlier writes. That is
+    /// another caller's snapshot if there is one. Otherwise this waits for the limit, and runs `start`.
     pub(super) async fn share(
         &self,
         is_final: bool,
@@ -88,22 +92,23 @@ impl AnonymousSnapshots {
         if let Some((_, operation)) = snapshots.last.get(&is_final).filter(|(begun, _)| *begun > called) {
             return Ok(operation.clone());
         }
-        sleep(snapshots.allowance.delay()).await;
+        sleep(snapshots.bucket.delay()).await;
         let begun = Instant::now();
         let operation = start.await?;
         snapshots.last.insert(is_final, (begun, operation.clone()));
         let running = operation.clone();
-        // In a task, because the snapshot goes on if the caller disconnects.
+        // The lock is kept until the snapshot ends. That needs a task, because the snapshot goes on if the caller
+        // disconnects.
         tokio::spawn(async move {
             wait(running, None).await;
             snapshots
-                .allowance
+                .bucket
                 .spend(INTERVAL.max(begun.elapsed() * DURATION_FACTOR));
         });
         Ok(operation)
     }
 
-    fn addresses(&self) -> MutexGuard<'_, HashMap<IpAddr, Allowance>> {
+    fn addresses(&self) -> MutexGuard<'_, HashMap<IpAddr, TokenBucket>> {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

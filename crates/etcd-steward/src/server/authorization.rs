@@ -1,4 +1,20 @@
-//! Which caller may make which call. Users may make all but `ApplyUsers`. Druid's own programs may make those that are listed here.
+//! Decides which caller may make which call. [`super::tls`] derives the [`Caller`] from its certificate.
+//!
+//! Users may make all calls but `ApplyUsers`. Druid's own programs may make only those that are listed here.
+//!
+//! # Invariants
+//!
+//! - A member's certificate alone allows no call that changes data or the membership.
+//! - Only the etcd-controller may call `ApplyUsers`, because whoever creates users can read all keys.
+//! - A forwarded request has no more rights than the forwarding steward claims for the original caller, and only
+//!   requests for snapshots can be forwarded.
+//!
+//! # Example
+//!
+//! Anonymous snapshots are enabled, and Gardener calls `/snapshot/full` on the follower `main-1` without a certificate.
+//! `main-1` forwards the request to the leader with its own certificate and `druid-forwarded-for: anonymous`. The
+//! leader applies the limits for anonymous callers. It would refuse the same header on `/snapshot/delta`, and ignore it
+//! if it came from a caller without a certificate.
 
 use axum::http::{HeaderValue, Method, Request};
 
@@ -10,15 +26,16 @@ const PUBLIC: [&str; 2] = ["/grpc.health.v1.Health/", "/healthz"];
 pub(super) const FULL_SNAPSHOT: &str = "/snapshot/full";
 pub(super) const DELTA_SNAPSHOT: &str = "/snapshot/delta";
 
-/// The header with which a steward says for whom it calls. It can only take rights away.
+/// The header in which a forwarding steward says whether the original caller had a client certificate. It counts only
+/// from a member, or from a caller that may take the snapshot anyway.
 pub(super) const FORWARDED_FOR: &str = "druid-forwarded-for";
 const CLIENT: &str = "client";
 const ANONYMOUS: &str = "anonymous";
 
-/// How a request has come by its permission. The default: by the caller's own certificate.
+/// How a request was authorized. The default means by the caller's own certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Access {
-    /// The first caller may do only what anybody may.
+    /// The original caller has no right of its own to this call, and gets only what is open to anybody.
     pub(super) is_anonymous: bool,
     /// Another steward has passed the request on.
     pub(super) is_forwarded: bool,
@@ -31,8 +48,8 @@ impl Access {
     }
 }
 
-/// Beyond the rights of their certificates, members may forward requests for snapshots, and with `allows_anonymous` anybody
-/// may request a full snapshot.
+/// Authorizes a request. Beyond the rights of a certificate, which [`check`] knows, there are two exceptions: members
+/// may forward requests for snapshots, and with `allows_anonymous` anybody may request a full snapshot.
 pub(super) fn access<B>(request: &Request<B>, allows_anonymous: bool) -> Result<Access, ApiError> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let (method, path) = (request.method(), request.uri().path());
@@ -56,6 +73,7 @@ pub(super) fn access<B>(request: &Request<B>, allows_anonymous: bool) -> Result<
     }
 }
 
+/// Checks a call against the rights of the caller's own certificate.
 fn check(caller: &Caller, method: &Method, path: &str) -> Result<(), ApiError> {
     if PUBLIC.iter().any(|prefix| path.starts_with(prefix)) {
         return Ok(());
@@ -66,8 +84,8 @@ fn check(caller: &Caller, method: &Method, path: &str) -> Result<(), ApiError> {
         Caller::Loopback => true,
         // Whoever makes users can read all keys, which no other call allows.
         Caller::Client(_) => rpc(path) != Some("ApplyUsers"),
-        // The steward that defragments a member has that member's steward move the clients, and tells it how it went. Neither
-        // changes data or members.
+        // A steward that defragments another member has that member's steward drain it, and then reports the result to
+        // it. Neither call changes data or the membership.
         Caller::Member => {
             only_reads(method, path) || matches!(rpc(path), Some("Drain" | "RecordDefragmentation"))
         }
@@ -123,7 +141,7 @@ fn only_reads(method: &Method, path: &str) -> bool {
             .iter()
             .any(|verb| rpc.starts_with(verb));
     }
-    // Not each GET: clients of etcd-backup-restore take snapshots with it.
+    // The paths are listed because not every GET only reads: clients of etcd-backup-restore take snapshots with it.
     let is_view = matches!(
         path,
         "/snapshot/latest" | "/member" | "/operations" | "/config" | "/metrics"

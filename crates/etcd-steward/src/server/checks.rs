@@ -1,5 +1,5 @@
-//! What a controller has this member show before it stops etcd: that it can write to the store, and that etcd 3.6 can start on
-//! its data.
+//! Checks that a controller requests before it stops etcd: that this member can write to the store, and that etcd 3.6
+//! can start on its data.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -15,11 +15,12 @@ use tokio::{
 
 use super::{Api, error::ApiError};
 
-/// Controllers wait 10 seconds for an answer.
+/// The timeout of the store's check, which is below the 10 seconds that controllers wait for an answer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
-/// A search that takes longer goes on in the background.
+/// How long a call waits for the search for v2 data. A search that takes longer goes on in the background.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-/// A search reads the whole log, and the etcd-controller asks at each reconcile.
+/// How long the result of a search is cached. A search reads the whole WAL, and the etcd-controller asks at each
+/// reconcile.
 const SEARCH_VALIDITY: Duration = Duration::from_mins(1);
 
 /// The latest checks. Clones share them.
@@ -36,6 +37,7 @@ enum Search {
 }
 
 impl Api {
+    /// Checks that this pod has the store that `snapshot` names, and can write to it. `obstacle` is empty on success.
     pub(super) async fn probe_store(&self, snapshot: &CreateSnapshotRequest) -> CheckStoreResponse {
         let probe = async {
             self.check_store(snapshot)?;
@@ -59,12 +61,13 @@ impl Api {
         self.checks.store_obstacle.borrow().clone()
     }
 
-    /// 0 until etcd has answered.
+    /// The size of the database file, or 0 until etcd has reported it.
     pub(super) fn db_size_bytes(&self) -> u64 {
         let size = self.context.status.read(|status| status.db_size.clone());
         size.and_then(|size| quantity::bytes(&size).ok()).unwrap_or(0)
     }
 
+    /// Searches the data directory for data of etcd's v2 API. The response isn't `done` while the search still runs.
     pub(super) async fn search_v2_data(&self) -> Result<GetV2DataResponse, ApiError> {
         let mut latest = self.checks.v2_search.lock().await;
         latest.take_if(|search| matches!(search, Search::Done(at, _) if at.elapsed() > SEARCH_VALIDITY));

@@ -22,7 +22,7 @@ pub(super) enum ApiError {
     },
     #[error("this member has no backup store: set spec.backup.store, or wait until that has reached the pod")]
     NoStore,
-    /// Another steward owns the backups. Holds its URL.
+    /// The steward with this URL owns the backups.
     #[error("the steward beside the leader owns the backups: ask {0}")]
     NotOwner(String),
     #[error(

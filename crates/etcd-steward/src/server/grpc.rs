@@ -45,8 +45,8 @@ pub(super) fn routes(api: &Api) -> Routes {
             .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    // Both versions, since not every client supports the newer one. A test shows that the descriptors are
-    // valid.
+    // Both versions of reflection are served, because not every client supports the newer one. Building them can't
+    // fail: a test shows that the descriptors are valid.
     if let (Ok(v1), Ok(v1alpha)) = (reflection().build_v1(), reflection().build_v1alpha()) {
         builder.add_service(v1).add_service(v1alpha);
     }
@@ -163,8 +163,7 @@ impl From<ApiError> for Status {
     }
 }
 
-// FOLDED: The service for the users of EtcdUsers.
-
+/// The service with which the etcd-controller applies the users of EtcdUsers.
 #[tonic::async_trait]
 impl UsersService for Api {
     async fn apply_users(
@@ -172,7 +171,7 @@ impl UsersService for Api {
         request: Request<ApplyUsersRequest>,
     ) -> Result<Response<ApplyUsersResponse>, Status> {
         let users = request.into_inner().users;
-        users.iter().try_for_each(check)?;
+        users.iter().try_for_each(validate_user)?;
         let applied = self.users.apply(&users).await.map_err(|error| ApiError::Failed {
             reason: error.reason().to_owned(),
             message: error_chain(&error),
@@ -182,7 +181,9 @@ impl UsersService for Api {
     }
 }
 
-fn check(user: &User) -> Result<(), ApiError> {
+/// Rejects incomplete permissions, and names without the suffix of EtcdUsers, so that the call can't change `root`, the
+/// stewards' user or anybody else's.
+fn validate_user(user: &User) -> Result<(), ApiError> {
     let mut permissions = user.permissions.iter();
     let fault = if !user.name.ends_with(USER_SUFFIX) {
         format!("its name must end in {USER_SUFFIX}")

@@ -1,4 +1,16 @@
-//! Holds etcd stopped, so that no client can write during and after a final snapshot.
+//! Answers `HoldEtcd`: keeps etcd stopped, so that no client can write during or after a final snapshot.
+//!
+//! # Invariants
+//!
+//! - A hold expires unless it is renewed, so a caller that has crashed can't keep the cluster down.
+//! - The response describes the database only after etcd has exited cleanly. Only then does the file have every write
+//!   that the member has acknowledged.
+//!
+//! # Example
+//!
+//! Before a hibernation, the etcd-controller holds all three members, and repeats the call until they report `stopped`.
+//! `main-0` reports the applied index 812, and the others 811. So the final snapshot is taken from the database of
+//! `main-0`. If the etcd-controller had crashed before that, the members would have started again after five minutes.
 
 use std::{io, time::Duration};
 
@@ -6,10 +18,12 @@ use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use super::{Api, error::ApiError};
 
-/// The cluster serves again after this time if the caller is gone.
+/// A hold expires after this time, unless the caller renews it.
 const HOLD_TIME: Duration = Duration::from_mins(5);
 
 impl Api {
+    /// Starts, renews or releases the hold, and returns the present state without waiting for etcd to stop.
+    /// `Unspecified` only reads the state.
     pub(super) fn change_hold(&self, action: HoldAction) -> Result<HoldEtcdResponse, ApiError> {
         let etcd = &self.context.etcd;
         match action {
@@ -38,6 +52,7 @@ impl Api {
         })
     }
 
+    /// The cluster and the Raft position of the database. `None` if there is none, or etcd hasn't closed it cleanly.
     pub(super) fn closed_database(&self) -> io::Result<Option<ClosedDatabase>> {
         let Some(database) = self.context.closed_database()? else {
             return Ok(None);

@@ -66,8 +66,8 @@ pub(super) fn routes(api: Api) -> Router {
         .with_state(api)
 }
 
-/// All parameters are in the query. A client that sends them in a body must not get an operation with the
-/// defaults.
+/// Rejects requests with a body. All parameters are in the query, and a client that sends them in a body must not get
+/// an operation with the defaults.
 async fn reject_bodies(request: Request, next: Next) -> Response {
     if request.body().is_end_stream() {
         return next.run(request).await;
@@ -187,7 +187,7 @@ async fn operation(
     Ok(Json(json::operation(&wait(operation, Some(limit)).await)).into_response())
 }
 
-/// The configuration of the running etcd. It names files with secrets, and has none itself.
+/// Returns the configuration of the running etcd. It names files with secrets, but contains none.
 async fn config(State(api): State<Api>) -> Result<Response, Problem> {
     let text = api.running_config.text().map_err(|error| {
         if error.kind() == ErrorKind::NotFound {

@@ -1,5 +1,5 @@
-//! The members as the API shows them: as the cluster lists them, with the status that each one returns. The
-//! steward knows more about its own member, also while that doesn't answer.
+//! Describes the members for the API: etcd's member list, with the status that each member returns. For its own member,
+//! the steward adds its conditions and progress, which it knows even while etcd doesn't answer.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::{Api, error::ApiError};
 use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_members};
 
-/// A learner accepts calls, but answers only when it has caught up.
+/// The short timeout for the status of a learner, which accepts calls but answers only when it has caught up.
 const LEARNER_TIMEOUT: Duration = Duration::from_millis(300);
 const NEVER_STARTED: &str = "it has never started";
 const CATCHING_UP: &str = "a learner that catches up and doesn't answer yet, or has never started";
@@ -41,7 +41,8 @@ impl Api {
         Ok(members)
     }
 
-    /// Asks this steward's own member, or another one first while it hasn't joined and would only time out.
+    /// Lists the members, without a quorum. Until this steward's own member has started, the others are asked first,
+    /// because a call to it would only time out.
     async fn member_list(&self) -> Result<MemberListResponse, EtcdError> {
         let context = &self.context;
         let is_started = |status: &EtcdMemberStatus| status.state == Some(MemberState::Started);
@@ -59,8 +60,8 @@ impl Api {
         list_members(&mut client, Consistency::Local).await
     }
 
-    /// Removes a member from the cluster. Returns false if the cluster doesn't list it. This steward's own member can only
-    /// leave a cluster that goes on with foreign voters.
+    /// Removes a member from the cluster. Returns false if the cluster doesn't list it. This steward's own member may
+    /// be named only if the cluster has foreign voters, which carry it on.
     pub(super) async fn remove_member(&self, name: &str) -> Result<bool, ApiError> {
         let may_leave = self
             .context
@@ -76,10 +77,12 @@ impl Api {
         Ok(self.maintenance.remove_member(name, is_named).await?)
     }
 
-    /// What the steward has found on its volume since it was started.
+    /// What the steward has found on its volume since it was started. Other stewards base their start-up decisions on
+    /// it.
     pub(super) fn own_volume(&self) -> Volume {
         let (contents, position) = self.context.volume_contents.get_with_position();
         let (mut raft_applied_index, mut lineage) = (position.applied_index, position.lineage);
+        // Once etcd runs, the position that was read from the volume is stale, and the status has the current one.
         if let VolumeContents::Running(_) = contents {
             let reported = self.context.status.read(|status| status.raft_applied_index);
             raft_applied_index = reported.map_or(0, i64::cast_unsigned);
@@ -146,7 +149,8 @@ impl Api {
         member
     }
 
-    /// The cluster has no name for a member that has never started: it is found by its peer URLs.
+    /// The name of a listed member. etcd lists no name for one that has never started, so that one is looked up in the
+    /// configuration by its peer URLs.
     fn name_of(&self, listed: &etcd_client::Member) -> String {
         let has_url = |url: &String| listed.peer_urls().contains(url);
         let mut wanted = self.context.cluster.members.iter();
@@ -205,7 +209,7 @@ fn add_status(member: &mut Member, status: &StatusResponse, id: u64) {
     member.revision = status.header().map_or(0, etcd_client::ResponseHeader::revision);
 }
 
-/// The steward's own member, while neither it nor another one answers.
+/// Describes the steward's own member from its last status, for when no member list has it.
 fn last_known(name: &str, status: &EtcdMemberStatus) -> Member {
     let mut member = Member {
         name: name.to_owned(),

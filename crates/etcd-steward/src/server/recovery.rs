@@ -1,4 +1,21 @@
-//! What is left of this member, for a recovery from the loss of the quorum.
+//! Answers `GetRecoveryState`: decides whether this member serves, could vote, has lost its data, or has stopped for a
+//! recovery. The opstask-controller bases a recovery or a rewind on these answers. See
+//! docs/design/0031-quorum-loss-recovery.md.
+//!
+//! # Invariants
+//!
+//! - A member is `Serving` only after a linearizable read, which proves that its cluster has a quorum.
+//! - A member is `Stopped` only if its volume has the mark of this very recovery, which keeps etcd stopped after a
+//!   restart of the pod too. Otherwise the old cluster could regain its quorum beside the new one: a split brain.
+//! - A member whose state isn't known is `Unspecified`, never `Lost` or `Stopped`. Either of those would count as
+//!   evidence that the old cluster can't come back.
+//!
+//! # Example
+//!
+//! `main-1` and `main-2` have lost their volumes, and answer `Lost`. The etcd of `main-0` runs, but its linearizable
+//! read times out, so it answers `Intact`, with revision 4200 from its database file. The task orders all members to
+//! stop. `main-0` answers `Stopped` once its etcd has exited and its volume is marked. If that volume is read-only, it
+//! answers `Unspecified`, and the recovery doesn't go on.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,12 +40,14 @@ use crate::{
     volume::recovery_mark,
 };
 
-/// Without a quorum, a linearizable read only ends by a time limit. This one is longer than an election.
+/// Without a quorum, a linearizable read ends only by a timeout. This one is longer than an election, so that an
+/// election isn't mistaken for a lost quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Leaves time for the rest of the call.
+/// The timeout for reading all EtcdMembers. It leaves time for the rest of the call.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Api {
+    /// This member's state, with the checks of its database and of the backups that `request` asks for.
     pub(super) async fn recovery_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
         let (mut state, backups_check, restored_cluster) = tokio::join!(
             self.own_state(request),
@@ -39,7 +58,8 @@ impl Api {
         match restored_cluster {
             Ok(cluster) => state.restored_cluster_id = cluster.unwrap_or_default(),
             Err(_) if state.availability() == Availability::Serving => {}
-            // Its cluster may have been replaced, and the order to stop wouldn't reach it.
+            // Without the EtcdMembers, this steward can't tell whether a restore has replaced its cluster, and the
+            // order to stop wouldn't reach it. So its state counts as unknown.
             Err(error) => {
                 state.set_availability(Availability::Unspecified);
                 let (type_, reason) = (condition::INITIALIZED, condition::RECORD_UNREADABLE);
@@ -50,7 +70,8 @@ impl Api {
         state
     }
 
-    /// The cluster that the latest restore has made, by the records of all members, silent ones included.
+    /// The ID of the cluster that the latest restore has made. It is read from the EtcdMembers, so it covers members
+    /// whose stewards don't answer. `None` also if the request doesn't ask for an inspection.
     async fn restored_cluster(&self, request: &GetRecoveryStateRequest) -> anyhow::Result<Option<String>> {
         let Some(kubernetes) = self.context.kubernetes.as_ref().filter(|_| request.inspect) else {
             return Ok(None);
@@ -62,6 +83,8 @@ impl Api {
         Ok(EtcdMemberStatus::restored_cluster(&statuses).map(str::to_owned))
     }
 
+    /// Checks the backups: by a trial restore for a rehearsal, and otherwise by reading them. `None` if the request
+    /// asks for neither, or there is no store.
     async fn check_backups(&self, request: &GetRecoveryStateRequest) -> Option<SourceCheck> {
         if let Some(point) = &request.rehearse {
             let (context, store) = (self.context.clone(), Arc::clone(&self.backups.as_ref()?.store));
@@ -89,6 +112,7 @@ impl Api {
         )
     }
 
+    /// Finds out whether the member serves, and if it doesn't, what its volume has.
     async fn own_state(&self, request: &GetRecoveryStateRequest) -> GetRecoveryStateResponse {
         let (context, recovery_uid) = (&self.context, request.recovery_uid.as_str());
         let runs = context.etcd.running().borrow().is_some();
@@ -152,9 +176,9 @@ impl Api {
         state
     }
 
-    /// `None` if a linearizable read times out.
+    /// The cluster's revision by a linearizable read, or `None` if that times out.
     async fn read_revision(&self) -> Result<Option<i64>, etcd::EtcdError> {
-        // Outside the limit: a busy etcd takes seconds to check the password.
+        // Connecting doesn't count towards the timeout, because a busy etcd takes seconds to check the password.
         let mut client = self.context.connector.local().await?;
         timeout(READ_TIMEOUT, etcd::revision(&mut client))
             .await
@@ -162,6 +186,7 @@ impl Api {
             .transpose()
     }
 
+    /// Describes the new cluster, if this member has restored it for this recovery.
     async fn recovered_cluster(
         &self,
         status: &EtcdMemberStatus,
@@ -174,6 +199,7 @@ impl Api {
         })
     }
 
+    /// Adds the summary of the database file to `state`, if it can be read. An inspection also checks its content.
     async fn add_database(&self, state: &mut GetRecoveryStateResponse, request: &GetRecoveryStateRequest) {
         let data_dir = self.context.data_dir.clone();
         let read = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir));
@@ -208,6 +234,7 @@ pub(super) fn restore_point(point: &proto::RestorePoint) -> Option<RestorePoint>
     })
 }
 
+/// What is known about a member that completes no linearizable read.
 #[derive(Debug)]
 struct MemberWithoutQuorum<'a> {
     /// Whether its etcd runs.
@@ -215,22 +242,24 @@ struct MemberWithoutQuorum<'a> {
     is_learner: bool,
     /// Whether its volume has the mark of the recovery in question.
     is_marked: bool,
-    /// Why its etcd isn't started.
+    /// The reason why the steward doesn't start etcd, from the condition `Initialized`.
     waits_for: Option<&'a str>,
     contents: VolumeContents,
 }
 
 impl MemberWithoutQuorum<'_> {
+    /// What the member could contribute to a quorum. The first arm that matches decides.
     fn availability(&self) -> Availability {
         use VolumeContents::{Damaged, Empty, Outdated, Starting};
         match (self.waits_for, &self.contents) {
             (Some(condition::RECOVERING), _) if self.is_marked => Availability::Stopped,
-            // It couldn't record that it has to stay stopped.
+            // The member couldn't write the mark that keeps it stopped, whatever its volume has.
             (Some(condition::VOLUME_READ_ONLY | condition::VOLUME_UNWRITABLE), _) => {
                 Availability::Unspecified
             }
             (Some(condition::DATA_STALE | condition::DATA_OF_OTHER_CLUSTER), _)
             | (_, Empty | Damaged | Outdated | Starting) => Availability::Lost,
+            // A learner may have data, but it has no vote.
             (None, _) if self.runs && self.is_learner => Availability::Lost,
             (None, _) if self.runs => Availability::Intact,
             (Some(condition::DATA_UNCONFIRMED), _) => Availability::Intact,

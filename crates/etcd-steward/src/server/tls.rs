@@ -1,5 +1,5 @@
-//! TLS of the API, and who a caller is by its certificate. Files that change are read again at the next
-//! connection.
+//! TLS for the API, and the authentication of callers by their certificates. Files that change are read again at the
+//! next connection.
 
 use std::{
     collections::BTreeMap,
@@ -35,18 +35,19 @@ pub enum TlsError {
     Invalid { path: PathBuf, message: String },
 }
 
+/// Who makes a request, according to its client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// It has no certificate that this steward accepts.
+    /// The caller has no certificate that this steward accepts.
     Anonymous,
-    /// It has a client certificate for this Etcd, or an allowed one of the user's own CA. Holds the URI or the
-    /// subject.
+    /// The caller has a client certificate for this Etcd, or an allowed one of the user's own CA. The text is its URI
+    /// or subject.
     Client(String),
-    /// Its certificate of the user's CA has none of the allowed names. Holds the subject.
+    /// The caller's certificate is of the user's CA, but has none of the allowed names. The text is its subject.
     Unlisted(String),
-    /// It has the certificate that Druid has issued for the stewards of this Etcd.
+    /// The caller has the certificate that Druid has issued for the stewards of this Etcd.
     Member,
-    /// A controller of Druid. Holds its name.
+    /// The caller is the controller of Druid with this name.
     Controller(String),
     /// The API is served without TLS, on a loopback address.
     Loopback,
@@ -67,9 +68,9 @@ type Fingerprint = BTreeMap<&'static str, (Option<SystemTime>, u64)>;
 #[derive(Debug)]
 pub struct LoadedCertificates {
     pub server: Arc<ServerConfig>,
-    /// Of the CAs that the etcd-controller has issued.
+    /// The hash of the CAs that the etcd-controller has issued.
     pub ca_hash: String,
-    /// Accepts only certificates of those CAs.
+    /// Accepts only certificates of the etcd-controller's CAs.
     managed_verifier: Arc<dyn ClientCertVerifier>,
     custom: Option<CustomCertificates>,
     /// `spec.backup.tls.allowedClientNames`.
@@ -123,7 +124,8 @@ impl Certificates {
         }
     }
 
-    /// Hash of all files of the Secret. `None` without the private key, which keeps others from guessing passwords by it.
+    /// A hash of all files of the Secret, for the member's status. `None` unless the private key is among them, which
+    /// acts as a salt: without it, readers of the status could guess passwords by the hash.
     pub fn secret_hash(&self) -> Option<String> {
         let [_, _, key] = MANAGED;
         let entries = std::fs::read_dir(&self.folder).ok()?.flatten();
@@ -165,7 +167,7 @@ impl Certificates {
         let now = rustls::pki_types::UnixTime::now();
         let accepts =
             |verifier: &dyn ClientCertVerifier| verifier.verify_client_cert(leaf, intermediates, now).is_ok();
-        // The user's CA can sign any URI, so those of Druid count only with Druid's signature.
+        // The user's CA can sign any URI, so Druid's URIs count only in a certificate of Druid's own CA.
         if accepts(&*loaded.managed_verifier) {
             return self.managed_caller(&parsed);
         }
@@ -188,7 +190,8 @@ impl Certificates {
         }
     }
 
-    /// Members and clients have the same URI, which stewards of earlier releases require of both. Only members have hosts.
+    /// Identifies the caller by a certificate of Druid's own CA. Members and clients have the same URI, because
+    /// stewards of earlier releases require it of both. Only the certificates of members have DNS names.
     fn managed_caller(&self, certificate: &X509Certificate<'_>) -> Caller {
         let names = alternative_names(certificate);
         let has_hosts = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
@@ -204,8 +207,8 @@ impl Certificates {
     }
 }
 
-/// Users can put anything into the Secrets of `spec.backup.tls`, and Druid needs its access to the steward all the
-/// same. So only an error in Druid's own certificate is returned.
+/// Loads all certificates. An error in those of `spec.backup.tls` is only logged: users can put anything into these
+/// Secrets, and Druid must not lose its own access to the steward by that.
 fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<LoadedCertificates, TlsError> {
     let [ca, cert, key] = MANAGED.map(|file| folder.join(file));
     let managed = Arc::new(certified(&cert, &key)?);
@@ -251,7 +254,7 @@ fn read_allowed_names(folder: &Path) -> Result<Vec<String>, TlsError> {
     }
 }
 
-/// `None` if the Etcd has none.
+/// Loads the certificates of `spec.backup.tls`. `None` if the Etcd has none.
 fn read_custom(folder: &Path) -> Result<Option<CustomCertificates>, TlsError> {
     let [ca, cert, key] = CUSTOM.map(|file| folder.join(file));
     if !cert.exists() {

@@ -20,8 +20,8 @@ use crate::{
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the start waits for the API server. On good data etcd must start without it: the API server may
-/// use this very etcd.
+/// How long the start waits for the API server. A member with intact data must start without it, because the API server
+/// may depend on this very etcd.
 const PREVIOUS_STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn connect(

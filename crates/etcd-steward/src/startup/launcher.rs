@@ -18,7 +18,8 @@ use crate::{
     volume,
 };
 
-/// The launcher never ends its session, so the server is given up after this time.
+/// How long a shutdown waits for the server. A graceful one would never finish, because the launcher never ends its
+/// session.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) fn spawn(
@@ -68,8 +69,8 @@ pub(super) fn spawn(
 fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
     // An earlier process may have left its socket, to which nothing can be bound.
     volume::remove(socket)?;
-    // A chmod afterwards would go by the name, which the other containers could have linked to another file
-    // meanwhile.
+    // The umask sets the mode, because a chmod afterwards would be a race: another container could replace the socket
+    // by a link to another file meanwhile.
     let previous = umask(Mode::from_bits_truncate(0o177));
     let listener = UnixListener::bind(socket)
         .with_context(|| format!("listen on {} for the launcher", socket.display()));

@@ -1,5 +1,5 @@
-//! Opens the object stores that the Etcd names. Faults of their Secrets show when they are used: etcd has to start
-//! all the same.
+//! Opens the object stores that the Etcd names. A fault in their Secrets shows only when a store is used, because etcd
+//! has to start in spite of it.
 
 use std::{
     collections::BTreeMap,
@@ -168,8 +168,9 @@ fn encryption(setup: &Setup, role: StoreRole) -> Encryption {
     keys.clone().map_or(Encryption::Off, Encryption::Keys)
 }
 
-/// Follows the quota in etcd's configuration, which changes without a restart of the steward. While that file is unreadable,
-/// the last quota holds, or else etcd's default.
+/// Returns a function for the size limit of snapshots. It reads the quota from etcd's configuration at each call,
+/// because that changes without a restart of the steward. While the file is unreadable, the last known quota applies,
+/// or else etcd's default.
 fn size_limit(file: impl Fn() -> PathBuf, backup: BackupSpec, is_strict: bool) -> impl Fn() -> u64 {
     let read_quota = move || {
         etcd_config::read(&file()).map(|config| {

@@ -40,14 +40,14 @@ pub(super) async fn forward(
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, NOT_OWNER, detail)
         })?;
     match answer.status() {
-        // Stewards of release 0.2.0 take no request from another steward, but one with the client's certificate.
+        // Stewards of release 0.2.0 refuse forwarded requests, but accept the client's own certificate.
         StatusCode::FORBIDDEN if !access.is_anonymous => Ok(redirect(owner, uri)),
         StatusCode::FORBIDDEN | StatusCode::TEMPORARY_REDIRECT => Err(ApiError::OwnerUnknown.into()),
         _ => Ok(answer),
     }
 }
 
-/// Only path and query are passed on, and nothing else that the caller has sent.
+/// Sends the request to the owner. Only its path and query are passed on, and nothing else that the caller has sent.
 async fn send(context: &MemberContext, owner: &str, uri: &Uri, access: Access) -> anyhow::Result<Response> {
     let member = context
         .cluster

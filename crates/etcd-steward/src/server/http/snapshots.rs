@@ -1,5 +1,8 @@
-//! The routes that take snapshots. Any steward serves the requests that etcd-backup-restore knows. Those that name or
-//! return an operation are for the backup owner, because a steward knows only its own operations.
+//! The routes that take snapshots.
+//!
+//! Any steward serves the plain requests that etcd-backup-restore knows, and forwards them to the backup owner.
+//! Requests with further parameters are redirected to the owner instead. They may name or return an operation, and a
+//! steward knows only its own operations.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -30,7 +33,8 @@ use crate::{
     },
 };
 
-/// Gardener doesn't repeat its call, so a request outlasts an election.
+/// How often a request looks for the backup owner. Gardener doesn't retry its call, so the request has to outlast an
+/// election.
 const MAX_OWNER_SEARCHES: u32 = 15;
 const OWNER_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -141,7 +145,8 @@ impl<'a> Call<'a> {
 
     async fn ask_owner(&self) -> Result<Response, Problem> {
         match self.start().await {
-            // Two stewards may each take the other for the owner. Only the first one searches.
+            // Two stewards may each take the other for the owner. To prevent a loop, a request is forwarded only once,
+            // and the first steward does the retries.
             Err(ApiError::NotOwner(owner)) if self.access.is_forwarded => Ok(redirect(&owner, self.uri)),
             Err(ApiError::NotOwner(owner)) => forward(&self.api.context, &owner, self.uri, self.access).await,
             operation => finish(operation?, false, &HeaderMap::new()).await,
@@ -154,7 +159,8 @@ impl<'a> Call<'a> {
         if self.access == Access::default() {
             return api.start_snapshot(&self.wanted, self.kind, self.marks).await;
         }
-        // Never of a stopped etcd: only who has stopped all members knows which one has the newest data.
+        // Anonymous and forwarded requests never get a snapshot of a stopped etcd. Only the caller that has stopped all
+        // members knows which one has the newest data.
         let start = api.start_snapshot_of(None, &self.wanted, self.kind, self.marks);
         let is_owner = api.backups.as_ref().is_some_and(BackupHandle::accepts_requests);
         match &api.anonymous_snapshots {
