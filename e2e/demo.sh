@@ -144,7 +144,7 @@ cat <<TOUR
   kubectl apply -f examples/task-snapshot.yaml  another snapshot (name your Etcd in it)
   druidctl status $name -w                       members, backups, and the next step for each problem
   druidctl restart $name                         replaces the pods one at a time
-  druidctl rewind $name --time "1m ago"          goes back in time, after showing what would be lost
+  druidctl rewind $name --at "1m ago"            goes back in time, after showing what would be lost
 
   To learn Druid step by step, go on with docs/tutorial.md.
 

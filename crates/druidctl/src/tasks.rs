@@ -12,14 +12,15 @@ use std::collections::BTreeSet;
 use api::{
     conditions::task as condition,
     names,
-    v1alpha1::{EtcdOpsTask, TaskResult, TaskState, find_condition},
+    v1alpha1::{EtcdOpsTask, RestorePoint, TaskResult, TaskState, find_condition},
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{
     ResourceExt as _,
     api::{ObjectMeta, PostParams},
 };
 use serde_json::{Value, json};
-use user_input::time_flags;
+use user_input::time_flags::{self, Point};
 
 use crate::{
     error::{Outcome, Result, io_error, refuse, request_error},
@@ -254,6 +255,16 @@ pub(crate) fn outcome(task: &EtcdOpsTask) -> Option<Outcome> {
         TaskState::Failed | TaskState::Rejected => Some(Outcome::Failure),
         _ => None,
     }
+}
+
+fn restore_point(point: &Point) -> RestorePoint {
+    let mut at = RestorePoint::default();
+    match point {
+        Point::Time(time) => at.time = Some(Time(*time)),
+        Point::Revision(revision) => at.revision = Some(*revision),
+        Point::Snapshot(name) => at.snapshot = Some(name.clone()),
+    }
+    at
 }
 
 #[cfg(test)]

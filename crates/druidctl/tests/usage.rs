@@ -33,6 +33,7 @@ fn wrong_usage_exits_with_2() {
         &["restore", "main"],
         &["restore", "main", "--time", "14:04"],
         &["restore", "main", "--revision", "1", "--snapshot", "a"],
+        &["rewind", "main", "--at", "1", "--revision", "1"],
         &["recover", "main", "--yes"],
         &["defrag", "main", "--min-reclaimable", "much"],
         &["wake", "main", "--replicas", "0"],

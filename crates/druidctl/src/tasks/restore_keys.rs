@@ -1,11 +1,10 @@
 //! `druidctl keys restore`: one task shows what would be written, and a second one has the user's consent to that.
 
-use api::v1alpha1::{KeyGroup, RestoreKeysConfig, RestoreKeysResult, RestorePoint};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use api::v1alpha1::{KeyGroup, RestoreKeysConfig, RestoreKeysResult};
 use serde_json::json;
 use user_input::time_flags::{self, Point};
 
-use super::TaskArgs;
+use super::{TaskArgs, restore_point};
 use crate::{
     cluster::Connection,
     error::{Outcome, Result, refuse},
@@ -87,16 +86,6 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     args.task
         .run(&target, "restore-keys", &json!({"restoreKeys": config}))
         .await
-}
-
-fn restore_point(point: &Point) -> RestorePoint {
-    let mut at = RestorePoint::default();
-    match point {
-        Point::Time(time) => at.time = Some(Time(*time)),
-        Point::Revision(revision) => at.revision = Some(*revision),
-        Point::Snapshot(name) => at.snapshot = Some(name.clone()),
-    }
-    at
 }
 
 fn add_preview(page: &mut Page, result: &RestoreKeysResult) {

@@ -4,9 +4,9 @@ use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
-use user_input::time_flags;
+use user_input::time_flags::{self, Point};
 
-use super::TaskArgs;
+use super::{TaskArgs, restore_point};
 use crate::{
     cluster::Connection,
     error::{Outcome, Result, refuse},
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    point: Point,
+    point: PointFlags,
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
@@ -30,25 +30,38 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Point {
-    /// Go back to a time: 2026-05-01T14:04:00Z, "10m ago", Unix seconds, or the output of `date`.
+struct PointFlags {
+    /// The state to go back to: a time like "10m ago", a revision, or the name of a snapshot.
+    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
+    at: Option<Point>,
+    /// Like --at, for a time: 2026-05-01T14:04:00Z, "10m ago", Unix seconds, or the output of `date`.
     #[arg(long, value_parser = time_flags::time)]
     time: Option<Timestamp>,
-    /// Go back to a revision.
+    /// Like --at, for a revision.
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
-    /// Go back to a snapshot that `backups list` shows.
+    /// Like --at, for a snapshot that `backups list` shows.
     #[arg(long)]
     snapshot: Option<String>,
 }
 
+impl PointFlags {
+    fn restore_point(&self) -> RestorePoint {
+        match &self.at {
+            Some(point) => restore_point(point),
+            None => RestorePoint {
+                snapshot: self.snapshot.clone(),
+                revision: self.revision,
+                time: self.time.map(Time),
+            },
+        }
+    }
+}
+
 pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome> {
-    let (target, point) = (connection.etcd(&args.task.name).await?, &args.point);
-    let to = RestorePoint {
-        snapshot: point.snapshot.clone(),
-        revision: point.revision,
-        time: point.time.map(Time),
-    };
+    let target = connection.etcd(&args.task.name).await?;
+    let to = args.point.restore_point();
+    let time = to.time.as_ref().map(|time| time.0);
     let mut config = RewindConfig {
         to,
         ..RewindConfig::default()
@@ -66,7 +79,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     };
     let mut page = Page::for_stderr();
     page.line(&[]);
-    for (label, text) in facts(point.time, loss.plan.as_ref(), Timestamp::now()) {
+    for (label, text) in facts(time, loss.plan.as_ref(), Timestamp::now()) {
         page.paragraph(&[Tone::Faint.of(format!("{label:10}"))], &Tone::Plain.of(text));
     }
     for warning in &result.warnings {
@@ -102,8 +115,28 @@ fn facts(time: Option<Timestamp>, plan: Option<&RestorePlan>, now: Timestamp) ->
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
     use crate::testing::now;
+
+    #[test]
+    fn at_names_the_same_points_as_the_flags_for_one_kind() {
+        #[derive(clap::Parser)]
+        struct Command {
+            #[command(flatten)]
+            point: PointFlags,
+        }
+        let point = |flag, value| Command::parse_from(["rewind", flag, value]).point.restore_point();
+        for (flag, value) in [
+            ("--time", "2026-05-01T14:04:00Z"),
+            ("--revision", "1234"),
+            ("--snapshot", "Full-00000000-00000030-1796004621.gz"),
+        ] {
+            assert_eq!(point("--at", value), point(flag, value), "{flag}");
+            assert_ne!(point("--at", value), RestorePoint::default(), "{flag}");
+        }
+    }
 
     #[test]
     fn shows_the_time_in_utc_and_the_plan() {
