@@ -1,4 +1,18 @@
-//! The fifth step of a reconcile: carries out the actions of the plan, writes the objects, and replaces the next pod.
+//! The fifth step of a reconcile: carries out the actions of the plan ([`actions`]), writes the objects ([`apply`]),
+//! and replaces the next pod ([`rollout`]).
+//!
+//! # Invariants
+//!
+//! - The Etcd has its finalizer before its StatefulSet is created. Otherwise a deletion would skip the cleanup.
+//! - Actions run before the objects are written, because they decide which parts of the layout may change.
+//! - If the spec is invalid or writing it fails, no serving pod is replaced. But that doesn't stop the renewal of
+//!   certificates, a hibernation or a rollback, which a running cluster may need.
+//!
+//! # Example
+//!
+//! An edit scales from five members to three. The action `RemoveMember` has `main-4` removed from the cluster, and
+//! lowers the layout to four replicas, with which the StatefulSet is then written. If the steward refuses the removal,
+//! the layout keeps five replicas, and the status says why.
 
 pub(crate) mod actions;
 pub(crate) mod apply;
@@ -52,7 +66,7 @@ use crate::{
     target::Target,
 };
 
-/// Executes plans, and has what their actions remember between reconciles.
+/// Executes plans, and keeps what their actions remember between reconciles.
 pub(crate) struct Executor {
     pub(crate) druid_ca: DruidCa,
     pub(crate) rollouts: Rollouts,
@@ -62,7 +76,7 @@ pub(crate) struct Executor {
     evictions: EvictionPermits,
 }
 
-/// What has come of a plan.
+/// The outcome of a plan, for the step *report*.
 pub(crate) struct Executed {
     pub(crate) result: Result<Progress, ReconcileError>,
     /// What applying the spec has changed.
@@ -73,9 +87,9 @@ pub(crate) struct Executed {
     pub(crate) members: Vec<IntendedMember>,
     /// Whether members still join. The disruption budget and their records change once more when they vote.
     pub(crate) has_joiners: bool,
-    /// When a failed grant is repeated.
+    /// When to try again if the rights for the Etcd's Jobs couldn't be granted.
     pub(crate) regrant_after: Option<Duration>,
-    /// When etcd's members are compared with the pods again.
+    /// When to compare etcd's member list with the Etcd again.
     pub(crate) compare_after: Option<Duration>,
 }
 
@@ -101,7 +115,8 @@ impl Executor {
         self.evictions.forget(&uid);
     }
 
-    /// Fails only before the plan begins. Later errors are part of the result, which is reported.
+    /// Executes the plan. Returns an error only if it fails before the plan begins. Later errors are in
+    /// [`Executed::result`], so that the status reports them.
     pub(crate) async fn execute(
         &self,
         ctx: StepContext<'_>,
@@ -112,6 +127,7 @@ impl Executor {
         let (etcd, is_watched) = (seen.etcd, matches!(seen.mandate, Mandate::Watch(_)));
         let (mut changes, mut progress, mut regrant) = (Changes::default(), Progress::Done, None);
         seen.takeover.publish(ctx, etcd).await?;
+        // A cluster that is only watched is etcd-druid's, so none of its objects may be written.
         if !is_watched {
             pass_on_recovery(ctx, etcd).await?;
             Box::pin(pass_on_addresses(ctx, etcd)).await;
@@ -121,18 +137,20 @@ impl Executor {
             Box::pin(self.evictions.give(ctx, etcd)).await;
         }
         let mut result = Box::pin(async {
-            protect(ctx, seen, certificates).await?;
-            progress = self.act(ctx, seen, &mut plan).await?;
+            update_finalizers(ctx, seen, certificates).await?;
+            progress = self.run_actions(ctx, seen, &mut plan).await?;
             let written = self.write(ctx, etcd, &mut plan, &mut changes).await?;
             Ok::<_, ReconcileError>(progress.clone().and(written))
         })
         .await;
         let has_failed = result.is_err();
         if seen.is_own && (has_failed || matches!(plan.target, Target::Keep(_))) {
-            result = self.maintain(ctx, seen, &plan, progress, result).await;
+            result = self
+                .maintain_without_spec(ctx, seen, &plan, progress, result)
+                .await;
         }
         let rollout = match &result {
-            _ if is_watched => self.rollouts.hold(ctx, etcd),
+            _ if is_watched => self.rollouts.skip(ctx, etcd),
             Ok(progress) if !has_failed => {
                 Box::pin(
                     self.rollouts
@@ -160,15 +178,15 @@ impl Executor {
         })
     }
 
-    /// Carries out the actions, each of which may release a part of the layout.
-    async fn act(
+    /// Carries out the actions in order. Each may write the change that it has prepared into the layout.
+    async fn run_actions(
         &self,
         ctx: StepContext<'_>,
         seen: &Observed<'_>,
         plan: &mut Plan<'_>,
     ) -> Result<Progress, ReconcileError> {
         let (etcd, pods) = (seen.etcd, seen.pods.as_deref().unwrap_or_default());
-        let (layout, mut all, mut holds_volumes) = (&mut plan.layout, Progress::Done, false);
+        let (layout, mut all, mut resize_must_wait) = (&mut plan.layout, Progress::Done, false);
         for action in &plan.actions {
             let progress = match action {
                 Action::Wait(progress) => progress.clone(),
@@ -201,7 +219,7 @@ impl Executor {
                     Progress::Done
                 }
                 Action::ResizeVolumes => match (&plan.target, &seen.claims) {
-                    (Target::Spec(cluster, _), Some(claims)) if !holds_volumes => {
+                    (Target::Spec(cluster, _), Some(claims)) if !resize_must_wait => {
                         resize_volumes(ctx, etcd, claims, cluster, layout).await?
                     }
                     _ => Progress::Done,
@@ -213,13 +231,14 @@ impl Executor {
                     None => Progress::Done,
                 },
             };
-            holds_volumes |= action.holds_volumes(&progress);
+            resize_must_wait |= action.holds_volumes(&progress);
             all = all.and(progress);
         }
         Ok(all)
     }
 
-    /// Writes the certificates and the objects of the target. For a spec that has failed, that ends with its error.
+    /// Writes the certificates and the objects of the target. If the spec is invalid or refused, this returns its error
+    /// after the certificates are written.
     async fn write(
         &self,
         ctx: StepContext<'_>,
@@ -232,7 +251,7 @@ impl Executor {
         }
         match &mut plan.target {
             Target::Keep(error) => error.take().map_or(Ok(Progress::Done), Err),
-            Target::Move(cluster, moving) => Box::pin(moving.apply(ctx, etcd, cluster, &plan.layout)).await,
+            Target::Move(cluster, switch) => Box::pin(switch.apply(ctx, etcd, cluster, &plan.layout)).await,
             Target::Spec(cluster, _) => {
                 let peers = ctx.config.network_policy.as_ref();
                 let isolation = peers.map(|peers| network_policy(cluster, peers, &ctx.operator.namespace));
@@ -243,9 +262,12 @@ impl Executor {
         }
     }
 
-    /// Writes the parts of the plan that need no built objects, when there are none, or they were refused. The `progress`
-    /// of a hibernation takes the place of a lasting error until the pods are gone.
-    async fn maintain(
+    /// Keeps a cluster working when no objects were built, or writing them has failed: syncs the stewards' CA bundle,
+    /// updates the clients' endpoints, and completes a hibernation.
+    ///
+    /// Until the pods of a hibernating Etcd are gone, the hibernation's `progress` is returned in place of a lasting
+    /// error.
+    async fn maintain_without_spec(
         &self,
         ctx: StepContext<'_>,
         seen: &Observed<'_>,
@@ -253,7 +275,7 @@ impl Executor {
         mut progress: Progress,
         result: Result<Progress, ReconcileError>,
     ) -> Result<Progress, ReconcileError> {
-        // A replacement of Druid's CA waits for the stewards of all Etcds.
+        // A replacement of Druid's CA waits for the stewards of all Etcds, so one invalid spec must not block it.
         let domain = &ctx.operator.platform.cluster_domain;
         let synced = self.druid_ca.sync_ca_bundle(seen.etcd, domain).await;
         if let (Err(error), Err(_)) = (&synced, &result) {
@@ -284,9 +306,9 @@ impl Executor {
     }
 }
 
-/// Updates the finalizers of the Secrets, and adds the one that keeps the Etcd until its children are deleted. An invalid
-/// Etcd gets them too.
-async fn protect(
+/// Updates the finalizers that protect the Secrets, and adds the one that keeps the Etcd until its children are
+/// deleted. An Etcd with an invalid spec gets them too.
+async fn update_finalizers(
     ctx: StepContext<'_>,
     seen: &Observed<'_>,
     certificates: &Certificates,
@@ -305,7 +327,7 @@ async fn protect(
         Mandate::Watch(_) => false,
         Mandate::Deferred | Mandate::Refused(_) => return Ok(()),
     };
-    // Certificates must still be renewed after a failure.
+    // This failure is only logged, because it must not keep certificates from being renewed.
     if let Err(error) = hold_secrets(ctx, etcd, None, protects).await {
         let error = error_chain(&error);
         warn!(error, "failed to update the finalizers of the Secrets");

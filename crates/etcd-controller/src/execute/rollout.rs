@@ -1,8 +1,22 @@
 //! Replaces the pods of an Etcd after their template has changed, one at a time, so that the quorum is kept.
 //!
 //! The StatefulSet has the update strategy `OnDelete`, so its controller creates a pod with the newest template
-//! whenever one is deleted. Each reconcile takes at most one step, and all state is that of the cluster: a
-//! rollout continues after a crash, and follows a template that changes meanwhile.
+//! whenever this module deletes one. See docs/design/0020-pod-rollouts.md.
+//!
+//! # Invariants
+//!
+//! - Each reconcile replaces at most one outdated pod, and derives that step from the cluster's state. So a rollout
+//!   continues after a crash, and follows a template that changes meanwhile.
+//! - Pods are read from the API server. A cache might lack the last deletion, and a second member would be stopped.
+//! - A pod is only deleted if its successor passes admission in a dry run. Otherwise the member would stay down.
+//! - Only serving pods wait for the maintenance window and the rollout limit. The template may repair a broken pod.
+//!
+//! # Example
+//!
+//! An edit raises the memory of three members, of which `main-0` leads. A steward confirms that all three serve, a
+//! preflight pod shows that the new size fits, and pod `main-1` is deleted. Later reconciles wait until `main-1` serves
+//! again, and then replace `main-2`. Last, `main-0` transfers the leadership and is replaced. If etcd kept crashing in
+//! the new pod of `main-1`, the edit would be rolled back, and the other two would keep their pods.
 
 mod decision;
 mod etcd_druid;
@@ -37,7 +51,7 @@ use self::{
     decision::{RolloutStep, next_step},
     limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
-    member::{Health, Member, STUCK_AFTER, add_answers, observe},
+    member::{Health, Member, STUCK_AFTER, apply_live_view, observe},
     obstacle::{Obstacle, Obstacles},
     serving::Cluster,
 };
@@ -59,17 +73,17 @@ use crate::{
     },
 };
 
-/// The pause after a step: the next one is possible at once if another pod is broken.
+/// The pause after a step. It is short because another broken pod can be replaced at once.
 const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
-/// Pause before a cluster asks again for its place among those whose pods are replaced.
+/// How often a queued rollout checks for a free slot in the [`RolloutLimit`].
 const OTHER_ROLLOUTS_INTERVAL: Duration = Duration::from_secs(30);
-/// How often a rollout asks for a member that is ready but doesn't answer the others. That is usual for a new pod, until
-/// they know its address, and no watch reports the end of it.
-const SILENT_MEMBER_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a rollout polls for what usually takes seconds, and no watch reports. For example, a new pod is ready
+/// before the other members know its address.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a rollout checks whether etcd has converted its data or has restarted, or an obstacle is gone.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// The StatefulSet and its pods as the API server has them now.
+/// The StatefulSet and its pods, read from the API server.
 struct Observed {
     set: StatefulSet,
     pods: Vec<Pod>,
@@ -78,7 +92,7 @@ struct Observed {
 /// Whether pods that serve may be replaced.
 enum Permission {
     Now,
-    /// After this time; `None`: when the spec has changed.
+    /// Not before this time has passed. `None` means not before a change of the spec or of the template, or a request.
     Later(Option<Duration>),
 }
 
@@ -86,14 +100,14 @@ enum Permission {
 enum Attempt {
     /// Nothing is in the way. The next step follows after this time, or when a watch reports a change.
     Continue(Option<Duration>),
-    /// The step is repeated after this time.
-    HeldUp(Obstacle, Duration),
+    /// An obstacle prevents the step, which is repeated after this time.
+    Blocked(Obstacle, Duration),
 }
 
 /// The result of [`Rollouts::proceed`].
 pub(crate) struct Rollout {
     pub(crate) blockage: Option<Blockage>,
-    /// When to continue if no watch may report what the replacements wait for.
+    /// When to reconcile again, since the rollout may wait for something that no watch reports.
     pub(crate) next_step: Result<Option<Duration>, ReconcileError>,
 }
 
@@ -111,8 +125,10 @@ impl Rollouts {
         }
     }
 
-    /// Replaces the next outdated pod or chooses the next of the `outdated` claims, and replaces the next lost volume, if the
-    /// Etcd allows that. `progress` is that of the spec.
+    /// Takes one step of the rollout and one towards replacing a lost volume, if the Etcd allows that.
+    ///
+    /// Members with `outdated` claims take their turns like those with outdated pods. `progress` is how far this
+    /// reconcile has come with the spec: while that is [`Progress::Preparing`], no serving pod is replaced.
     pub(crate) async fn proceed(
         &self,
         ctx: StepContext<'_>,
@@ -129,7 +145,7 @@ impl Rollouts {
             Err(error) => {
                 return Rollout {
                     next_step: Err(error),
-                    ..self.hold(ctx, etcd)
+                    ..self.skip(ctx, etcd)
                 };
             }
         };
@@ -138,15 +154,15 @@ impl Rollouts {
             |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
         let (obstacle, pod) = match take_step(ctx, &self.limit, etcd, outdated, replaces_serving).await {
             Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
-            Ok(Attempt::HeldUp(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
+            Ok(Attempt::Blocked(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
             Err(error @ ReconcileError::Steward(_)) => {
                 info!(error = error_chain(&error), "a rollout waits for a steward");
-                pause_rollout(ctx.caches, &self.limit, etcd);
-                (failure(&error), Ok(Some(SILENT_MEMBER_INTERVAL)))
+                free_slot_if_ready(ctx.caches, &self.limit, etcd);
+                (failure(&error), Ok(Some(POLL_INTERVAL)))
             }
             Err(error) => (failure(&error), Err(error)),
         };
-        // Also after an error: the rollout may wait for a member that has lost its volume.
+        // This runs even if the step has failed: the rollout may be waiting for the member whose volume is lost.
         let volume = replace_lost_volume(ctx, etcd).await;
         let obstacle = match &volume {
             Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
@@ -171,23 +187,24 @@ impl Rollouts {
 
     /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
     ///
-    /// This is all that a rollout may do while the spec is invalid, or while a recovery starts the members again: an earlier
-    /// edit must not keep them down. Then a broken pod is replaced even without a rollback: it may have options that were
-    /// corrected since, or an older etcd than the restored data.
+    /// This is all that a rollout may do while the spec can't be applied, or while a recovery starts the members again:
+    /// an earlier edit must not keep them down. During a recovery, a broken pod is replaced even without a rollback: it
+    /// may have options that were corrected since, or an older etcd than the restored data.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         let next_step = async {
-            let members_start = !is_suspended(etcd)
+            let recovery_starts_members = !is_suspended(etcd)
                 && etcd.recovery().is_some_and(|recovery| {
                     matches!(recovery.phase, RecoveryPhase::Restoring | RecoveryPhase::Joining)
                 });
-            if !may_roll_out(etcd) && !members_start {
+            if !may_roll_out(etcd) && !recovery_starts_members {
                 return Ok(None);
             }
-            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !members_start {
+            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !recovery_starts_members {
                 return Ok(None);
             }
-            let (Attempt::Continue(Some(pause)) | Attempt::HeldUp(_, pause)) =
-                take_step(ctx, &self.limit, etcd, &Claims::new(), false).await?
+            let replaces_serving = false;
+            let (Attempt::Continue(Some(pause)) | Attempt::Blocked(_, pause)) =
+                take_step(ctx, &self.limit, etcd, &Claims::new(), replaces_serving).await?
             else {
                 return Ok(None);
             };
@@ -196,13 +213,13 @@ impl Rollouts {
         let next_step = next_step.await;
         Rollout {
             next_step,
-            ..self.hold(ctx, etcd)
+            ..self.skip(ctx, etcd)
         }
     }
 
-    /// Replaces nothing in this reconcile. A rollback is still reported, or the Etcd would seem to be as its spec says.
-    pub(crate) fn hold(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
-        pause_rollout(ctx.caches, &self.limit, etcd);
+    /// Skips the rollout in this reconcile. A rollback is still reported, or the Etcd would seem to match its spec.
+    pub(crate) fn skip(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        free_slot_if_ready(ctx.caches, &self.limit, etcd);
         self.obstacles.forget(&etcd.uid().unwrap_or_default());
         Rollout {
             blockage: rollback::known_failure(ctx, etcd)
@@ -223,8 +240,7 @@ pub(crate) fn may_roll_out(etcd: &Etcd) -> bool {
     !is_suspended(etcd) && etcd.recovery().is_none()
 }
 
-/// Takes the next step of a rollout, if there is one. Without `replaces_serving`, it only replaces broken pods: the
-/// template is about to change again.
+/// Takes the next step of a rollout, if there is one. Unless `replaces_serving` is set, only broken pods are replaced.
 async fn take_step(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
@@ -240,7 +256,8 @@ async fn take_step(
         return Ok(Attempt::Continue(Some(OTHER_ROLLOUTS_INTERVAL)));
     }
     let Some(Observed { set, pods }) = observe_rollout(ctx, etcd, outdated).await? else {
-        pause_rollout(ctx.caches, limit, etcd);
+        free_slot_if_ready(ctx.caches, limit, etcd);
+        // The new spec may have reverted an edit whose preflight pod still exists.
         if !is_observed(etcd) && !ctx.caches.formed_members(etcd).is_empty() {
             preflight::cancel(ctx.client(), etcd).await?;
         }
@@ -252,21 +269,22 @@ async fn take_step(
     offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
     let is_rolled_back = rollback::known_failure(ctx, etcd).is_some();
     for member in &mut members {
-        // The template has served before, so a pod that crashes with the failed one needn't wait for a proof of it.
+        // After a rollback, the template is known to work, so a pod that crashes with the failed one is replaced at
+        // once.
         if is_rolled_back && member.is_outdated && member.is_crashing && member.health == Health::Stuck {
             member.health = Health::NotRunning;
         }
         member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
     }
-    let mut are_asked = false;
+    let mut asked_steward = false;
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
         if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
-            pause_rollout(ctx.caches, limit, etcd);
+            free_slot_if_ready(ctx.caches, limit, etcd);
             return Ok(Attempt::Continue(pause));
         }
-        // What the API server has may be out of date.
-        are_asked = members.len() > 1;
-        if are_asked {
+        // Kubernetes notices a lost node only after 40 seconds or more, so a steward has to confirm that all serve.
+        asked_steward = members.len() > 1;
+        if asked_steward {
             ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
         }
     }
@@ -275,23 +293,24 @@ async fn take_step(
         && let Some(pod) = pod_of(etcd, &pods, member.ordinal)
         && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
     {
-        pause_rollout(ctx.caches, limit, etcd);
-        return Ok(Attempt::HeldUp(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
+        free_slot_if_ready(ctx.caches, limit, etcd);
+        return Ok(Attempt::Blocked(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
     }
     match step {
         RolloutStep::Done => Ok(Attempt::Continue(None)),
         RolloutStep::WaitFor(other) => {
             info!(member = other.name, health = ?other.health, "a rollout waits for a member");
+            // A deferred update isn't blocked. It only has to notice when a member gets stuck, and replace that pod.
             if due(etcd, &set, clock::now()).map_err(ValidateError::from)? != Due::Now {
                 let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
                 return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
             }
-            let pause = if are_asked {
-                SILENT_MEMBER_INTERVAL
+            let pause = if asked_steward {
+                POLL_INTERVAL
             } else {
                 ASK_AGAIN_AFTER
             };
-            Ok(Attempt::HeldUp(
+            Ok(Attempt::Blocked(
                 Obstacle::member(other, pod_of(etcd, &pods, other.ordinal)),
                 pause,
             ))
@@ -307,11 +326,12 @@ async fn take_step(
                 members: &members,
                 outdated,
             };
-            serving::take_turn(ctx, limit, etcd, cluster, member).await
+            serving::stop_when_safe(ctx, limit, etcd, cluster, member).await
         }
     }
 }
 
+/// Deletes the pod of a member that doesn't serve. If the setup can be rolled back, this starts the timeout for that.
 async fn replace_broken(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -320,7 +340,7 @@ async fn replace_broken(
 ) -> Result<(), ReconcileError> {
     if rollback::is_on_probation(ctx, etcd) {
         match serving::record_stop(ctx, etcd, member).await {
-            // The record may be what is broken.
+            // A missing EtcdMember may be the very reason why the pod is broken.
             Err(error) if error.is_not_found() => {}
             recorded => recorded?,
         }
@@ -330,7 +350,7 @@ async fn replace_broken(
     Ok(())
 }
 
-/// Whether pods that serve may be replaced now.
+/// Whether pods that serve may be replaced now. If so, this takes a slot in the rollout limit.
 fn permission(
     limit: &RolloutLimit,
     etcd: &Etcd,
@@ -356,9 +376,9 @@ fn permission(
     Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
 }
 
-/// Frees the cluster's place in the rollout limit, but only once all its pods serve: a version that doesn't work
-/// must not reach all clusters. Call it when no further pod is replaced for now.
-fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
+/// Frees the cluster's slot in the rollout limit, but only once all its pods are ready: a version that doesn't work
+/// must not reach all clusters. Call this whenever the rollout ends or pauses.
+fn free_slot_if_ready(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
     let serves = caches.stateful_set(etcd).is_none_or(|set| {
         let status = set.status.as_ref();
         status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)
@@ -368,8 +388,8 @@ fn pause_rollout(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
     }
 }
 
-/// Reads the StatefulSet and its pods; `None` if the cached StatefulSet shows no outdated pod. Both come from the
-/// API server, since a cache may not have the last deletion yet.
+/// Reads the StatefulSet and its pods from the API server. Returns `None` if there is nothing to replace, and makes no
+/// request if the cache already shows that.
 async fn observe_rollout(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -388,7 +408,7 @@ async fn observe_rollout(
     Ok(Some(Observed { set, pods }))
 }
 
-/// Asks a steward for the state of all members. Without any steward, what the kubelets report has to do.
+/// Corrects `members` with a steward's live view. If no pod runs a steward, the kubelets' reports have to suffice.
 async fn ask_members(
     stewards: &dyn StewardCalls,
     etcd: &Etcd,
@@ -400,11 +420,12 @@ async fn ask_members(
         .filter_map(|pod| locator::in_pod(etcd, &pod.name_any()))
         .collect();
     if !running.is_empty() {
-        add_answers(members, &list_members(stewards, &running).await?);
+        apply_live_view(members, &list_members(stewards, &running).await?);
     }
     Ok(())
 }
 
+/// Deletes the member's pod with an optimistic lock, so that a broken pod which has begun to serve meanwhile stays.
 async fn replace(
     context: &Context,
     etcd: &Etcd,
@@ -425,7 +446,7 @@ async fn replace(
     Ok(())
 }
 
-/// Whether outdated pods are left to this controller.
+/// Whether there are pods or volumes to replace, and the update strategy leaves that to this controller.
 fn is_rolling(etcd: &Etcd, set: &StatefulSet, outdated: &Claims) -> bool {
     let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
     let is_on_delete = strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("OnDelete"));

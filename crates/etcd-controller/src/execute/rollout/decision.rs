@@ -1,4 +1,18 @@
 //! Decides which pod is replaced next. Pure.
+//!
+//! # Invariants
+//!
+//! - A member that serves is stopped only while the etcds of all others serve. Otherwise the quorum could be lost.
+//! - Broken pods go first, because the new template may be their repair.
+//! - A member that may still vote or recover keeps its old pod while the new template is suspect. Otherwise a bad
+//!   template would turn a passing fault into an outage.
+//! - Of the healthy members, the leader goes last, so that one leadership transfer is enough.
+//!
+//! # Example
+//!
+//! All of three pods are outdated. Member 0 leads, member 1 follows, and the image of member 2 can't be pulled. Pod 2
+//! is replaced first, since the cluster loses nothing with it. Until member 2 serves, the step is `WaitFor`: stopping
+//! member 1 would leave one voter of three. Then pod 1 is replaced, and pod 0 last.
 
 use api::quorum::majority;
 
@@ -11,50 +25,48 @@ pub(super) enum RolloutStep<'a> {
     Done,
     /// Replace a pod that the cluster doesn't depend on.
     ReplaceBroken(&'a Member),
-    /// Replace the pod of a member that serves. If it leads, another one has to lead first.
+    /// Replace the pod of a member that serves. A leader has to transfer the leadership first.
     ReplaceServing(&'a Member),
     /// This member has to serve first.
     WaitFor(&'a Member),
 }
 
-/// Broken pods come first: they may wait for exactly this template. A pod that serves is replaced
-/// only while all other members serve, the leader's last.
+/// Chooses the next step from the health of all members.
 pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     let outdated = || members.iter().filter(|member| member.is_outdated);
-    let with = |health| outdated().find(|member| member.health == health);
-    if let Some(broken) = with(Health::NotRunning) {
+    let outdated_with = |health| outdated().find(|member| member.health == health);
+    if let Some(broken) = outdated_with(Health::NotRunning) {
         return RolloutStep::ReplaceBroken(broken);
     }
-    if let Some(broken) = with(Health::Interrupted).or_else(|| with(Health::Stuck))
-        && can_give_up(broken, members)
+    if let Some(broken) = outdated_with(Health::Interrupted).or_else(|| outdated_with(Health::Stuck))
+        && may_replace_broken(broken, members)
     {
         return RolloutStep::ReplaceBroken(broken);
     }
+    // Degraded pods go first, then followers by ordinal, then the leader.
     let order = |member: &&Member| {
-        (
-            member.health != Health::Degraded,
-            member.is_leader(),
-            member.ordinal,
-        )
+        let is_not_degraded = member.health != Health::Degraded;
+        (is_not_degraded, member.is_leader(), member.ordinal)
     };
     let Some(next) = outdated().min_by_key(order) else {
         return RolloutStep::Done;
     };
-    // Outdated degraded pods go first, and don't wait for each other: the template may be their repair.
-    let missing = members.iter().filter(|member| match member.health {
+    // Outdated degraded pods don't wait for each other: their etcds serve, and the template may be their repair.
+    let unavailable = members.iter().filter(|member| match member.health {
         Health::Serving => false,
         Health::Degraded => !member.is_outdated,
         _ => true,
     });
-    let missing = missing.min_by_key(|member| member.is_outdated);
-    missing.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
+    // If several members are unavailable, prefer to report one whose pod isn't outdated.
+    let unavailable = unavailable.min_by_key(|member| member.is_outdated);
+    unavailable.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
-/// Whether the outdated pod of a member that doesn't serve may be replaced.
+/// Whether the outdated pod of a member that is [`Health::Interrupted`] or [`Health::Stuck`] may be replaced.
 ///
-/// Such a member may still vote, or recover with its old template. Its pod is therefore kept while the new template is suspect,
-/// that is, while updated pods exist and none of them gets as far as it could.
-fn can_give_up(broken: &Member, members: &[Member]) -> bool {
+/// Such a member may still vote, or recover with its old template. Its pod is therefore kept while the new template is
+/// suspect: some voters have it, and they don't get as far as the state of the cluster would allow.
+fn may_replace_broken(broken: &Member, members: &[Member]) -> bool {
     use Health::{Degraded, Serving, Stuck, Unsettled};
 
     let voters = || members.iter().filter(|member| !member.is_learner());
@@ -64,7 +76,7 @@ fn can_give_up(broken: &Member, members: &[Member]) -> bool {
             .filter(|member| !member.is_outdated)
             .map(|member| member.health)
     };
-    // A member that serves proves the template, and a quorum that doesn't need the broken one.
+    // The broken member casts no vote, and a voter that serves with the new template shows that the template works.
     if (broken.is_crashing || broken.is_learner()) && updated().any(|health| health == Serving) {
         return true;
     }
@@ -74,17 +86,19 @@ fn can_give_up(broken: &Member, members: &[Member]) -> bool {
         return true;
     }
     let quorum = majority(voters().count());
+    // The others have a quorum without the broken member, so a voter with a good template would serve.
     if count(&[Serving, Degraded]) >= quorum {
         return is_untried || updated().any(|health| health == Serving);
     }
-    // Without a quorum, a good template gets no further than an etcd that runs.
+    // Without a quorum, even a good template gets no further than `Stuck`. Each updated voter has to get that far.
     if updated().any(|health| !matches!(health, Serving | Stuck)) {
         return false;
     }
+    // A stuck etcd may still vote, so it is only stopped if no other voter serves or is about to.
     if broken.health == Stuck {
         return count(&[Serving, Degraded, Unsettled]) == 0;
     }
-    // If enough etcds run for a quorum and form none, the new template is the suspect.
+    // No etcd runs in the broken pod. If enough others run for a quorum and form none, the new template is suspect.
     is_untried || count(&[Serving, Degraded, Unsettled, Stuck]) < quorum
 }
 
@@ -94,8 +108,8 @@ mod tests {
 
     use super::*;
 
-    /// Members as words: the health (`gone`, `down`, `crashed`, `stuck`, `looping`, `wait`, `degraded`, `ok`), then `*` for the
-    /// leader, `+` for a learner, and `!` for an outdated pod.
+    /// Members as words: the health (`gone`, `down`, `crashed`, `stuck`, `looping`, `wait`, `degraded`, `ok`), then `*`
+    /// for the leader, `+` for a learner, and `!` for an outdated pod.
     fn parse(text: &str) -> Vec<Member> {
         let member = |(ordinal, word): (usize, &str)| Member {
             name: format!("t1-{ordinal}"),
@@ -173,7 +187,7 @@ mod tests {
             ("down crashed! stuck!", "wait 0"),
             ("stuck crashed! stuck!", "wait 0"),
             ("down crashed! ok! ok! ok*!", "wait 0"),
-            // No ready pod goes while another one isn't ready.
+            // No ready pod is replaced while another one isn't ready.
             ("ok! ok! degraded*!", "serving 2"),
             ("ok*! degraded ok!", "wait 1"),
             ("ok* degraded! degraded!", "serving 1"),

@@ -10,7 +10,8 @@ use kube::ResourceExt as _;
 use super::member::Member;
 use crate::objects::read::{caches::Caches, pods::pod_of};
 
-/// Takes their roles from the holders of their Leases, so that the leader goes last.
+/// Takes the roles of such members from their Leases, whose holder identity ends with the role. A rollout needs the
+/// roles to replace the leader last.
 pub(super) fn add_roles(caches: &Caches, etcd: &Etcd, pods: &[Pod], members: &mut [Member]) {
     let role = |member: &str| {
         let lease = caches.leases.get(&etcd.namespace()?, member)?;

@@ -1,5 +1,18 @@
-//! Limits how many clusters have their pods replaced at the same time. If a new version of Druid or a common change of
-//! many Etcds breaks clusters, it stops after so many of them.
+//! Limits how many clusters have their pods replaced at the same time, so that a broken version of Druid, or a bad
+//! change of many Etcds, stops after that many clusters. See docs/design/0022-pending-updates.md.
+//!
+//! # Invariants
+//!
+//! - A stuck update of Druid keeps its slot. Otherwise a broken version would reach all clusters in time.
+//! - A stuck rollout that a user has requested stops counting after [`STALE_AFTER`]. Otherwise a few broken specs would
+//!   block all users.
+//! - Against other namespaces, the long rollouts of one namespace count for at most half of the slots, rounded up.
+//!
+//! # Example
+//!
+//! The limit is 4, and an update of Druid is stuck in four clusters of namespace `one`. For ten minutes, no other
+//! rollout starts. After that, the four count as two for other namespaces, so two rollouts can start there. A fifth
+//! cluster in `one` still waits.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -40,9 +53,11 @@ impl RolloutLimit {
         }
     }
 
-    /// Whether the next pod of a cluster may be replaced. From then on it counts until [`finish`](Self::finish). A
-    /// requested rollout that `is_under_way` continues: this process may have been restarted in the middle of it. An update
-    /// of Druid needs a place all the same, because each drained node gives new pods to clusters that wait for their window.
+    /// Takes or renews a slot until [`finish`](Self::finish), and returns whether the next pod may be replaced.
+    ///
+    /// `is_under_way` says that some pods are up to date already. Such a rollout continues beyond the limit if it was
+    /// requested: slots are only kept in memory, and this process may have restarted. An update of Druid needs a slot
+    /// all the same, because draining a node also gives new pods to clusters that still wait for their window.
     pub(crate) fn start(&self, namespace: &str, uid: &str, cause: Cause, is_under_way: bool) -> bool {
         let mut rollouts = self.rollouts.lock();
         if !self.admits(&rollouts, namespace, uid, cause, is_under_way) {
@@ -62,7 +77,7 @@ impl RolloutLimit {
         true
     }
 
-    /// What [`start`](Self::start) would answer, without taking a place.
+    /// What [`start`](Self::start) would answer, without taking a slot.
     pub(super) fn may_start(&self, namespace: &str, uid: &str, cause: Cause, is_under_way: bool) -> bool {
         self.admits(&self.rollouts.lock(), namespace, uid, cause, is_under_way)
     }
@@ -78,23 +93,24 @@ impl RolloutLimit {
         if rollouts.contains_key(uid) || (is_under_way && cause == Cause::Request) {
             return true;
         }
-        // A namespace may use all places. But with long rollouts, it keeps only half of them from other namespaces.
-        let (mut taken, mut long) = (0, HashMap::<&str, usize>::new());
+        // One namespace may use all slots. But its long rollouts keep at most half of them from other namespaces.
+        let (mut taken, mut long_by_namespace) = (0, HashMap::<&str, usize>::new());
         let counted = rollouts.values().filter(|rollout| {
             rollout.cause == Cause::DruidUpdate || rollout.last_step.elapsed() < STALE_AFTER
         });
         for rollout in counted {
             if rollout.namespace != namespace && rollout.begun.elapsed() >= STALE_AFTER {
-                *long.entry(&rollout.namespace).or_default() += 1;
+                *long_by_namespace.entry(&rollout.namespace).or_default() += 1;
             } else {
                 taken += 1;
             }
         }
         let share = self.limit.div_ceil(2);
-        taken + long.into_values().map(|count| count.min(share)).sum::<usize>() < self.limit
+        let capped = long_by_namespace.into_values().map(|count| count.min(share));
+        taken + capped.sum::<usize>() < self.limit
     }
 
-    /// Frees the place of a cluster whose pods are up to date and serve, or whose Etcd is deleted.
+    /// Frees the slot of a cluster whose rollout has ended or pauses, or whose Etcd is deleted.
     pub(crate) fn finish(&self, uid: &str) {
         self.rollouts.forget(uid);
     }

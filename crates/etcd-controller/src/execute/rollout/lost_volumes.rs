@@ -1,7 +1,7 @@
-//! Gives a member a new volume when its old one is lost, if the Etcd allows that.
+//! Gives a member a new volume when its old one is lost, if `spec.maintenance.replaceLostVolumesAfter` is set.
 //!
-//! Each reconcile takes at most one step, and all state is that of the cluster, so this continues after a crash between
-//! any two steps.
+//! Each reconcile takes at most one step, and derives it from the cluster's state, so a replacement continues after a
+//! crash between any two steps. The invariants are in [`decision`]. See docs/design/0028-lost-volumes.md.
 
 mod decision;
 mod observation;
@@ -45,8 +45,8 @@ const NEXT_STEP_AFTER: Duration = Duration::from_secs(1);
 /// How often volumes are checked while a member is missing: no watch reports unschedulable pods or deleted nodes.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// Takes the next step to replace a lost volume, if there is one. Returns when to continue if no watch may report
-/// what it waits for.
+/// Takes the next step to replace a lost volume, if there is one. Returns when to reconcile again, since it may wait
+/// for something that no watch reports.
 pub(crate) async fn replace_lost_volume(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -60,6 +60,7 @@ pub(crate) async fn replace_lost_volume(
     let records = ctx.caches.members_of(etcd);
     let is_recorded =
         |record: &Arc<Guarded<EtcdMember>>| MemberOrders::of(&**record).volume_lost_since.is_some();
+    // Pods, claims and volumes aren't cached, so a healthy cluster must not get past this point.
     if !may_lack_volume && !records.iter().any(is_recorded) {
         return Ok(None);
     }

@@ -1,7 +1,17 @@
-//! How much a cluster depends on the pod of each member. Pure.
+//! Classifies the [`Health`] of each member, which says how much the cluster depends on its pod. Pure.
 //!
-//! The kubelet's report about the etcd container counts most: it follows linearizable reads. What a member's
-//! EtcdMember has counts only while the steward that writes it runs.
+//! # Invariants
+//!
+//! - A member is only `Serving` if the kubelet reports its etcd container as ready. That probe depends on linearizable
+//!   reads, so it shows that the member reaches a quorum.
+//! - The status of an EtcdMember affects the health only while the steward runs. After a crash, that status is stale.
+//! - A member that may be about to serve is `Unsettled`, and a rollout waits for it. In an election all members stop
+//!   serving for a moment, and none of them must be taken for broken.
+//!
+//! # Example
+//!
+//! The etcd of `main-1` fails its readiness probe at 12:00:00. The member is `Unsettled` until 12:01:00, and `Stuck`
+//! from then on. If its steward reports a restore, it stays `Unsettled` however long that takes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,13 +49,16 @@ const MAX_LAG: u64 = 1000;
 /// How long a starting pod may show no progress: volumes are attached, data is checked, and other members have to
 /// start.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
-/// How long a member may wait for a recovery. It also waits while it can't learn that one has ended, which a new pod may repair.
+/// How long a member that waits for a recovery counts as [`Health::Unsettled`]. A member also waits if it can't learn
+/// that the recovery has ended, which a new pod may repair.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(30);
-/// The kubelet's first report sets a pod's start time and its conditions, at most this far apart. From then on it
-/// keeps the start time, and the time of `Ready` until its status changes, also across its own restarts
-/// (`updateStatusInternal` in its status manager). So a later time proves that the pod has been ready.
+/// The kubelet's first report sets a pod's start time and its conditions, at most this far apart.
+///
+/// From then on, the kubelet keeps the start time, and changes the time of `Ready` only with its status, even across
+/// its own restarts (`updateStatusInternal` in its status manager). So a later time proves that the pod has been ready.
 const FIRST_REPORT_WITHIN: Duration = Duration::from_secs(2);
 
+/// How much the cluster depends on a member's pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
     /// There is no pod, or it is being deleted.
@@ -56,9 +69,9 @@ pub(super) enum Health {
     Interrupted,
     /// etcd was started, and keeps crashing or hasn't served for [`STUCK_AFTER`]. It may still vote.
     Stuck,
-    /// The member may serve soon: its data is restored, a recovery has stopped it, it is drained, it starts,
-    /// or it has stopped serving a moment ago.
-    /// Also if its node doesn't report, and while its pod starts with a template that nobody has asked to replace.
+    /// The member may serve soon: it starts, restores its data, catches up, is drained, was stopped by a recovery, or
+    /// has stopped serving a moment ago. This is also the state while its node doesn't report, and while its pod starts
+    /// during a pending update of Druid.
     Unsettled,
     /// etcd serves, but the pod isn't ready or the steward has a fault.
     Degraded,
@@ -66,7 +79,7 @@ pub(super) enum Health {
     Serving,
 }
 
-/// A wanted member.
+/// A member that the StatefulSet asks for, whether or not it has a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Member {
     /// The member's name in etcd, which is also that of its EtcdMember.
@@ -112,7 +125,8 @@ pub(super) fn observe(
         let status = record.and_then(|record| record.status.as_ref());
         let joins = record.is_some_and(|record| record.orders().joins_as_learner);
         let health = pod.map_or(Health::NoPod, |pod| match health(pod, status, now) {
-            // After a power failure, all pods start. An update of Druid must not reach all of them then.
+            // After a power failure all pods start at once, and look broken. A pending update of Druid must not replace
+            // all of them for that.
             Health::NotRunning | Health::Interrupted | Health::Stuck
                 if is_marked(set) && is_starting(pod, now) =>
             {
@@ -136,12 +150,14 @@ pub(super) fn observe(
     (0..u32::try_from(replicas).unwrap_or(0)).map(member).collect()
 }
 
+/// Combines the kubelet's report with the status that the member's steward has `reported`. The first rule that applies
+/// wins.
 fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Health {
     let reported = reported.filter(|_| runs_steward(pod));
     let Some(etcd) = running_container(pod, names::ETCD_CONTAINER) else {
         return health_without_etcd(pod, now);
     };
-    // The container keeps running when its etcd has exited and the data is restored.
+    // A restore or a drain must not be interrupted. The container runs meanwhile, since the launcher outlives etcd.
     if !etcd.ready && reported.is_some_and(|status| is_restoring(status) || is_drained(status)) {
         return Health::Unsettled;
     }
@@ -155,19 +171,21 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
     if etcd.started != Some(true) {
         return health_without_etcd(pod, now);
     }
+    // The container statuses of a lost node are stale, so nobody knows whether the member serves.
     if !is_node_reporting(pod) {
         return Health::Unsettled;
     }
     let not_ready = reported
         .and_then(|status| find_condition(&status.conditions, condition::READY))
         .filter(|ready| !ready.is_true());
+    // Find out since when the kubelet or the steward has seen the member as not ready.
     let since = match (etcd.ready, not_ready) {
         (true, None) if reported.is_some_and(|status| is_behind(status) || is_restarting(status)) => {
             return Health::Unsettled;
         }
         (true, None) if is_ready(pod) => return Health::Serving,
         (true, None) => return Health::Degraded,
-        // It is about to be promoted, and the others need it then.
+        // A learner that has caught up is about to be promoted, and counts for the quorum then.
         (_, Some(_)) if reported.is_some_and(|status| is_learner(status) && !is_behind(status)) => {
             return Health::Unsettled;
         }
@@ -179,13 +197,14 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
         ) => last_transition_time.as_ref(),
         (false, _) => {
             let running = etcd.state.as_ref().and_then(|state| state.running.as_ref());
-            // The container outlives its etcd, so the time of a planned stop would count as that of a failed start. On a
-            // full volume, etcd is started again and again without counting as a crash loop.
+            // The container outlives its etcd, so count from when the steward last let etcd start. Otherwise a planned
+            // stop would look like a slow start. A full volume is the exception: there etcd is started again and again
+            // without counting as a crash loop, and the timeout would never expire.
             let is_full = not_ready.is_some_and(|ready| ready.reason == condition::VOLUME_UNWRITABLE);
-            let released = initialized.filter(|initialized| initialized.is_true() && !is_full);
+            let allowed_to_start = initialized.filter(|initialized| initialized.is_true() && !is_full);
             readiness_changed_at(pod)
                 .max(running.and_then(|running| running.started_at.as_ref()))
-                .max(released.and_then(|released| released.last_transition_time.as_ref()))
+                .max(allowed_to_start.and_then(|allowed| allowed.last_transition_time.as_ref()))
         }
     };
     match since.filter(|since| has_passed(since, STUCK_AFTER, now)) {
@@ -212,7 +231,7 @@ fn health_without_etcd(pod: &Pod, now: Timestamp) -> Health {
     }
 }
 
-/// When a pod that isn't ready has stopped being so; `None` if it never was.
+/// When a pod that isn't ready was last ready; `None` if it never was.
 fn ready_until(pod: &Pod) -> Option<&Time> {
     let started = pod.status.as_ref()?.start_time.as_ref()?;
     readiness_changed_at(pod).filter(|changed| has_passed(started, FIRST_REPORT_WITHIN, changed.0))
@@ -251,7 +270,8 @@ fn is_restarting(status: &EtcdMemberStatus) -> bool {
     find_condition(&status.conditions, condition::RESTARTING).is_some_and(Condition::is_true)
 }
 
-/// Whether the steward may restart etcd although it is announced that another pod is replaced.
+/// Whether the member's etcd may restart while another member's pod is replaced: the steward has announced a restart,
+/// or a restart is due and the steward is too old to yield to a rollout.
 pub(super) fn may_restart(record: &EtcdMember) -> bool {
     record.status.as_ref().is_some_and(|status| {
         let running = status.observed_config_hash.as_ref();
@@ -264,7 +284,7 @@ fn is_learner(status: &EtcdMemberStatus) -> bool {
     status.role == Some(MemberRole::Learner)
 }
 
-/// Whether a member lags behind the leader. A learner that doesn't know its lag does.
+/// Whether a member lags behind the others. A learner that doesn't know its lag counts as lagging.
 fn is_behind(status: &EtcdMemberStatus) -> bool {
     match status.behind {
         Some(behind) => behind > 0,
@@ -272,13 +292,14 @@ fn is_behind(status: &EtcdMemberStatus) -> bool {
     }
 }
 
-/// Corrects what the API server has by what the members answer now. It learns late that a member is lost, or
-/// that another one leads.
-pub(super) fn add_answers(members: &mut [Member], answers: &[proto::Member]) {
+/// Corrects `members` with what they answer a steward now. The API server learns late that a member is lost, or that
+/// another one leads. This never makes a member healthier.
+pub(super) fn apply_live_view(members: &mut [Member], answers: &[proto::Member]) {
     let leads = |answer: &proto::Member| answer.role() == proto::MemberRole::Leader;
     let has_leader = answers.iter().any(leads);
-    // Voters without a pod count for the quorum too.
-    let lacks_voter = answers.iter().any(|answer| {
+    // A voter that isn't among `members`, such as a foreign one, counts for the quorum too. While it is unreachable, no
+    // member is safe to stop.
+    let other_voter_is_down = answers.iter().any(|answer| {
         !answer.error.is_empty()
             && answer.role() != proto::MemberRole::Learner
             && members.iter().all(|member| member.name != answer.name)
@@ -290,7 +311,7 @@ pub(super) fn add_answers(members: &mut [Member], answers: &[proto::Member]) {
             votes && answer.error.is_empty() && answer.behind < MAX_LAG
         });
         member.health = match member.health {
-            Health::Serving | Health::Degraded if lacks_voter => Health::Unsettled,
+            Health::Serving | Health::Degraded if other_voter_is_down => Health::Unsettled,
             Health::Serving if !(serves && has_leader) => Health::Unsettled,
             Health::Degraded if !serves => Health::Stuck,
             health => health,

@@ -1,4 +1,17 @@
-//! Decides when an obstacle of a rollout becomes an error in the status. Every rollout meets some that pass.
+//! Decides when an obstacle of a rollout becomes an error in the status.
+//!
+//! Every rollout meets obstacles that pass, such as a new pod that isn't ready yet. So most have a grace period.
+//!
+//! # Invariants
+//!
+//! - Each new obstacle gets its own grace period. Otherwise a long but healthy rollout would be reported as blocked.
+//! - Once a rollout is reported as blocked, it stays so until it meets no obstacle. Otherwise the error would come and
+//!   go with each crash of a pod.
+//!
+//! # Example
+//!
+//! `main-1` doesn't answer the others for 35 seconds, and later `main-2` doesn't. Nothing is reported until `main-2`
+//! has been unreachable for 45 seconds by itself.
 
 use std::time::Duration;
 
@@ -26,16 +39,16 @@ pub(super) struct Obstacle {
     /// Identifies the obstacle across reconciles, in which its description may vary.
     key: String,
     /// How long the obstacle may last before it is reported.
-    patience: Duration,
+    grace_period: Duration,
     blockage: Blockage,
 }
 
 impl Obstacle {
-    fn new(key: String, patience: Duration, code: &'static str, description: String) -> Self {
+    fn new(key: String, grace_period: Duration, code: &'static str, description: String) -> Self {
         let blockage = Blockage { code, description };
         Self {
             key,
-            patience,
+            grace_period,
             blockage,
         }
     }
@@ -57,7 +70,7 @@ impl Obstacle {
         )
     }
 
-    /// The API server would refuse the successor of a pod.
+    /// The API server would refuse the successor of a pod. This is reported at once.
     pub(super) fn refusal(refusal: &str) -> Self {
         let description = format!(
             "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, or \
@@ -66,7 +79,7 @@ impl Obstacle {
         Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
     }
 
-    /// The preflight pod has this fault, or hasn't ended yet. `consequence` says what stays because of that.
+    /// The preflight pod has this `fault`, or hasn't ended yet. `consequence` says what isn't replaced because of that.
     pub(super) fn preflight(consequence: &str, fault: Option<&str>) -> Self {
         let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
         Self::new(
@@ -77,9 +90,9 @@ impl Obstacle {
         )
     }
 
-    /// The members' data isn't that of the template's version yet. `progress` is that of its conversion.
+    /// The template's version of etcd can't read the members' data yet. `progress` is how far etcd has converted it.
     pub(super) fn conversion(progress: &Progress) -> Self {
-        let (cause, patience) = match progress {
+        let (cause, grace_period) = match progress {
             Progress::Blocked { description, .. } => (description.as_str(), FAULT_PATIENCE),
             _ => (
                 "etcd hasn't converted its data for the earlier version",
@@ -87,12 +100,17 @@ impl Obstacle {
             ),
         };
         let description = format!("outdated pods aren't replaced, because {cause}");
-        Self::new("conversion".to_owned(), patience, ROLLOUT_BLOCKED, description)
+        Self::new(
+            "conversion".to_owned(),
+            grace_period,
+            ROLLOUT_BLOCKED,
+            description,
+        )
     }
 
     /// A member has to serve first.
     pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
-        let (state, patience) = match (member.health, pod.and_then(fault_of)) {
+        let (state, grace_period) = match (member.health, pod.and_then(fault_of)) {
             (Health::NoPod, _) => ("its pod is missing or terminates", START_PATIENCE),
             (_, Some(fault)) => (fault, FAULT_PATIENCE),
             (Health::Degraded, _) => ("its steward isn't ready", FAULT_PATIENCE),
@@ -105,8 +123,8 @@ impl Obstacle {
             "outdated pods aren't replaced before member {name} serves ({state}): remove that cause, or take the change back"
         );
         Self::new(
-            format!("{name} {patience:?}"),
-            patience,
+            format!("{name} {grace_period:?}"),
+            grace_period,
             ROLLOUT_BLOCKED,
             description,
         )
@@ -129,17 +147,24 @@ fn fault_of(pod: &Pod) -> Option<&str> {
     waiting_reason(pod).or_else(|| unscheduled?.reason.as_deref())
 }
 
-/// The key of each rollout's obstacle, and from when it is reported.
+/// The last obstacle of each rollout. `None` means that it met none, and a missing entry that nothing is known.
 #[derive(Default)]
-pub(crate) struct Obstacles(PerEtcd<Option<(String, Instant)>>);
+pub(crate) struct Obstacles(PerEtcd<Option<LastObstacle>>);
+
+#[derive(Clone)]
+struct LastObstacle {
+    key: String,
+    /// When the grace period ends.
+    due: Instant,
+}
 
 impl Obstacles {
-    /// Records the obstacle that a reconcile has met in a step that `began` then. Returns what to report.
+    /// Records the obstacle of a step that started at `began`. Returns what to report, if the grace period is over.
     pub(super) fn record(&self, etcd: &Etcd, obstacle: Option<Obstacle>, began: Instant) -> Option<Blockage> {
         let uid = etcd.uid().unwrap_or_default();
         let Some(Obstacle {
             key,
-            patience,
+            grace_period,
             blockage,
         }) = obstacle
         else {
@@ -148,14 +173,14 @@ impl Obstacles {
         };
         let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
         let due = match self.0.get(&uid) {
-            // A reported rollout stays so until it moves, also if a pod that crashes changes its state.
-            Some(Some((before, due))) if before == key || due <= began => due,
-            // The controller has restarted.
+            // The same obstacle keeps its deadline, and a rollout that is reported already gets no new grace period.
+            Some(Some(last)) if last.key == key || last.due <= began => last.due,
+            // The controller has restarted, and the status shows that the grace period was over.
             None if reported.any(|error| error.code == blockage.code) => began,
-            _ => began + patience,
+            _ => began + grace_period,
         };
-        let due = due.min(began + patience);
-        self.0.set(&uid, Some((key, due)));
+        let due = due.min(began + grace_period);
+        self.0.set(&uid, Some(LastObstacle { key, due }));
         (due <= began + began.elapsed()).then_some(blockage)
     }
 
@@ -177,9 +202,11 @@ mod tests {
         for (second, key, is_reported) in [
             (0, Some("a"), false),
             (35, Some("a"), false),
+            // Another obstacle has its own grace period of 45 seconds.
             (40, Some("b"), false),
             (80, Some("b"), false),
             (85, Some("b"), true),
+            // The error stays until a step meets no obstacle.
             (86, Some("a"), true),
             (90, None, false),
             (95, Some("a"), false),

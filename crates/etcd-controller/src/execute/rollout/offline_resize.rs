@@ -20,7 +20,8 @@ pub(super) fn is_due(etcd: &Etcd) -> bool {
         .is_some_and(|volumes| volumes.reason == data_volumes_ready::RESTART_REQUIRED)
 }
 
-/// Marks the pods that are older than the pending resize of their volumes, so that each is replaced only once.
+/// Marks pods as outdated if they were created before the resize of their file system became pending. A new pod is
+/// younger than that, so each is replaced only once.
 pub(super) async fn mark_outdated(
     client: &Client,
     etcd: &Etcd,

@@ -1,5 +1,5 @@
-//! Members whose volumes are to be replaced take their turns like those with outdated pods. The rollout only chooses one:
-//! `plan/replacement.rs` goes on from the mark on its claim.
+//! Members whose volumes are to be replaced take their turns in a rollout, like those with outdated pods. The rollout
+//! only chooses the member and marks its claim. `plan/replacement.rs` continues from that mark.
 
 use api::labels;
 use k8s_openapi::api::{
@@ -12,14 +12,15 @@ use operator::apply::hash;
 use super::member::{Health, Member};
 use crate::objects::read::claims::Claims;
 
-/// The claim that this member can give up. One that doesn't serve keeps it: another pod wouldn't end the wait for it.
+/// The member's outdated claim, if the member serves. Otherwise the rollout would take the member for a broken one with
+/// an outdated pod, and replace that pod again and again without changing the claim.
 pub(super) fn claim_of<'a>(member: &Member, outdated: &'a Claims) -> Option<&'a PersistentVolumeClaim> {
     outdated
         .get(&member.ordinal)
         .filter(|_| member.health == Health::Serving)
 }
 
-/// The pod with ephemeral volumes in place of the StatefulSet's claims.
+/// Gives a preflight pod ephemeral volumes of the new class and size, in place of the StatefulSet's claims.
 pub(super) fn with_new_volumes(mut pod: Pod, set: &StatefulSet) -> Pod {
     let templates = set
         .spec
@@ -39,7 +40,8 @@ pub(super) fn with_new_volumes(mut pod: Pod, set: &StatefulSet) -> Pod {
             ..Volume::default()
         });
     }
-    // The revision tells whether a preflight pod is current, and the StatefulSet's doesn't change with its claims.
+    // The revision label tells whether a preflight pod is current. The StatefulSet's own revision doesn't cover its
+    // claim templates, so a hash takes its place.
     let revision = hash(&pod.spec);
     pod.labels_mut().insert(labels::POD_REVISION.to_owned(), revision);
     pod

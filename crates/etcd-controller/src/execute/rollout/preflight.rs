@@ -1,5 +1,18 @@
-//! Tries new images, resources, volumes and scheduling rules in a short-lived pod before the first member is stopped for
-//! them. A dry run involves neither the scheduler nor a kubelet.
+//! Tries new images, resources, volumes and scheduling rules in a short-lived *preflight pod*, before the first member
+//! is stopped for them. A dry run can't do that, because it involves neither the scheduler nor a kubelet.
+//!
+//! # Invariants
+//!
+//! - The preflight pod doesn't disturb the member: it starts no etcd server, mounts no data, and no Service selects it.
+//! - It is scheduled as if the old pod were gone. Otherwise the old pod's resources and anti-affinity would fail a
+//!   template that works.
+//! - Its result only counts for the old pod and the revision that it was created for.
+//!
+//! # Example
+//!
+//! An edit raises etcd's memory request from 1Gi to 3Gi. The preflight pod requests the additional 2Gi on the node of
+//! the old pod. If that node is too full, the pod is created again with all 3Gi, for any node that can mount the
+//! member's volume. When `etcd --version` and `etcd-steward --help` have exited with 0, the verdict is `Clear`.
 
 mod placement;
 mod sources;
@@ -36,13 +49,16 @@ const COMMANDS: [(&str, [&str; 2]); 2] = [
     (ETCD_CONTAINER, ["etcd", "--version"]),
     (STEWARD_CONTAINER, ["/etcd-steward", "--help"]),
 ];
-/// When a pod that has failed or fits nowhere is created again. The nodes may have been the cause.
+/// The age at which a preflight pod that has failed or fits nowhere is created again. The nodes may have been the
+/// cause.
 const REPEAT_AFTER: Duration = Duration::from_mins(5);
 
 pub(super) enum Verdict {
     /// Nothing speaks against the new pod.
     Clear,
+    /// The preflight pod has no result yet.
     Pending,
+    /// The preflight pod has this fault, which the new pod would have too.
     Failed(String),
     /// A quota, a policy or a full node doesn't admit the preflight pod, which says nothing about the new pod.
     Refused(String),
@@ -59,17 +75,18 @@ pub(super) async fn check(
         return Ok(Verdict::Clear);
     };
     let sources = Sources::new(&etcd.spec.volumes, before, after);
-    // Only the annotation tells: a pod gets the pull secrets of its ServiceAccount when it is created.
+    // The specs can't be compared for pull secrets, because a pod gets those of its ServiceAccount only when it is
+    // created. So an annotation is compared.
     let [pulled_with, pulls_with] =
         [old, new].map(|pod| pod.annotations().get(labels::annotation::PULL_SECRETS));
     let is_known_to_run =
-        demands(before) == demands(after) && pulled_with == pulls_with && sources.is_empty();
+        requirements(before) == requirements(after) && pulled_with == pulls_with && sources.is_empty();
     // etcd-druid's images lack the commands, and its template has run before.
     if is_known_to_run || has_sidecar(after) {
         return Ok(Verdict::Clear);
     }
     let anywhere = sources.add_to(spec(&old.name_any(), after));
-    let with = |spec| Pod {
+    let preflight_pod_with = |spec| Pod {
         metadata: metadata(etcd, old, new),
         spec: Some(spec),
         status: None,
@@ -77,14 +94,14 @@ pub(super) async fn check(
     let Some(pod) = read(client, etcd).await? else {
         let candidates = placement::candidates(anywhere, before)
             .into_iter()
-            .map(with)
+            .map(preflight_pod_with)
             .collect();
         return start(client, etcd, candidates).await;
     };
     let now = clock::now();
     let is_current = is_controlled_by(&pod, old)
         && pod.labels().get(labels::POD_REVISION) == new.labels().get(labels::POD_REVISION);
-    let misfit = placement::misfit(&pod);
+    let misfit = placement::unschedulable_cause(&pod);
     let has_failed =
         misfit.is_some() || pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Failed");
     let age = pod
@@ -94,20 +111,22 @@ pub(super) async fn check(
         delete(client, &pod).await?;
         return Ok(Verdict::Pending);
     }
-    if let Some(misfit) = misfit.filter(|_| placement::pins(pod.spec.as_ref()) > placement::pins(Some(after)))
-    {
-        let elsewhere = with(anywhere);
+    // If the preflight pod doesn't fit on the old pod's node, try the full request on any node.
+    let is_tied_to_node =
+        placement::count_node_name_rules(pod.spec.as_ref()) > placement::count_node_name_rules(Some(after));
+    if let Some(misfit) = misfit.filter(|_| is_tied_to_node) {
+        let elsewhere = preflight_pod_with(anywhere);
         if let Some(refusal) = try_create(&beside(client, etcd), &elsewhere, true).await? {
             return Ok(Verdict::Refused(format!(
                 "the new one doesn't fit on its node ({misfit}), and for other nodes {}",
                 refused(&refusal)
             )));
         }
-        // A pod without a node is gone at once.
+        // An unscheduled pod is deleted at once, so its name is free for the next one.
         delete(client, &pod).await?;
         return start(client, etcd, vec![elsewhere]).await;
     }
-    // The phase doesn't count: an injected sidecar may run for ever.
+    // Exit codes decide, and not the pod's phase: an injected sidecar may run for ever.
     let exit_code = |name: &str| {
         let container = container_statuses(&pod).find(|container| container.name == name)?;
         Some(container.state.as_ref()?.terminated.as_ref()?.exit_code)
@@ -116,16 +135,17 @@ pub(super) async fn check(
         return Ok(Verdict::Clear);
     }
     let fault = pod_fault(client, &pod, now).await;
-    // The successor needs no further place among a node's pods.
-    let lacks_place = misfit.is_some_and(|cause| cause.contains("Too many pods"));
+    // A node's limit of pods only stops the preflight pod. The successor takes the place of the old pod.
+    let hits_pod_limit = misfit.is_some_and(|cause| cause.contains("Too many pods"));
     Ok(match fault {
-        Some(fault) if lacks_place => Verdict::Refused(fault.description),
+        Some(fault) if hits_pod_limit => Verdict::Refused(fault.description),
         Some(fault) => Verdict::Failed(fault.description),
         None => Verdict::Pending,
     })
 }
 
-/// Deletes the pod of a template that was taken back. Otherwise it goes with the member's old pod, which owns it.
+/// Deletes the preflight pod of an edit that was reverted. After any other edit, Kubernetes deletes it together with
+/// the member's old pod, which owns it.
 pub(super) async fn cancel(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     if let Some(pod) = read(client, etcd).await? {
         delete(client, &pod).await?;
@@ -161,8 +181,9 @@ fn refused(refusal: &str) -> String {
     )
 }
 
-/// What a pod asks of the scheduler and of registries.
-fn demands(spec: &PodSpec) -> impl PartialEq {
+/// The parts of a pod that decide whether it can be scheduled, and its images be pulled. If they are unchanged, a
+/// preflight pod would show nothing new about them.
+fn requirements(spec: &PodSpec) -> impl PartialEq {
     let containers =
         COMMANDS.map(|(name, _)| container(spec, name).map(|found| (&found.image, &found.resources)));
     let mut tolerations = spec.tolerations.clone().unwrap_or_default();
@@ -183,7 +204,8 @@ fn demands(spec: &PodSpec) -> impl PartialEq {
     )
 }
 
-/// The members' labels are left out: Services would select the pod, and the old pod's anti-affinity would repel it.
+/// The metadata of the preflight pod. The members' labels are left out: Services would select the pod, and the old
+/// pod's anti-affinity would repel it.
 fn metadata(etcd: &Etcd, old: &Pod, new: &Pod) -> ObjectMeta {
     let mut labels = new.labels().clone();
     labels.retain(|key, _| key == labels::POD_REVISION || key == labels::MANAGED_BY);
@@ -202,7 +224,8 @@ fn metadata(etcd: &Etcd, old: &Pod, new: &Pod) -> ObjectMeta {
     }
 }
 
-/// The new pod without its work, placed as if the old one were gone.
+/// The spec of the preflight pod: that of the new pod with the harmless [`COMMANDS`], and with scheduling rules that
+/// ignore the old pod.
 fn spec(old_name: &str, new: &PodSpec) -> PodSpec {
     let containers = COMMANDS.iter().filter_map(|(name, command)| {
         let wanted = container(new, name)?.clone();
@@ -284,7 +307,7 @@ mod tests {
             serde_json::from_value(json!({"initContainers": init, "containers": []})).unwrap()
         };
         let (old, new) = (pod("pinned"), pod("default"));
-        assert!(demands(&old) != demands(&new));
+        assert!(requirements(&old) != requirements(&new));
         assert_eq!(spec("main-0", &old).init_containers, None);
         let tried = spec("main-0", &new).init_containers.unwrap();
         assert_eq!(tried[0].image.as_deref(), Some("default"));

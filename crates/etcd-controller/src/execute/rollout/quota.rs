@@ -16,6 +16,7 @@ pub(super) fn fits_in_place_of(old: &Pod, new: &Pod, refusal: &str) -> bool {
     !changes_class && fits_without(old, refusal) == Some(true)
 }
 
+/// Redoes the quota's sum without `old`. Returns `None` if `refusal` isn't about a quota, or can't be parsed.
 fn fits_without(old: &Pod, refusal: &str) -> Option<bool> {
     let (_, figures) = refusal.split_once("exceeded quota: ")?;
     let (_, figures) = figures.split_once(", requested: ")?;

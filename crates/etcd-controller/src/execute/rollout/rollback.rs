@@ -1,6 +1,21 @@
-//! Follows a new [setup](crate::objects::setup) until all members serve with it, and rolls it back if one of them fails.
+//! Supervises a new [setup](crate::objects::setup) until all members serve with it, and rolls it back if one fails.
 //!
-//! This works on the applied objects alone. So it goes on while the spec is invalid, or waits for a request.
+//! This needs only the applied objects, so it goes on while the spec is invalid, or waits for a request. See
+//! docs/design/0054-one-setup.md.
+//!
+//! # Invariants
+//!
+//! - The earlier setup is forgotten only after all members have served with the new one for [`PROBATION`].
+//! - The failure is written to the ConfigMap before the template is restored. So the next reconcile completes a
+//!   rollback that a crash has interrupted.
+//! - A rollback restores no version of etcd that can't read the members' data, and no template whose Secrets or
+//!   ConfigMaps are gone. The members couldn't start with either.
+//!
+//! # Example
+//!
+//! An edit lowers the memory limit, and the etcd in the new pod of `main-1` is killed at each start. The ConfigMap gets
+//! the cause and the earlier settings, and the StatefulSet the earlier template. That makes pod `main-1` outdated, and
+//! the rollout replaces it. `main-0` and `main-2` have served in their old pods all along.
 
 mod decision;
 mod sources;
@@ -32,8 +47,8 @@ use crate::{
     plan::version::{etcd_image, template_image},
 };
 
-/// How long all members have to serve with a new setup before the old one is forgotten. An etcd with too little memory answers at
-/// first, and is killed when its clients are back.
+/// How long all members have to serve with a new setup before the old one is forgotten. An etcd with too little memory
+/// answers at first, and is killed when its clients are back.
 const PROBATION: Duration = Duration::from_mins(2);
 
 #[derive(Default)]
@@ -42,6 +57,13 @@ pub(super) struct Supervision {
     pub(super) failure: Option<String>,
     /// When the probation of the new setup ends.
     pub(super) recheck_after: Option<Duration>,
+}
+
+/// The result of [`prune_earlier_setups`].
+struct Pruned {
+    config: ConfigMap,
+    /// How long the applied setup is still on probation.
+    probation_left: Option<Duration>,
 }
 
 /// Why the wanted setup was rolled back, as far as the cache knows.
@@ -57,7 +79,8 @@ pub(super) fn is_on_probation(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     record.is_some_and(|record| record.failure.is_none())
 }
 
-/// Makes no request unless the caches show a change that is under way.
+/// Rolls the applied setup back if it has failed, and forgets earlier setups once it has passed its probation. Makes no
+/// request unless the caches show that a change is under way.
 pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Supervision, ReconcileError> {
     let (Some(config), Some(set)) = (ctx.caches.applied_config(etcd), ctx.caches.stateful_set(etcd)) else {
         return Ok(Supervision::default());
@@ -70,14 +93,15 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
         etcd,
         records: &records,
     };
-    // The cache may lack a rollback. Only an update of Druid that waits for its window is trusted to it: there may be thousands.
+    // The cache may lack a rollback, so the objects are normally read again. The exception is a healthy cluster whose
+    // update of Druid waits for the maintenance window, because there may be thousands of those.
     let may_have_failed = LastServed::of(&config)
         .is_some_and(|record| record.failure.is_some() || members.is_any_down(&set) || !is_marked(&set));
-    let (settled, recheck_after) = settle(members, &config, &set)?;
-    if !may_have_failed && settled == config {
+    let pruned = prune_earlier_setups(members, &config, &set)?;
+    if !may_have_failed && pruned.config == config {
         return Ok(Supervision {
             failure: None,
-            recheck_after,
+            recheck_after: pruned.probation_left,
         });
     }
 
@@ -86,7 +110,7 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     };
     let record = match LastServed::of(&config) {
         Some(record) if record.failure.is_none() && members.is_any_down(&set) => {
-            Some(judge(ctx, members, record, &config, &set).await?)
+            Some(check_for_failure(ctx, members, record, &config, &set).await?)
         }
         record => record,
     };
@@ -97,26 +121,30 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
             recheck_after: None,
         });
     }
-    let (settled, recheck_after) = settle(members, &config, &set)?;
-    rewrite_config(ctx, etcd, &config, settled).await?;
+    let pruned = prune_earlier_setups(members, &config, &set)?;
+    rewrite_config(ctx, etcd, &config, pruned.config).await?;
     Ok(Supervision {
         failure: None,
-        recheck_after,
+        recheck_after: pruned.probation_left,
     })
 }
 
-/// The ConfigMap without what is left of earlier setups, as far as the members have proven the applied one. Also returns the rest
-/// of its probation.
-fn settle(
+/// Returns the ConfigMap without what the members don't need of earlier setups. The settings for old pods go once all
+/// members serve with the applied setup, and the setup to roll back to goes when the probation ends.
+fn prune_earlier_setups(
     members: Members<'_>,
     config: &ConfigMap,
     set: &StatefulSet,
-) -> Result<(ConfigMap, Option<Duration>), ReconcileError> {
-    let (mut settled, record) = (config.clone(), LastServed::of(config));
+) -> Result<Pruned, ReconcileError> {
+    let (mut pruned, record) = (config.clone(), LastServed::of(config));
     if record.as_ref().is_some_and(|record| record.failure.is_some()) || !members.all_serve_with(config, set)
     {
-        return Ok((settled, None));
+        return Ok(Pruned {
+            config: pruned,
+            probation_left: None,
+        });
     }
+    // The probation starts anew whenever a member's readiness changes.
     let since = record.as_ref().map(|record| {
         members
             .last_transition(set)
@@ -125,12 +153,15 @@ fn settle(
     let end = since
         .map(|since| since + PROBATION)
         .filter(|end| clock::now() < *end);
-    setup::forget_earlier(&mut settled, set, record.as_ref().filter(|_| end.is_some()))?;
-    Ok((settled, end.map(backoff::until)))
+    setup::forget_earlier(&mut pruned, set, record.as_ref().filter(|_| end.is_some()))?;
+    Ok(Pruned {
+        config: pruned,
+        probation_left: end.map(backoff::until),
+    })
 }
 
-/// Adds the failure to `record`, if a member has failed and the earlier setup could do better.
-async fn judge(
+/// Adds the failure to `record` if a member has failed with the applied setup, and the earlier one could still start.
+async fn check_for_failure(
     ctx: StepContext<'_>,
     members: Members<'_>,
     mut record: LastServed,
@@ -144,7 +175,7 @@ async fn judge(
     {
         warn!(cause, "rolling back to the setup that has served");
         let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
-        let kept = keep_version(&mut record.setup, set, &pods, versions.as_ref());
+        let kept = keep_version_of_data(&mut record.setup, set, &pods, versions.as_ref());
         record.failure = Some(match kept {
             Some(version) => format!("{cause}. The members stay on etcd {version}, whose data they have"),
             None => cause,
@@ -153,7 +184,8 @@ async fn judge(
     Ok(record)
 }
 
-/// Also completes a rollback that a crash has interrupted between its two writes.
+/// Writes the setup of `record` to the ConfigMap, and then to the StatefulSet. Idempotent, so it also completes a
+/// rollback that a crash has interrupted between the two writes.
 async fn roll_back(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -170,9 +202,11 @@ async fn roll_back(
     Ok(())
 }
 
-/// etcd converts its data once all members have run the next minor version, and the earlier one can't read it then. In that
-/// case `served` gets an image of the data's version, which is returned: the applied one, or else that of a pod.
-fn keep_version(
+/// Keeps a rollback from restoring a version of etcd that can't read the data.
+///
+/// etcd converts its data once all members have run the next minor version. In that case, `served` gets an image that
+/// reads the converted data: the applied one, or else that of a pod. Returns the data's version then.
+fn keep_version_of_data(
     served: &mut Setup,
     applied: &StatefulSet,
     pods: &[Pod],
@@ -184,17 +218,18 @@ fn keep_version(
         .find(|container| container.name == ETCD_CONTAINER)?;
     let (before, running) = (EtcdVersion::of_image(etcd.image.as_deref()?)?, running?);
     // The last member may have started the next version, and have crashed before it could report that.
-    let of_data = running
+    let data_version = running
         .oldest_data
         .map_or(running.lowest, |data| data.max(running.lowest))
         .release();
-    if of_data <= before.release() {
+    if data_version <= before.release() {
         return None;
     }
-    let of_pods = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
-    let mut images = template_image(applied).into_iter().chain(of_pods);
-    let reads_data = |image: &String| EtcdVersion::of_image(image).is_none_or(|version| version >= of_data);
+    let pod_images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
+    let mut images = template_image(applied).into_iter().chain(pod_images);
+    let reads_data =
+        |image: &String| EtcdVersion::of_image(image).is_none_or(|version| version >= data_version);
     etcd.image = images.find(reads_data).or_else(|| template_image(applied));
     served.template_hash = Some(hash(&served.template));
-    Some(of_data)
+    Some(data_version)
 }

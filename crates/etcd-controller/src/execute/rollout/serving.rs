@@ -1,4 +1,18 @@
-//! Stops a member that serves: its successor is tried first, the stop is announced, and the leadership is moved.
+//! Stops a member that serves, for a new pod or a new volume.
+//!
+//! # Invariants
+//!
+//! - Before the first member is stopped for a template or a kind of volume, a preflight pod tries what is new about
+//!   it. Only a cluster of several members goes on untried if that pod is refused, and never for a volume.
+//! - The stop is announced before the other members' restarts are checked. Otherwise it would race with a steward that
+//!   restarts its etcd, and two members could be down at once.
+//! - A pod is only deleted if no member's pod has been replaced or has changed its readiness since the decision.
+//!
+//! # Example
+//!
+//! The leader `main-0` is next. The controller writes the time to its EtcdMember, and then reads those of the others.
+//! `main-2` has just announced a restart for new options, so the rollout waits. When `main-2` serves again, `main-0`
+//! transfers the leadership, the pods are listed once more, and pod `main-0` is deleted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,11 +28,11 @@ use steward_client::{StewardCalls, StewardError, locator};
 use tracing::info;
 
 use super::{
-    ASK_AGAIN_AFTER, Attempt, NEXT_STEP_AFTER, SILENT_MEMBER_INTERVAL,
+    ASK_AGAIN_AFTER, Attempt, NEXT_STEP_AFTER, POLL_INTERVAL, free_slot_if_ready,
     limit::RolloutLimit,
     member::{Member, may_restart},
     obstacle::Obstacle,
-    outdated_volumes, pause_rollout,
+    outdated_volumes,
     preflight::{self, Verdict},
     replace, successor,
 };
@@ -46,21 +60,23 @@ pub(super) struct Cluster<'a> {
     pub(super) outdated: &'a Claims,
 }
 
-/// To be called for the next member of a rollout, while all members serve.
-pub(super) async fn take_turn(
+/// Stops `member` once the preflight pod has passed, and the template's version of etcd can read the data. The caller
+/// has checked that all members serve.
+pub(super) async fn stop_when_safe(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
     etcd: &Etcd,
     cluster: Cluster<'_>,
     member: &Member,
 ) -> Result<Attempt, ReconcileError> {
-    if let Some(held_up) = try_successor(ctx, limit, etcd, cluster, member).await? {
-        return Ok(held_up);
+    if let Some(attempt) = try_successor(ctx, limit, etcd, cluster, member).await? {
+        return Ok(attempt);
     }
-    // An update that is taken back may have reached all members meanwhile.
+    // The template may revert an update of etcd that has reached all members meanwhile, so that their data is
+    // converted.
     Ok(match prepare_data_for_template(ctx, etcd).await {
         Progress::Done => Attempt::Continue(Some(stop(ctx, etcd, cluster, member).await?)),
-        conversion => Attempt::HeldUp(Obstacle::conversion(&conversion), ASK_AGAIN_AFTER),
+        conversion => Attempt::Blocked(Obstacle::conversion(&conversion), ASK_AGAIN_AFTER),
     })
 }
 
@@ -72,6 +88,8 @@ async fn stop(
     member: &Member,
 ) -> Result<Duration, ReconcileError> {
     if let Some(claim) = outdated_volumes::claim_of(member, cluster.outdated) {
+        // The member will be removed from the cluster, which etcd refuses until the others have been connected for a
+        // while.
         let mut others = cluster
             .members
             .iter()
@@ -80,7 +98,7 @@ async fn stop(
             pod_of(etcd, cluster.pods, other.ordinal).is_some_and(|pod| is_settled(pod, clock::now()))
         };
         if !others.all(has_settled) {
-            return Ok(SILENT_MEMBER_INTERVAL);
+            return Ok(POLL_INTERVAL);
         }
         if !may_stop(ctx, etcd, member).await? {
             return Ok(ASK_AGAIN_AFTER);
@@ -91,14 +109,14 @@ async fn stop(
     if cluster.members.len() > 1 {
         return replace_serving(ctx, etcd, cluster.pods, cluster.members, member).await;
     }
-    // No other member has to give way, but druidctl tells the outage from a fault by this.
+    // No other member could restart, but druidctl needs the announcement to tell this outage from a fault.
     announce(ctx, etcd, member).await?;
     replace(ctx.operator, etcd, cluster.pods, member, "it is the only member").await?;
     Ok(NEXT_STEP_AFTER)
 }
 
-/// Tries in a preflight pod what no member has run yet: the template, or a volume like the member's next one. `None` if the
-/// member may be stopped.
+/// Tries in a preflight pod what no member has run yet: the template, or a volume like the member's next one. Returns
+/// `None` if the member may be stopped.
 async fn try_successor(
     ctx: StepContext<'_>,
     limit: &RolloutLimit,
@@ -113,10 +131,11 @@ async fn try_successor(
         successor::successor(cluster.set, member.ordinal),
         cluster.members.len() == 1,
     );
-    // A member that serves on a new volume has proven the class and the size. On prepared disks, each trial uses one up.
+    // Only the first new volume is tried: a member that serves on one has proven the class and the size, and with
+    // statically provisioned disks, each trial uses one up.
     let tries_volume = outdated_volumes::claim_of(member, cluster.outdated).is_some()
         && cluster.outdated.len() == cluster.members.len();
-    let (new, keeps) = if tries_volume {
+    let (new, consequence) = if tries_volume {
         (
             outdated_volumes::with_new_volumes(new, cluster.set),
             format!("member {} keeps its old volume", member.name),
@@ -131,16 +150,17 @@ async fn try_successor(
     Ok(
         match Box::pin(preflight::check(ctx.client(), etcd, old, &new)).await? {
             Verdict::Clear => None,
-            // A quota needn't have room for the trial where the others serve meanwhile, and the change can be rolled back.
+            // Go on without the trial, for example if a quota has no room for it: the other members serve meanwhile,
+            // and a template can be rolled back.
             Verdict::Refused(_) if !is_alone && !tries_volume => None,
-            Verdict::Pending => Some(Attempt::HeldUp(
-                Obstacle::preflight(&keeps, None),
-                SILENT_MEMBER_INTERVAL,
+            Verdict::Pending => Some(Attempt::Blocked(
+                Obstacle::preflight(&consequence, None),
+                POLL_INTERVAL,
             )),
             Verdict::Failed(fault) | Verdict::Refused(fault) => {
-                pause_rollout(ctx.caches, limit, etcd);
-                Some(Attempt::HeldUp(
-                    Obstacle::preflight(&keeps, Some(&fault)),
+                free_slot_if_ready(ctx.caches, limit, etcd);
+                Some(Attempt::Blocked(
+                    Obstacle::preflight(&consequence, Some(&fault)),
                     ASK_AGAIN_AFTER,
                 ))
             }
@@ -159,7 +179,7 @@ async fn replace_serving(
     if !may_stop(ctx, etcd, member).await? {
         return Ok(ASK_AGAIN_AFTER);
     }
-    let why = hand_over(ctx.stewards, etcd, pods, member).await?;
+    let why = transfer_leadership(ctx.stewards, etcd, pods, member).await?;
     // A node may have been drained in the meantime, or a container may have crashed.
     let current = list_pods(ctx.client(), etcd).await?;
     let is_unchanged = |pod: &Pod| {
@@ -178,7 +198,7 @@ async fn replace_serving(
     Ok(NEXT_STEP_AFTER)
 }
 
-/// Whether a member that serves may be stopped, which this announces.
+/// Announces the stop of a member that serves, and returns whether it may go ahead.
 async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
     let is_announced = announce(ctx, etcd, member).await?;
     if !is_announced {
@@ -187,9 +207,10 @@ async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
     Ok(is_announced)
 }
 
-/// Announces the replacement of a pod that serves. Returns false if a steward has announced that it restarts
-/// its etcd for a new configuration. Stewards check for this announcement in the same way, after their own:
-/// since the API server orders the writes, at least one side sees the other and gives way.
+/// Announces the replacement of a pod that serves. Returns false if another member may restart its etcd meanwhile.
+///
+/// Each side writes its own announcement first, and then reads those of the other side. The API server orders these
+/// writes and reads, so in a race at least one side sees the other and yields.
 async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
     record_stop(ctx, etcd, member).await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
@@ -197,7 +218,8 @@ async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
     Ok(!records.iter().any(restarts))
 }
 
-/// The limit of a rollback counts from this time.
+/// Writes the time of the stop to the member's record. Stewards defer their restarts for it, and the timeout of a
+/// rollback counts from it.
 pub(super) async fn record_stop(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -208,21 +230,21 @@ pub(super) async fn record_stop(
     annotate_member(ctx, etcd, &member.name, &announcement, action).await
 }
 
-/// Has the leader move the leadership. Returns why the pod may be replaced.
-async fn hand_over(
+/// Transfers the leadership if `member` leads. Returns why the pod may be replaced, for the Event.
+async fn transfer_leadership(
     stewards: &dyn StewardCalls,
     etcd: &Etcd,
     pods: &[Pod],
     member: &Member,
 ) -> Result<String, StewardError> {
-    // Without a steward that can do it, etcd moves the leadership itself when it is stopped.
+    // Without a steward that can do it, etcd transfers the leadership itself when it is stopped.
     let steward = pod_of(etcd, pods, member.ordinal)
         .filter(|pod| member.is_leader() && runs_steward(pod))
         .and_then(|pod| locator::in_pod(etcd, &pod.name_any()));
     Ok(match steward {
         Some(steward) => match stewards.move_leader(&steward.target).await {
             Err(error) if error.is_unsupported() => "all members serve".to_owned(),
-            moved => format!("all members serve, and {} leads now", moved?.leader),
+            transferred => format!("all members serve, and {} leads now", transferred?.leader),
         },
         None => "all members serve".to_owned(),
     })

@@ -1,4 +1,4 @@
-//! How far a rollout is, by the cached StatefulSet and ConfigMap alone. No request is made.
+//! Tells how far a rollout is from the cached StatefulSet and ConfigMap, without any request.
 
 use api::{
     AppliedState, Namespaced,
@@ -24,7 +24,8 @@ pub(super) fn cause(set: &StatefulSet) -> Cause {
     }
 }
 
-/// Whether the rollout can only wait for those of other clusters. Broken pods are replaced without a place.
+/// Whether the rollout can do nothing but wait for a slot in the limit. That is never so while a pod isn't ready,
+/// because broken pods are replaced without a slot.
 pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) -> bool {
     let is_under_way = set
         .status
@@ -41,8 +42,8 @@ pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) ->
         )
 }
 
-/// The description of the last operation, from a new template until the last new pod is ready. `has_new_spec` says that
-/// this reconcile has applied a new spec, which the cache may not show yet.
+/// The description for `status.lastOperation`, from a new template until the last new pod is ready; `None` at other
+/// times. `has_new_spec` says that this reconcile has applied a new spec, which the cache may not show yet.
 pub(crate) fn description(
     etcd: &Etcd,
     set: &StatefulSet,
@@ -53,9 +54,11 @@ pub(crate) fn description(
     let last = etcd.status.as_ref()?.last_operation.as_ref()?;
     let generation = etcd.metadata.generation?;
     let is_stale = has_new_spec && AppliedState::of(set).generation != Some(generation);
+    // Until the StatefulSet's controller has seen the last write, its status doesn't say whether pods are outdated.
     let is_unknown = status.observed_generation.is_some()
         && (is_stale || (status.observed_generation < set.metadata.generation && is_due(etcd, set)));
-    // The revisions are equal after an edit was taken back, and the earlier setup isn't kept if it didn't serve.
+    // Neither sign of a change is enough alone: the revisions are equal after an edit was reverted, and the ConfigMap
+    // keeps no earlier setup if that didn't serve.
     let has_changed = config.is_some_and(has_earlier)
         || (status.current_revision.is_some() && status.current_revision != status.update_revision);
     let awaits_last_pod = last.state == LastOperationState::Processing && has_changed && !are_all_ready(set);

@@ -1,20 +1,35 @@
 //! Decides which member gets a new volume next. Pure.
+//!
+//! # Invariants
+//!
+//! - A volume is only replaced if a member with the same cluster ID serves. Otherwise it may have the only copy of the
+//!   data. The steward that removes the member also checks that the others have a quorum.
+//! - A volume is only replaced after it has been lost for the configured time: its node may be under repair.
+//! - Volumes are replaced one at a time. The next one waits until the last member serves, unless etcd refuses to let
+//!   that member join.
+//!
+//! # Example
+//!
+//! The wait is ten minutes, and the node with the local disk of `main-2` is deleted. The loss is recorded at 12:00. At
+//! 12:10, `main-0` serves with the same cluster ID, so `main-2` is removed from the cluster, and its claim and pod are
+//! deleted. It joins with an empty volume, and the record of the loss is removed once it serves. If `main-2` were the
+//! only member, its volume would be kept.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 
-/// A wanted member and its volume.
+/// A member that the StatefulSet asks for, and the state of its volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberVolume {
     /// The member's name in etcd, which is also that of its EtcdMember.
     pub(super) name: String,
     pub(super) ordinal: u32,
     pub(super) serves: bool,
-    /// Whether its steward runs, and the cluster doesn't take it as a learner.
+    /// Whether its steward runs, and reports that the cluster refuses to add it as a learner.
     pub(super) waits_to_join: bool,
     pub(super) volume: Volume,
-    /// Since when its volume is known to be lost. It stays until the member serves again.
+    /// Since when its volume is known to be lost. This stays set until the member serves again, even on a new volume.
     pub(super) lost_since: Option<Timestamp>,
     /// The cluster that its data belongs to. `None` if it has reported none: its claim may have the data of an earlier
     /// Etcd of this name.
@@ -25,7 +40,7 @@ pub(super) struct MemberVolume {
 pub(super) enum Volume {
     /// The volume isn't known to be lost. It may still be created or mounted.
     Usable,
-    /// The claim is gone, and the pod, which is older, waits for it.
+    /// The claim is gone, and the pod can't be scheduled without it.
     NoClaim,
     /// The member can't use the volume any more, for this reason.
     Lost(String),
@@ -48,7 +63,7 @@ pub(super) enum VolumeStep<'a> {
     Record(&'a MemberVolume),
     /// The member serves again: remove the record of its lost volume.
     Forget(&'a MemberVolume),
-    /// Delete the pod. The StatefulSet creates the claim again together with a new one.
+    /// Delete the pod, because the StatefulSet creates a missing claim together with a new pod.
     DeletePod(&'a MemberVolume),
     /// Remove the member from the cluster, and delete its claim and its pod.
     Replace(&'a MemberVolume),
@@ -60,8 +75,7 @@ pub(super) enum VolumeStep<'a> {
     Keep(&'a MemberVolume),
 }
 
-/// Volumes are replaced one after the other, each after it was lost for `wait`; `None`: never. Whether the others have a
-/// quorum is decided by the steward that removes the member.
+/// Chooses the next step. `wait` is how long a volume has to be lost before it is replaced; `None` means never.
 pub(super) fn next_step(members: &[MemberVolume], wait: Option<Duration>, now: Timestamp) -> VolumeStep<'_> {
     let is_lost = |member: &&MemberVolume| matches!(member.volume, Volume::Lost(_));
     let is_recorded = |member: &&MemberVolume| member.lost_since.is_some();
@@ -78,7 +92,8 @@ pub(super) fn next_step(members: &[MemberVolume], wait: Option<Duration>, now: T
     if let Some(new) = members.iter().filter(is_lost).find(|member| !is_recorded(member)) {
         return VolumeStep::Record(new);
     }
-    // Older patch releases of etcd add no learner while a voter is down, so the next lost member has to be removed first.
+    // Wait for a member that is on its way back, unless etcd refuses it. Older patch releases of etcd add no learner
+    // while a voter is down, so the next lost member has to be removed first then.
     let is_starting = |member: &&MemberVolume| !is_lost(member) && !member.waits_to_join;
     if let Some(other) = members.iter().filter(is_recorded).find(is_starting) {
         return VolumeStep::WaitFor(other);
@@ -88,6 +103,7 @@ pub(super) fn next_step(members: &[MemberVolume], wait: Option<Duration>, now: T
         lost.cluster_id.is_some() && others.any(|other| other.cluster_id == lost.cluster_id)
     };
     let lost = members.iter().filter(is_lost);
+    // Volumes whose data has a copy go first, so that one that has to be kept blocks no other. Then the oldest loss.
     let Some(first) = lost.min_by_key(|member| (!has_copy(member), member.lost_since)) else {
         return VolumeStep::Done;
     };

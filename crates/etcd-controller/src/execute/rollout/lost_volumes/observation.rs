@@ -23,7 +23,8 @@ use crate::objects::{
     requests::get,
 };
 
-/// The first `replicas` members with their volumes, except one that is scaled in: its volume isn't needed any more.
+/// Observes the volumes of the first `replicas` members. A member that is ordered to leave is left out, because it
+/// doesn't need its volume any more.
 pub(super) async fn observe_volumes(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -47,8 +48,9 @@ pub(super) async fn observe_volumes(
         };
         members.push(MemberVolume {
             serves: pod.is_some_and(is_ready),
-            waits_to_join: pod
-                .is_some_and(|pod| waits_with(condition::WAITING_TO_JOIN, pod, record.map(AsRef::as_ref))),
+            waits_to_join: pod.is_some_and(|pod| {
+                steward_waits_for(condition::WAITING_TO_JOIN, pod, record.map(AsRef::as_ref))
+            }),
             volume,
             lost_since: record.and_then(|record| lost_since(record, pod)),
             cluster_id: record.and_then(|record| record.status.as_ref()?.cluster_id.clone()),
@@ -59,7 +61,8 @@ pub(super) async fn observe_volumes(
     Ok(members)
 }
 
-/// The volume of a member whose pod no node has accepted yet.
+/// The state of the volume of a member whose pod isn't scheduled. It is lost if the claim says so, or if no node exists
+/// that could mount it.
 async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volume, RequestError> {
     let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
     let Some(claim) = get::<PersistentVolumeClaim>(client, etcd, &name).await? else {
@@ -81,12 +84,13 @@ async fn find_volume(client: &Client, etcd: &Etcd, ordinal: u32) -> Result<Volum
         Some(found) if !has_node(client, &found).await? => {
             Volume::Lost(format!("no node exists that can mount PersistentVolume {volume}"))
         }
-        // Without it, the claim is about to be marked as lost.
+        // If the PersistentVolume is missing, Kubernetes is about to mark the claim as `Lost`.
         _ => Volume::Usable,
     })
 }
 
-/// Whether there is a node that can mount a volume, ready or not.
+/// Whether a node exists that can mount the volume, ready or not. True if the node affinity can't be evaluated: a doubt
+/// must not delete a claim.
 async fn has_node(client: &Client, volume: &PersistentVolume) -> Result<bool, RequestError> {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let Some(required) = affinity.and_then(|affinity| affinity.required.as_ref()) else {
@@ -94,7 +98,7 @@ async fn has_node(client: &Client, volume: &PersistentVolume) -> Result<bool, Re
     };
     let nodes = Api::<Node>::all(client.clone());
     for term in &required.node_selector_terms {
-        let Some(selector) = labels_of_nodes(term) else {
+        let Some(selector) = node_label_selector(term) else {
             return Ok(true);
         };
         let one = ListParams::default().labels_from(&selector).limit(1);
@@ -113,7 +117,7 @@ fn is_scheduled(pod: &Pod) -> bool {
 
 /// The state of a mounted volume, which is only lost if the steward can't write to it.
 fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
-    if waits_with(condition::VOLUME_READ_ONLY, pod, record) {
+    if steward_waits_for(condition::VOLUME_READ_ONLY, pod, record) {
         Volume::Lost("it is mounted read-only".to_owned())
     } else {
         Volume::Usable
@@ -121,7 +125,7 @@ fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
 }
 
 /// Whether the steward in this pod reports `reason` for not starting etcd.
-fn waits_with(reason: &str, pod: &Pod, record: Option<&EtcdMember>) -> bool {
+fn steward_waits_for(reason: &str, pod: &Pod, record: Option<&EtcdMember>) -> bool {
     let status = record.and_then(|record| record.status.as_ref());
     let initialized = status.and_then(|status| find_condition(&status.conditions, condition::INITIALIZED));
     // An earlier pod may have reported it, about another volume.
@@ -134,15 +138,16 @@ fn waits_with(reason: &str, pod: &Pod, record: Option<&EtcdMember>) -> bool {
     waits && runs_steward(pod)
 }
 
-/// Since when a volume is lost: the recorded time, or the creation of the pod if that is later.
+/// Since when a volume is lost: the recorded time, or the creation of the pod if that is later. So each new pod gets
+/// the whole wait.
 fn lost_since(record: &EtcdMember, pod: Option<&Pod>) -> Option<Timestamp> {
     let recorded = record.orders().volume_lost_since?;
     let created = pod.and_then(|pod| pod.metadata.creation_timestamp.as_ref());
     Some(created.map_or(recorded, |created| created.0.max(recorded)))
 }
 
-/// The labels that a term demands. `None` if a label selector can't express it.
-fn labels_of_nodes(term: &NodeSelectorTerm) -> Option<Selector> {
+/// Converts a term of a node affinity to a label selector. `None` if a label selector can't express it.
+fn node_label_selector(term: &NodeSelectorTerm) -> Option<Selector> {
     if term
         .match_fields
         .as_ref()
@@ -171,7 +176,7 @@ mod tests {
 
     #[test]
     fn terms_of_nodes_become_label_selectors() {
-        let selector = |term| labels_of_nodes(&serde_json::from_value(term).unwrap());
+        let selector = |term| node_label_selector(&serde_json::from_value(term).unwrap());
         let term = json!({"matchExpressions": [
             {"key": "kubernetes.io/hostname", "operator": "In", "values": ["node3"]},
             {"key": "ssd", "operator": "Exists"},

@@ -19,7 +19,7 @@ fn waiting(name: &str, reason: &str) -> Value {
     json!({"name": name, "image": "", "imageID": "", "restartCount": 0, "ready": false, "state": state})
 }
 
-/// A pod with these containers that was last ready at `since`, unless it is.
+/// A pod with these containers, whose readiness last changed at `since`.
 fn pod(steward: &Value, etcd: &Value, since: &str) -> Value {
     let is_ready = |container: &Value| container["ready"] == true;
     let ready = if is_ready(steward) && is_ready(etcd) {
@@ -165,7 +165,7 @@ fn a_steward_that_runs_may_know_better() {
     assert_eq!(health_of(&pod, &not_ready(LONG_AGO)), Health::Degraded);
 }
 
-/// What it reported last may be out of date.
+/// The last report of such a steward may be stale.
 #[test]
 fn a_steward_that_has_crashed_does_not_count() {
     let (steward, crashed) = (
@@ -246,7 +246,7 @@ fn a_terminating_pod_and_one_of_another_stateful_set_do_not_count() {
     }
 }
 
-/// Its role in etcd isn't known before it has joined.
+/// A member reports no role before it has joined.
 #[test]
 fn a_member_that_is_to_join_is_a_learner() {
     let mut record = record(&json!({}));
@@ -273,14 +273,14 @@ fn answers_correct_what_the_api_server_has() {
                 is_crashing: false,
             })
             .collect();
-        add_answers(&mut members, answers);
+        apply_live_view(&mut members, answers);
         [0, 1].map(|index| (members[index].health, members[index].is_leader()))
     };
     let serving = |is_leader| (Health::Serving, is_leader);
     let unsettled = |is_leader| (Health::Unsettled, is_leader);
     // Another member leads by now.
-    let moved = [answer("t1-0", follower), answer("t1-1", leader)];
-    assert_eq!(correct(&moved), [serving(false), serving(true)]);
+    let new_leader = [answer("t1-0", follower), answer("t1-1", leader)];
+    assert_eq!(correct(&new_leader), [serving(false), serving(true)]);
     let lost = proto::Member {
         error: "no answer".to_owned(),
         ..answer("t1-1", proto::MemberRole::Unspecified)

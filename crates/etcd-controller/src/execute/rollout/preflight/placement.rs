@@ -1,5 +1,7 @@
-//! Where a preflight pod runs, and what it requests. The successor fits if the old pod's node has room for the increase,
-//! or any node for all of it. Pure.
+//! Decides where a preflight pod runs, and what it requests. Pure.
+//!
+//! The old pod still runs during the trial. So the successor is known to fit if the old pod's node has room for the
+//! increase of the requests, or if any node has room for all of them.
 
 use api::names::{ETCD_CONTAINER, STEWARD_CONTAINER};
 use k8s_openapi::{
@@ -12,15 +14,19 @@ use k8s_openapi::{
 use super::container;
 use crate::{execute::rollout::quota::millis, objects::read::pods::pod_condition};
 
-/// Enough for a program that only prints its version, in thousandths.
+/// Resources that suffice for a program that only prints its version, in thousandths of a core and of a byte.
 const SMALL: [(&str, u128); 2] = [("cpu", 100), ("memory", 128 * 1024 * 1024 * 1000)];
 
-/// Variants of `anywhere` of which each proves that it fits in place of `old`. The later ones are for namespaces that
-/// refuse the earlier ones.
+/// The variants of a preflight pod, in the order in which to try them. Each proves that the successor fits in place of
+/// `old`. The later ones are for namespaces whose LimitRange or quota refuses the earlier ones.
+///
+/// 1. On the old pod's node, requesting only the increase.
+/// 2. The same, with requests of at least [`SMALL`], and limits that equal them.
+/// 3. `anywhere` itself: the full requests, on any node.
 pub(super) fn candidates(anywhere: PodSpec, old: &PodSpec) -> Vec<PodSpec> {
     let mut in_place = anywhere.clone();
     if let Some(node) = &old.node_name {
-        pin(&mut in_place, node);
+        require_node(&mut in_place, node);
     }
     for tried in containers(&mut in_place) {
         // The launcher's image is tried with the steward's resources.
@@ -35,12 +41,12 @@ pub(super) fn candidates(anywhere: PodSpec, old: &PodSpec) -> Vec<PodSpec> {
     let mut small = in_place.clone();
     containers(&mut small)
         .filter_map(|tried| tried.resources.as_mut())
-        .for_each(level);
+        .for_each(equalize_requests_and_limits);
     vec![in_place, small, anywhere]
 }
 
-/// Why the scheduler finds no node, unless it only waits for a claim or for pods that it has preempted.
-pub(super) fn misfit(pod: &Pod) -> Option<&str> {
+/// Why the scheduler finds no node for the pod. `None` if it only waits for a claim, or for pods that it has preempted.
+pub(super) fn unschedulable_cause(pod: &Pod) -> Option<&str> {
     let scheduled = pod_condition(pod, "PodScheduled")?;
     let cause = scheduled.message.as_deref()?.split(". ").next()?;
     let waits = cause.to_lowercase().contains("persistentvolumeclaim")
@@ -49,8 +55,9 @@ pub(super) fn misfit(pod: &Pod) -> Option<&str> {
     (scheduled.reason.as_deref() == Some("Unschedulable") && !waits).then_some(cause)
 }
 
-/// How many rules of the node affinity name a node.
-pub(super) fn pins(spec: Option<&PodSpec>) -> usize {
+/// Counts the rules of the node affinity that name a node. A preflight pod that is tied to a node has more of them than
+/// its template.
+pub(super) fn count_node_name_rules(spec: Option<&PodSpec>) -> usize {
     spec.and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref())
         .and_then(|affinity| {
             affinity
@@ -64,7 +71,7 @@ pub(super) fn pins(spec: Option<&PodSpec>) -> usize {
 }
 
 /// Ties the pod to a node by affinity: `nodeName` would bypass the scheduler.
-fn pin(spec: &mut PodSpec, node: &str) {
+fn require_node(spec: &mut PodSpec, node: &str) {
     let affinity = spec
         .affinity
         .get_or_insert_default()
@@ -109,8 +116,9 @@ fn increase(mut wanted: ResourceRequirements, freed: Option<&ResourceRequirement
     wanted
 }
 
-/// Raises the requests to [`SMALL`], for the minimum of a LimitRange, and lowers the limits to them, for a quota.
-fn level(resources: &mut ResourceRequirements) {
+/// Raises the requests to [`SMALL`], to meet the minimum of a LimitRange. Lowers the limits to the requests, to fit
+/// into a quota.
+fn equalize_requests_and_limits(resources: &mut ResourceRequirements) {
     for (name, small) in SMALL {
         let [request, limit] =
             [&mut resources.requests, &mut resources.limits].map(|list| list.as_mut()?.get_mut(name));
@@ -144,12 +152,12 @@ mod tests {
             let found = candidates(pod(wanted, "8"), &pod("1", "8"));
             let found: Vec<_> = found
                 .into_iter()
-                .map(|spec| (pins(Some(&spec)), spec.containers))
+                .map(|spec| (count_node_name_rules(Some(&spec)), spec.containers))
                 .collect();
             let expected = [(1, added, "8"), (1, small, small), (0, wanted, "8")];
             assert_eq!(
                 found,
-                expected.map(|(pins, request, limit)| (pins, pod(request, limit).containers))
+                expected.map(|(node_rules, request, limit)| (node_rules, pod(request, limit).containers))
             );
         }
     }

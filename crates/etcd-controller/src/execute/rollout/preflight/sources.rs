@@ -3,14 +3,15 @@
 
 use k8s_openapi::api::core::v1::{EnvVar, PodSpec, Volume, VolumeMount};
 
-/// What the new pod needs, and the old one didn't.
+/// The volumes and environment variables that the new pod needs, and the old one didn't.
 pub(super) struct Sources {
     volumes: Vec<Volume>,
     env: Vec<EnvVar>,
 }
 
 impl Sources {
-    /// `added` is `spec.volumes` of the Etcd. Claims are left to the scheduler: the old pod may hold them.
+    /// `added` is `spec.volumes` of the Etcd. Claims aren't mounted, because the old pod may be using them. Only the
+    /// scheduler checks those.
     pub(super) fn new(added: &[Volume], old: &PodSpec, new: &PodSpec) -> Self {
         let mut volumes = new.volumes.clone().unwrap_or_default();
         volumes.retain(|volume| {
@@ -44,7 +45,7 @@ impl Sources {
     }
 }
 
-/// The variables that come from a key which has to exist. Druid's own are all optional.
+/// The variables that come from a key of a Secret or a ConfigMap which has to exist. Druid's own are all optional.
 fn required_env(pod: &PodSpec) -> impl Iterator<Item = &EnvVar> {
     let containers = pod.init_containers.iter().flatten().chain(&pod.containers);
     let env = containers.flat_map(|container| container.env.iter().flatten());

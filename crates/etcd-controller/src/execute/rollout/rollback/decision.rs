@@ -1,7 +1,20 @@
 //! Decides whether a new setup has failed. Pure.
 //!
-//! A setup has failed if a member crashes repeatedly with it, or if a member that was stopped for it isn't back in time. A
-//! member that is down for another cause says nothing about the setup.
+//! A setup has failed if a member crashes repeatedly with it, or if a member that was stopped for it isn't back in
+//! time.
+//!
+//! # Invariants
+//!
+//! - Only members whose pod has the applied template, or is missing, are judged. The record of a member outlives its
+//!   pods, so a crash of an earlier pod must not be blamed on the new setup.
+//! - A member that is down for another cause, such as a lost node or a restore, doesn't count. The earlier setup would
+//!   do no better.
+//!
+//! # Example
+//!
+//! `main-1` is stopped for a new template at 12:00. If a kubelet accepts its new pod at 12:01 and can't pull the image,
+//! the setup has failed at 12:03. If the pod fits on no node, it has failed at 12:10, which leaves an autoscaler time
+//! to add one. If the member restores its data, there is no limit.
 
 use std::time::Duration;
 
@@ -33,15 +46,15 @@ use crate::{
 
 /// How long a known fault may keep a member down.
 const FAULT_TIMEOUT: Duration = Duration::from_mins(2);
-/// How long it may be down otherwise. An autoscaler may add a node, a volume may be attached to another node, and etcd may open a
-/// large database.
+/// How long a stopped member may be down without a known fault. An autoscaler may add a node, a volume may be attached
+/// to another node, and etcd may open a large database.
 const STOP_TIMEOUT: Duration = Duration::from_mins(10);
-/// A pod that is created later than this after an announcement doesn't follow the announced stop.
+/// A pod counts as the result of an announced stop if it is created within this time after the announcement.
 const REPLACEMENT_TIME: SignedDuration = SignedDuration::from_mins(2);
 /// A container that has been restarted so often is in a crash loop.
 const CRASH_LOOP_RESTARTS: i32 = 2;
 
-/// Why the applied setup has to be rolled back to that of `record`, if it has to.
+/// Returns why the applied setup has to be rolled back to the one in `record`, or `None` if it hasn't failed.
 pub(super) fn failure(
     members: Members<'_>,
     record: &LastServed,
@@ -49,6 +62,7 @@ pub(super) fn failure(
     pods: &[Pod],
     now: Timestamp,
 ) -> Option<String> {
+    // The update revision is stale until the StatefulSet's controller has seen the last write.
     let status = set
         .status
         .as_ref()
@@ -82,11 +96,13 @@ struct Member<'a> {
     pod: Option<&'a Pod>,
     /// False if the setups only differ in their settings.
     has_new_template: bool,
+    /// When the members were given the applied setup.
     changed_at: Timestamp,
 }
 
 impl Member<'_> {
-    /// `options` is the hash of the options that the member is meant to run with.
+    /// Describes the member's crash loop, if it has one with the new setup. `options` is the hash of the options of
+    /// etcd in that setup.
     fn crash_loop(&self, options: Option<&str>, now: Timestamp) -> Option<String> {
         let pod = self.pod?;
         let reported = self
@@ -95,17 +111,19 @@ impl Member<'_> {
             .as_ref()
             .and_then(|status| status.crash_loop.as_ref());
         // The record keeps the report of the previous pod until the new steward has started.
-        let of_etcd = reported.filter(|crashes| {
+        let etcd_crashes = reported.filter(|crashes| {
             Some(crashes.config_hash.as_str()) == options
                 && Some(&crashes.last_crash_time) >= pod.metadata.creation_timestamp.as_ref()
         });
-        if let Some(crashes) = of_etcd {
+        if let Some(crashes) = etcd_crashes {
             return Some(format!(
                 "the etcd of {} crashes at each start, with {}",
                 self.record.name_any(),
                 crashes.message
             ));
         }
+        // Other containers don't report their crashes, so the kubelet's count decides. It only counts against a new
+        // template.
         let restarts = container_statuses(pod)
             .map(|container| container.restart_count)
             .max();
@@ -115,9 +133,11 @@ impl Member<'_> {
         Some(crash.description)
     }
 
+    /// Describes why the member is overdue, if it has been down for longer than [`FAULT_TIMEOUT`] with a known fault,
+    /// or for longer than [`STOP_TIMEOUT`] since Druid stopped it.
     fn overdue_stop(&self, now: Timestamp) -> Option<String> {
-        let reports = self.pod.is_some_and(runs_steward);
-        let ready = self.condition(condition::READY).filter(|_| reports);
+        let steward_runs = self.pod.is_some_and(runs_steward);
+        let ready = self.condition(condition::READY).filter(|_| steward_runs);
         if ready.is_some_and(Condition::is_true) || self.waits_for_data() {
             return None;
         }
@@ -132,24 +152,25 @@ impl Member<'_> {
                 )
             })
         };
-        let of_fault = match &fault {
+        let overdue_with_fault = match &fault {
             Some(fault) if fault.code == member_fault::NODE_NOT_READY => return None,
-            // Also a pod that somebody else has deleted gets the new template.
+            // This counts from the start of the pod, and needs no announced stop: a pod that somebody else has deleted
+            // gets the new template too.
             Some(fault) if fault.code != member_fault::UNSCHEDULABLE => overdue(
                 self.new_pod().and_then(started_at),
                 FAULT_TIMEOUT,
                 &fault.description,
             ),
-            // etcd passes the kubelet's probe, but not its steward's: clients fare no better.
+            // etcd passes the kubelet's probe but not its steward's, so it is unlikely to work for clients.
             None if let Some(ready) = ready => {
                 overdue(self.ready_since_stop(), FAULT_TIMEOUT, &ready.message)
             }
             _ => None,
         };
-        // The time for the member's data doesn't count.
+        // The time that the steward took to prepare the data doesn't count.
         let initialized = self
             .condition(condition::INITIALIZED)
-            .filter(|initialized| reports && initialized.is_true());
+            .filter(|initialized| steward_runs && initialized.is_true());
         let stopped_at = self
             .stopped_at()
             .map(|at| transition(initialized).map_or(at, |since| since.max(at)));
@@ -157,7 +178,7 @@ impl Member<'_> {
             .as_ref()
             .map(|fault| &fault.description)
             .or_else(|| ready.map(|ready| &ready.message));
-        of_fault.or_else(|| {
+        overdue_with_fault.or_else(|| {
             overdue(
                 stopped_at,
                 STOP_TIMEOUT,
@@ -166,8 +187,8 @@ impl Member<'_> {
         })
     }
 
-    /// Data takes as long as its size requires, with any setup. The record keeps the report of the previous pod until the
-    /// new steward has started.
+    /// Whether the member restores, validates or receives its data, or waits for a recovery. That takes as long with
+    /// any setup. A report only counts once a steward has run in this pod: until then, it is that of the previous pod.
     fn waits_for_data(&self) -> bool {
         let has_reason = |type_, reason| self.condition(type_).is_some_and(|found| found.reason == reason);
         let reports_wait = self.record.status.as_ref().is_some_and(is_restoring)
@@ -188,14 +209,17 @@ impl Member<'_> {
             .filter(|pod| self.has_new_template && !has_been_ready(pod))
     }
 
-    /// Since when the pod is ready, or since the stop if the kubelet has missed that.
+    /// When the pod became ready, or when the member was stopped if that is later: the kubelet may have missed the
+    /// stop.
     fn ready_since_stop(&self) -> Option<Timestamp> {
         let ready = pod_condition(self.pod.filter(|pod| is_ready(pod))?, "Ready")?;
         Some(ready.last_transition_time.as_ref()?.0.max(self.stopped_at()?))
     }
 
-    /// When Druid has stopped the member for the new setup, if it hasn't served since. The announcement of a replacement stays
-    /// on the record, so it may be that of an earlier pod.
+    /// When Druid stopped the member for the new setup, by replacing its pod or by restarting its etcd. `None` if Druid
+    /// didn't, or the member has served since.
+    ///
+    /// The announcement of a replacement stays on the record, so it has to be matched with the current pod.
     fn stopped_at(&self) -> Option<Timestamp> {
         let announced = self
             .record
@@ -204,6 +228,8 @@ impl Member<'_> {
             .filter(|at| *at >= self.changed_at);
         let restart = transition(self.record.status.as_ref().and_then(announced_restart));
         match (self.pod, self.new_pod()) {
+            // The pod is missing. If a steward has initialized the member since the announcement, that was an earlier
+            // stop.
             (None, _) => {
                 announced.filter(|at| transition(self.condition(condition::INITIALIZED)) < Some(*at))
             }
@@ -217,6 +243,7 @@ impl Member<'_> {
                 // The previous pod may have been down already, since a restart for other options.
                 Some(restart.map_or(replaced, |restart| restart.min(replaced)))
             }
+            // The pod is an old one or has been ready, so only a restart for new options can have stopped the member.
             (Some(_), None) => restart,
         }
     }

@@ -1,4 +1,5 @@
-//! Whether the pods of an earlier template could still start. Tools that rename a Secret with each change delete the old one.
+//! Checks whether the pods of an earlier template could still start. Tools that rename a Secret with each change delete
+//! the old one, and a rollback to a template that mounts it would leave the member down.
 
 use std::collections::BTreeSet;
 
