@@ -1,4 +1,17 @@
-//! Takes the snapshot that is required before hibernation, and before a change of etcd's minor version.
+//! Takes the snapshot that is required before a hibernation, a change of etcd's minor version, or a hand-back.
+//!
+//! # Invariants
+//!
+//! - The snapshot goes to the store that the spec names, with the keys that its Secrets have. Otherwise it could be in
+//!   a place that nobody restores from, or be unreadable.
+//! - Requests are idempotent: the same ID finds the same snapshot, even after a restart of this controller. The ID
+//!   changes with the spec, with the Secrets, and after each failure.
+//!
+//! # Example
+//!
+//! One edit names another bucket and sets `replicas` to 0. The backup owner still has the old store, so it refuses the
+//! request. The snapshot counts as running for up to five minutes, in which pods may be replaced. Once the owner has
+//! the new store, it accepts the same request.
 
 use std::{fmt, time::Duration};
 
@@ -57,22 +70,21 @@ impl fmt::Display for Purpose {
     }
 }
 
-/// The store in which a snapshot is required. `None` if there is none, or the user doesn't want to wait.
+/// The store in which a snapshot is required. `None` if the Etcd has no store, or the annotation skips the snapshot.
 pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
     BackupAccess::of(etcd)
         .map(|access| access.store)
         .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
 }
 
-/// The second store, if a snapshot has to reach that too: no steward copies to it once the Etcd hibernates. Otherwise empty.
+/// The second store if the Etcd hibernates, and otherwise an empty string. The snapshot has to reach that store too,
+/// because no steward copies to it once the pods are gone.
 pub(crate) fn required_secondary_store(etcd: &Etcd) -> String {
     let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
     secondary.map(|access| access.store).unwrap_or_default()
 }
 
-/// Starts a snapshot in the store that the spec names now, with the keys that its Secrets have now, or asks how far
-/// it is. `None`: the Etcd has no store, or its user doesn't want to wait. The same request finds the same snapshot,
-/// also after a restart of this controller.
+/// Starts or polls the snapshot for `purpose`. Returns `None` if [`required_store`] requires none.
 pub(crate) async fn require_snapshot(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -82,7 +94,7 @@ pub(crate) async fn require_snapshot(
         return Ok(None);
     };
     let uid = etcd.uid().unwrap_or_default();
-    // Watches may trigger the next reconcile at once.
+    // Back off after a failure: watches may trigger the next reconcile at once.
     if let Some(message) = ctx.attempts.recent_failure(&uid) {
         return Ok(Some(SnapshotProgress::Failed(message)));
     }
@@ -91,7 +103,8 @@ pub(crate) async fn require_snapshot(
         Err(error) => return Ok(Some(SnapshotProgress::Failed(error_chain(&error)))),
     };
     let generation = etcd.metadata.generation.unwrap_or(0);
-    // After a failure, only a full snapshot shows that another attempt is worth stopping etcd.
+    // A delta is enough to check the backups before a hibernation. But after a failure, only a full snapshot shows that
+    // another attempt is worth stopping etcd.
     let is_delta = purpose == Purpose::BeforeHibernation && ctx.attempts.failures(&uid) == 0;
     let type_ = if is_delta {
         SnapshotType::Delta
@@ -105,7 +118,7 @@ pub(crate) async fn require_snapshot(
             Purpose::Hibernation { .. } | Purpose::HibernationWhileServing
         ),
         accept_fewer_keys: false,
-        // A snapshot doesn't count if the Secrets change while it is taken.
+        // The ID includes the Secrets, so that a snapshot doesn't count if they change while it is taken.
         request_id: format!(
             "{purpose}-{uid}-{generation}-{}-{secrets}",
             ctx.attempts.failures(&uid)
@@ -118,9 +131,12 @@ pub(crate) async fn require_snapshot(
     let published = etcd
         .backup_secrets()
         .filter(|published| published.fingerprint() == request.secrets);
+    // Old stewards can't compare their keys with the request, so wait until the kubelet must have updated their
+    // Secrets.
     if may_have_earlier_keys(etcd, &ctx.caches.formed_members(etcd), published, clock::now()) {
+        let has_other_store = true;
         ctx.attempts
-            .await_store(&uid, &request.request_id, true, Instant::now());
+            .await_store(&uid, &request.request_id, has_other_store, Instant::now());
         return Ok(Some(SnapshotProgress::Running));
     }
     let stewards = match purpose {
@@ -142,7 +158,9 @@ pub(crate) async fn require_snapshot(
     Ok(Some(progress))
 }
 
-/// The state of a snapshot that no steward has accepted. Fails if the backup owner wasn't found.
+/// The state of a snapshot that no steward has accepted. It counts as running for up to [`STORE_TIMEOUT`] while the
+/// members get the new store. After that, or for any other cause, it has failed if the backup owner refused it, and
+/// `error` is returned if no owner answered.
 fn after_refusal(
     ctx: StepContext<'_>,
     uid: &str,
@@ -151,23 +169,23 @@ fn after_refusal(
 ) -> Result<SnapshotProgress, StewardError> {
     let reason = error.given_reason();
     let has_other_store = reason.as_deref() == Some(error_info::OTHER_STORE);
-    let is_of_owner = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
+    let owner_has_refused = reason.is_some_and(|reason| reason != error_info::NOT_OWNER);
 
     let waited = ctx
         .attempts
         .await_store(uid, request_id, has_other_store, Instant::now());
     // A steward doesn't answer while it starts again with its new store.
-    let may_get_store = has_other_store || !is_of_owner;
+    let may_get_store = has_other_store || !owner_has_refused;
     if may_get_store && waited.is_some_and(|waited| waited < STORE_TIMEOUT) {
         Ok(SnapshotProgress::Running)
-    } else if is_of_owner {
+    } else if owner_has_refused {
         Ok(SnapshotProgress::Failed(error_chain(&error)))
     } else {
         Err(error)
     }
 }
 
-/// The progress while a required snapshot runs, which decides whether pods may be replaced meanwhile.
+/// The progress while a required snapshot runs. `Preparing` pauses the rollout, and `UnderWay` lets it replace pods.
 pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description: String) -> Progress {
     let uid = etcd.uid().unwrap_or_default();
     if ctx.attempts.awaits_store(&uid) {
@@ -176,10 +194,10 @@ pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description
             "{description}. This waits until the members have the store that the spec names, and its keys"
         ))
     } else if ctx.attempts.failures(&uid) > 0 {
-        // Another change may be what the backups need.
+        // After a failure, the rollout may bring the change that repairs the backups.
         Progress::UnderWay(description)
     } else {
-        // A pod that is replaced would interrupt it.
+        // Replacing a pod could interrupt the snapshot.
         Progress::Preparing(description)
     }
 }

@@ -1,5 +1,23 @@
-//! Ends a join, on either side of it: removes the members that were joined, and keeps an Etcd that stops its members from
-//! taking the quorum of voters that aren't its own.
+//! Decides what happens to *foreign voters*: voters of the cluster that are no members of this Etcd, as while one Etcd
+//! joins another. It removes the old members after a join, and protects their quorum when this Etcd hibernates or is
+//! deleted.
+//!
+//! # Invariants
+//!
+//! - An old member that answers is only removed while all of this Etcd's members serve. The cluster may need its copy
+//!   of the data.
+//! - An Etcd doesn't hibernate while etcd lists a foreign voter, which may need it for its quorum.
+//! - A deleted Etcd removes its members from the cluster before they stop, unless the foreign voters have a quorum
+//!   without them.
+//!
+//! An annotation waives the last two. Nor do they apply if no steward answers: a broken Etcd can still hibernate, and
+//! is deleted after [`UNREACHABLE_TIMEOUT`].
+//!
+//! # Example
+//!
+//! Etcd `a` has joined `b-0` with `a-0` and `a-1`, and is then deleted. If its pods just stopped, `b-0` would be one
+//! voter of three, without a quorum. So `a-0` and `a-1` are removed first, one in each reconcile, and `b-0` goes on
+//! alone. With three foreign voters that answer, nobody would be removed: three of five are a quorum.
 
 use std::sync::Arc;
 
@@ -29,8 +47,8 @@ use crate::{
 pub(super) const UNKNOWN_VOTER: &str = "UnknownVoter";
 const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
 /// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
-const SILENT: &str =
+const UNREACHABLE_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
+const VOTERS_UNREACHABLE: &str =
     "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute";
 
 /// Whether a member that etcd lists votes, and isn't one of this Etcd's.
@@ -43,8 +61,9 @@ fn is_own(etcd: &Etcd, member: &Member) -> bool {
     !voters::is_foreign(&first, &member.name)
 }
 
-/// Whether there may be foreign voters to heed.
-fn may_have_any(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
+/// Whether the spec or a status suggests foreign voters, and the user hasn't chosen to ignore them. This spares other
+/// Etcds the call to a steward.
+fn may_have_foreign_voters(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
     let statuses = members.iter().filter_map(|member| member.status.as_ref());
     !voters::are_ignored(etcd)
         && (etcd.spec.etcd.bootstrap_with_existing_cluster.is_some()
@@ -64,9 +83,11 @@ fn with_advice(etcd: &Etcd, cause: &str) -> String {
     format!("{cause}. To stop the members all the same, run {command}")
 }
 
-/// Whether a deletion that gets no answer goes on waiting. Each silence counts from its report in the status, so a voter may
-/// restart late in a long deletion. If the status can't be written, it counts from the deletion. No other error of a deletion has
-/// this code.
+/// Whether a deletion keeps waiting for stewards or foreign voters that don't answer.
+///
+/// The timeout counts from the error `InExistingCluster` in the status, which a deletion reports for nothing else. So
+/// it starts anew for each outage, and a voter may restart late in a long deletion. If the status doesn't show the
+/// deletion, for example because it can't be written, the timeout counts from the deletion timestamp.
 fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
     let of_deletion = etcd.status.as_ref().filter(|status| {
         let operation = status.last_operation.as_ref();
@@ -79,12 +100,14 @@ fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
             .find(|error| error.code == IN_EXISTING_CLUSTER)?;
         error.observed_at.as_ref()
     });
-    since.is_none_or(|since| now.duration_since(since.0).abs() < PATIENCE)
+    since.is_none_or(|since| now.duration_since(since.0).abs() < UNREACHABLE_TIMEOUT)
 }
 
-/// A broken Etcd, whose stewards can't list the voters, may hibernate.
+/// Returns the error to report if etcd lists a foreign voter. If no steward can list the voters, the Etcd is broken
+/// anyway, and may hibernate.
 pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Progress> {
-    let members = Some(ctx.caches.formed_members(etcd)).filter(|members| may_have_any(etcd, members))?;
+    let members =
+        Some(ctx.caches.formed_members(etcd)).filter(|members| may_have_foreign_voters(etcd, members))?;
     let listed = list_members(ctx.stewards, &locator::by_rank(etcd, &members))
         .await
         .ok()?;
@@ -97,8 +120,9 @@ pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Opt
     ))
 }
 
-/// The members that the Etcd has joined, and that Druid is to remove. Taking them out of the spec isn't enough by default:
-/// that is also a step of the way back to them.
+/// The *dismissed* members: those that the Etcd has joined, that its spec doesn't name any more, and that Druid is to
+/// remove. The removal needs the consent of an annotation or of the installation (`removes_by_default`), because taking
+/// them out of the spec is also a step of going back to them.
 pub(super) fn dismissed(etcd: &Etcd, removes_by_default: bool) -> Vec<&BootstrapMember> {
     let asked = etcd.annotations().get(REMOVE_OLD_MEMBERS);
     let removes = asked.map_or(removes_by_default, |value| value == "true");
@@ -117,11 +141,12 @@ pub(super) fn dismissed(etcd: &Etcd, removes_by_default: bool) -> Vec<&Bootstrap
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Dismissal<'a> {
     Remove(&'a str),
-    /// The cluster may need their copies of the data.
+    /// Not all of this Etcd's members serve, so the cluster may need the old members' copies of the data.
     AwaitOwnMembers,
 }
 
-/// Silent members go first, since they only make the quorum larger, and the leader last.
+/// Chooses the next dismissed member to remove; `None` if etcd lists none. An unreachable member is removed without
+/// waiting, since it only makes the quorum larger.
 pub(super) fn next_dismissal<'a>(
     etcd: &Etcd,
     dismissed: &[&BootstrapMember],
@@ -135,7 +160,7 @@ pub(super) fn next_dismissal<'a>(
                 .iter()
                 .any(|old| old.is(&member.name, &member.peer_urls))
         })
-        .min_by_key(|member| leaving_order(member))?;
+        .min_by_key(|member| removal_order(member))?;
     let serving = own
         .iter()
         .filter(|member| member.error.is_empty() && member.role() != MemberRole::Learner);
@@ -147,29 +172,34 @@ pub(super) fn next_dismissal<'a>(
     })
 }
 
-fn leaving_order(member: &Member) -> (bool, bool) {
-    (member.error.is_empty(), member.role() == MemberRole::Leader)
+/// The sort key for removals: unreachable members first, and the leader last.
+fn removal_order(member: &Member) -> (bool, bool) {
+    let is_reachable = member.error.is_empty();
+    let is_leader = member.role() == MemberRole::Leader;
+    (is_reachable, is_leader)
 }
 
-/// Removes the next member of a deleted Etcd from its cluster.
+/// Removes the next member of a deleted Etcd from a cluster that goes on with foreign voters. Returns `Done` when the
+/// pods may be deleted.
 pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
     let members = ctx.caches.formed_members(etcd);
-    // Only this function orders all members to leave.
+    // Only this function orders all members to leave, so those orders show that an earlier reconcile has begun.
     let is_leaving = !voters::are_ignored(etcd) && members.iter().all(|member| member.orders().leaves);
-    if members.is_empty() || !(is_leaving || may_have_any(etcd, &members)) {
+    if members.is_empty() || !(is_leaving || may_have_foreign_voters(etcd, &members)) {
         return Ok(Progress::Done);
     }
     let stewards = locator::by_rank(etcd, &members);
     let listed = list_members(ctx.stewards, &stewards).await.ok();
     let has_begun = members.iter().any(|member| member.orders().leaves);
     let (name, is_last) = match listed
-        .and_then(|listed| leavers(etcd, listed, has_begun))
+        .and_then(|listed| members_to_remove(etcd, listed, has_begun))
         .as_deref()
     {
-        None if awaits_answer(etcd, clock::now()) => return Ok(blocked(etcd, SILENT)),
+        None if awaits_answer(etcd, clock::now()) => return Ok(blocked(etcd, VOTERS_UNREACHABLE)),
         None | Some([]) => return Ok(Progress::Done),
         Some([next, rest @ ..]) => (next.name.clone(), rest.is_empty()),
     };
+    // Without this order, the steward of a removed member would have it join again.
     for member in members.iter().filter(|member| !member.orders().leaves) {
         annotate_member(
             ctx,
@@ -200,9 +230,12 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
     })
 }
 
-/// The members that have to leave, silent ones first. There are none if the foreign voters have a quorum by themselves: the
-/// volumes then stay usable for an Etcd that is created again. `None` if no foreign voter answers.
-fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<Member>> {
+/// This Etcd's members that have to leave the cluster, in the order of their removal. `None` if there are foreign
+/// voters, and none of them answers.
+///
+/// The list is empty if the foreign voters have a quorum by themselves: the volumes then stay usable for an Etcd that
+/// is created again. But once the removal `has_begun`, all members leave.
+fn members_to_remove(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<Member>> {
     let voters = listed
         .iter()
         .filter(|member| member.role() != MemberRole::Learner)
@@ -213,7 +246,7 @@ fn leavers(etcd: &Etcd, mut listed: Vec<Member>, has_begun: bool) -> Option<Vec<
         return Some(Vec::new());
     }
     listed.retain(|member| is_own(etcd, member));
-    listed.sort_by_key(leaving_order);
+    listed.sort_by_key(removal_order);
     (answering > 0).then_some(listed)
 }
 
@@ -225,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_silence_during_a_deletion_is_awaited_for_a_minute() {
+    fn each_outage_during_a_deletion_is_awaited_for_a_minute() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut etcd = Etcd::new("a", EtcdSpec::default());
         etcd.metadata.deletion_timestamp = from_value(json!(at(0))).unwrap();
@@ -262,7 +295,7 @@ mod tests {
         }
     }
 
-    /// An Etcd of one member that has joined `b-0` to `b-2`, and `c-0` at another address. Its spec only names `b-2` now.
+    /// An Etcd of one member that has joined `b-0` to `b-2`, and `c-0` at another address. Its spec names only `b-2`.
     fn joined() -> Etcd {
         let old = |name: &str| json!({"name": name, "peerUrls": [format!("http://b{}:2380", &name[1..])]});
         let existing = json!({"members": [old("b-2")], "clientEndpoints": []});
@@ -312,16 +345,17 @@ mod tests {
 
     #[test]
     fn members_leave_if_foreign_voters_need_them() {
+        let (begun, not_begun) = (true, false);
         for (listed, has_begun, expected) in [
-            ("a-0 a-1", true, Some("")),
-            ("a-0 b-0", false, Some("a-0")),
-            ("a-0 a-1? b-0", false, Some("a-1 a-0")),
-            ("a-0 b-0 b-1", false, Some("")),
-            ("a-0 b-0 b-1", true, Some("a-0")),
-            ("a-0 b-0 b-1 b-2?", false, Some("a-0")),
-            ("a-0 a-1 b-0?", false, None),
+            ("a-0 a-1", begun, Some("")),
+            ("a-0 b-0", not_begun, Some("a-0")),
+            ("a-0 a-1? b-0", not_begun, Some("a-1 a-0")),
+            ("a-0 b-0 b-1", not_begun, Some("")),
+            ("a-0 b-0 b-1", begun, Some("a-0")),
+            ("a-0 b-0 b-1 b-2?", not_begun, Some("a-0")),
+            ("a-0 a-1 b-0?", not_begun, None),
         ] {
-            let found = leavers(
+            let found = members_to_remove(
                 &Etcd::new("a", EtcdSpec::default()),
                 listed.split(' ').map(member).collect(),
                 has_begun,

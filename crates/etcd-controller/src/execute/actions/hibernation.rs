@@ -1,13 +1,23 @@
-//! Hibernates an Etcd so that its final snapshot has every acknowledged write.
+//! Hibernates an Etcd so that its final snapshot has every acknowledged write. See docs/design/0021-scaling.md.
 //!
-//! 1. A snapshot shows that the backups work, and each steward whether it can write to the store. Clients are served until then.
-//! 2. The client Service leads to no pod any more. Its selector records that this step is reached.
-//! 3. All stewards stop their etcd: nothing else ends open connections, and the expiry of leases. Those that can't write
-//!    to the store go first, so that none of them ends with the newest database.
+//! 1. A snapshot shows that the backups work, and each steward checks that it can write to the store. Clients are
+//!    served until then.
+//! 2. The client Service stops leading to the pods. Its mark for that also records that this step is reached.
+//! 3. All stewards hold their etcd. Nothing else ends writes through open connections, or by leases that expire.
 //! 4. The member with the newest database stores it as the final snapshot, and the pods are deleted.
 //!
-//! After a failure, or when the stop has lasted too long, the members serve again.
-//! [`failed_stop`](crate::model::snapshot_attempts::failed_stop) decides when it begins anew.
+//! # Invariants
+//!
+//! - The pods are only deleted once the final snapshot is stored. The exceptions are an Etcd without a store, the
+//!   annotation that skips the snapshot, and stewards that are too old, which cause a Warning.
+//! - If the stop fails or lasts too long, the members serve again: a broken store must not cause a lasting outage.
+//!   [`failed_stop`](crate::model::snapshot_attempts::failed_stop) decides when they are stopped anew.
+//!
+//! # Example
+//!
+//! `spec.replicas` goes from 3 to 0. A delta snapshot succeeds, so the clients are cut off, and all three etcds stop,
+//! at the applied indexes 108, 109 and 107. The steward of `main-1` uploads its database, and the StatefulSet is scaled
+//! to 0. If the upload fails, the holds are released, and the Service leads to the members again.
 
 mod hold;
 
@@ -43,33 +53,35 @@ use crate::{
     objects::{context::StepContext, read::backup_secrets::read_backup_secrets},
 };
 
-/// The description of the last step.
+/// The description of the last step of a hibernation.
 pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
 const RESUMED_FOR_STORE: &str = "the members serve again, until new pods have the store that the spec names";
-/// The code of a hibernation that isn't tried again by itself.
+/// The error code of a stop that has timed out. Such a stop is only repeated after the spec or a Secret has changed.
 const TIMED_OUT: &str = "FinalSnapshotTimedOut";
-/// The longest wait, after a whole period, for the delta of a steward that takes no snapshot on request.
+/// The most that [`await_periodic_delta`] waits beyond one delta period.
 const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
 
-/// Takes the next step, and takes the clients and then the pods out of `layout`. Until then, clients get `serving`.
+/// Takes the next step of a hibernation. As the steps succeed, it removes first the clients' endpoints and then the
+/// pods from `layout`. `serving` are the endpoints that clients get before that, and after a failure.
 pub(crate) async fn hibernate(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     serving: ClientEndpoints,
     layout: &mut Layout,
 ) -> Result<Progress, RequestError> {
+    // The client Service is the stored state: with clients this is step 1, and without them step 3 or 4.
     let has_clients = layout.client_endpoints != ClientEndpoints::None;
     let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
     let progress = if let Some(blocked) = blocks_hibernation(ctx, etcd).await {
         blocked
     } else if required_store(etcd).is_none() {
         Progress::Done
-    } else if let Some(failure) = obstacle_to_stop(ctx, etcd).await? {
+    } else if let Some(failure) = blocking_stop_failure(ctx, etcd).await? {
         if !has_clients {
-            // The reconcile that found the failure may have ended early.
+            // The reconcile that found the failure may have ended before it released the holds.
             resume(ctx, etcd).await?;
         }
         blocked_by(failure)
@@ -80,8 +92,11 @@ pub(crate) async fn hibernate(
             "the stewards are too old for a final snapshot, so the pods are replaced first. To hibernate without one, \
              set the annotation druid.gardener.cloud/skip-snapshot".to_owned(),
         )
-    } else if has_clients && ctx.attempts.has_resumed_for_store(&uid, generation) && is_outdated(ctx, etcd) {
-        // Another stop would end like the last one, and would come before the rollout has its turn.
+    } else if has_clients
+        && ctx.attempts.has_resumed_for_store(&uid, generation)
+        && rollout_is_pending(ctx, etcd)
+    {
+        // Another stop would fail like the last one, and would keep the rollout from replacing the pods.
         Progress::UnderWay(RESUMED_FOR_STORE.to_owned())
     } else if has_clients {
         check_backups(ctx, etcd).await?
@@ -104,6 +119,7 @@ pub(crate) async fn hibernate(
             }
         }
     };
+    // Each phase begins when the one before is done. A failure in any phase gives the clients their endpoints back.
     if progress != Progress::Done {
         if has_clients || matches!(progress, Progress::Blocked { .. }) {
             layout.client_endpoints = serving;
@@ -119,14 +135,18 @@ pub(crate) async fn hibernate(
     }
 }
 
-/// The failure of an earlier stop, if it forbids another one now.
-async fn obstacle_to_stop(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<StopFailure>, RequestError> {
+/// Returns the failure of an earlier stop, as long as it forbids another one.
+async fn blocking_stop_failure(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+) -> Result<Option<StopFailure>, RequestError> {
     let uid = etcd.uid().unwrap_or_default();
     let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     if ctx.attempts.failed_stop(&uid).is_none()
         && let Some(reported) = errors.find(|error| error.code == TIMED_OUT)
     {
-        // This controller has restarted. The status doesn't say for which inputs the stop failed, so only later changes count.
+        // This controller has restarted. The status doesn't say for which spec and Secrets the stop timed out, so the
+        // current ones are assumed, and only later changes allow another stop.
         let failure = StopFailure::TimedOut(reported.description.clone());
         ctx.attempts
             .fail_stop(&uid, stop_inputs(ctx, etcd).await?, failure);
@@ -145,34 +165,37 @@ async fn stop_inputs(ctx: StepContext<'_>, etcd: &Etcd) -> Result<StopInputs, Re
     })
 }
 
-/// Whether a steward can't stop its etcd or might use outdated keys, and the rollout is about to change that.
+/// Whether the hibernation waits for the rollout, because a steward is too old to hold its etcd or might use outdated
+/// keys, and its next pod will mend that.
 fn awaits_new_pods(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let members = ctx.caches.formed_members(etcd);
     let lacks = |capability: Capability| capability.lacked_by(&members).is_some();
-    // A pinned steward stays what it is, but only its next pod mounts another Secret.
+    // A new pod brings no newer steward if the image is pinned, but it does mount the current Secret.
     let needs_new_pod = (etcd.spec.backup.has_keys() && lacks(Capability::CompareSecrets))
         || (etcd.spec.steward_image().is_none() && lacks(Capability::HoldEtcd));
-    needs_new_pod && is_outdated(ctx, etcd)
+    needs_new_pod && rollout_is_pending(ctx, etcd)
 }
 
-/// An edit during the stop may name another store. Pods are only replaced while their members serve.
+/// Whether an edit during the stop has named a store that only new pods can reach. The members have to serve again
+/// then, because a rollout doesn't replace stopped members.
 fn needs_new_pods_for_store(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
-    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default()) && is_outdated(ctx, etcd)
+    ctx.attempts.awaits_store(&etcd.uid().unwrap_or_default()) && rollout_is_pending(ctx, etcd)
 }
 
-fn is_outdated(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+fn rollout_is_pending(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let set = ctx.caches.stateful_set(etcd);
     set.is_some_and(|set| has_outdated_pods(&set))
 }
 
-/// Lets etcd start again if a hibernation is taken back before the pods are gone. The hold of a steward that misses this
-/// call expires.
+/// Releases the holds, so that etcd starts again after a hibernation has failed or was reverted. If a steward misses
+/// this call, its hold expires.
 pub(crate) async fn resume(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
     change_hold(ctx, etcd, HoldAction::Release).await.map(drop)
 }
 
-/// Done if nothing is known that would keep the final snapshot from being stored.
+/// Step 1. Returns `Done` if nothing is known that would keep the final snapshot from being stored.
 async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, RequestError> {
+    // This ends holds that an earlier attempt has left, and shows whether all stewards can be reached.
     let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
     if hold == Hold::Starting {
         return Ok(Progress::Preparing(
@@ -190,8 +213,9 @@ async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, Re
     })
 }
 
-/// Done unless no member can write to the store: the snapshot before was skipped if nothing had changed. Each steward
-/// remembers its result, for [`stop_members`].
+/// Has each steward check the store, and returns `Done` unless all of them fail. The snapshot before doesn't prove that
+/// the store works, because it is skipped if nothing has changed. Each steward remembers its result for
+/// [`stop_members`].
 async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let snapshot = match read_backup_secrets(ctx.client(), etcd).await {
         Ok(secrets) => CreateSnapshotRequest {
@@ -213,13 +237,14 @@ async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
             StoreCheck::Failed(cause) => Some(format!("{}: {cause}", steward.pod)),
             StoreCheck::Passed { .. } | StoreCheck::Unsupported => None,
         });
+    // This is `None` as soon as one steward has no failure.
     match causes.collect::<Option<Vec<_>>>().as_deref() {
         Some([first, ..]) => failed(&format!("no member can write to the store. {first}")),
         _ => Progress::Done,
     }
 }
 
-/// Stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
+/// Steps 3 and 4: stops etcd, and starts or polls the final snapshot. The inner error is why this attempt has failed.
 async fn take_final_snapshot(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -261,7 +286,8 @@ async fn take_final_snapshot(
     })
 }
 
-/// Gives stewards that take no snapshot for this controller the time to store the last writes by themselves.
+/// Waits until stewards that are too old to take a snapshot on request have had time to store the last writes in a
+/// periodic delta snapshot.
 async fn await_periodic_delta(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let period = etcd
         .spec

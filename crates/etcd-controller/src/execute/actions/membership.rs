@@ -1,5 +1,20 @@
-//! Removes members, and compares those that etcd lists with those that have pods. An Etcd that is created again with
-//! fewer replicas finds all earlier voters in its volumes, and they count for the quorum.
+//! Removes members from etcd's member list: for a scale-in, and when etcd lists members that the Etcd doesn't have.
+//!
+//! The second case arises after a join, and when an Etcd is created again with fewer replicas. Its volumes still list
+//! all earlier voters, which count for the quorum.
+//!
+//! # Invariants
+//!
+//! - A member leaves etcd's list before its pod is deleted. Otherwise it would stay a voter that never answers.
+//! - A member's record is deleted last, so that a removal which a crash has interrupted is repeated.
+//! - An unknown voter is only reported. Druid removes just the Etcd's own members, and those that the Etcd has joined
+//!   and that are [dismissed].
+//!
+//! # Example
+//!
+//! An Etcd of five members is deleted, and created again with three on the same volumes. etcd still lists five voters,
+//! so one more failure would cost the quorum. `main-3` and `main-4` have ordinals beyond the size and don't answer, so
+//! they are removed, one in each reconcile.
 
 use std::time::Duration;
 
@@ -34,20 +49,24 @@ use crate::{
 /// The pause after a steward hasn't answered. It doubles with each further failure.
 const FIRST_RETRY: Duration = Duration::from_secs(4);
 
-/// The last comparison of each Etcd. No watch reports changes within etcd, so it is repeated with each resync.
+/// The last comparison of each Etcd with etcd's member list. No watch reports changes within etcd, so the comparison is
+/// repeated with each resync.
 #[derive(Default)]
 pub(crate) struct MembershipChecks(PerEtcd<Check>);
 
 #[derive(Clone)]
 struct Check {
     generation: Option<i64>,
+    /// Until this time, `progress` is returned without asking a steward.
     due: Instant,
+    /// The backoff if the next comparison fails.
     retry_after: Duration,
     progress: Progress,
 }
 
 impl MembershipChecks {
-    /// Removes the next member that is left of a larger cluster or of a join, and reports voters that aren't Druid's.
+    /// Compares etcd's member list with the Etcd, if that is due. Removes the next member that is left over from a
+    /// larger cluster or from a join, and reports unknown voters.
     pub(crate) async fn check(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
         let (uid, generation) = (etcd.uid().unwrap_or_default(), etcd.metadata.generation);
         let dismissed = dismissed(etcd, ctx.config.remove_old_members);
@@ -66,7 +85,7 @@ impl MembershipChecks {
             Some(last) => last.retry_after,
             None => FIRST_RETRY,
         };
-        let (pause, retry_after, progress) = match compare(ctx, etcd, size, &dismissed).await {
+        let (pause, retry_after, progress) = match compare_member_list(ctx, etcd, size, &dismissed).await {
             Ok(progress) => (
                 progress.continue_after().unwrap_or(RESYNC_INTERVAL),
                 FIRST_RETRY,
@@ -76,6 +95,7 @@ impl MembershipChecks {
                 let progress = Progress::blocked_by("the old members aren't removed yet", &error);
                 (FIRST_RETRY, FIRST_RETRY, progress)
             }
+            // No removal is known to be due, so this routine check backs off without an error in the status.
             Err(error) => {
                 info!(error = error_chain(&error), "etcd's members can't be listed now");
                 (retry_after, RESYNC_INTERVAL.min(retry_after * 2), Progress::Done)
@@ -93,7 +113,8 @@ impl MembershipChecks {
         progress
     }
 
-    /// The time until the next comparison, if one is scheduled. One that is due already waits until the spec is applied again.
+    /// The time until the next comparison. `None` if none is scheduled, or if it is overdue: then it has to wait until
+    /// the spec is applied again.
     pub(crate) fn due_in(&self, etcd: &Etcd) -> Option<Duration> {
         self.0
             .get(&etcd.uid()?)?
@@ -118,7 +139,9 @@ fn settled_size(ctx: StepContext<'_>, etcd: &Etcd) -> Option<u32> {
     is_settled.then_some(size)
 }
 
-async fn compare(
+/// Removes at most one member that etcd shouldn't list, or else reports an unknown voter. `size` is the number of the
+/// Etcd's own members.
+async fn compare_member_list(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     size: u32,
@@ -129,11 +152,11 @@ async fn compare(
     let listed = ctx.stewards.list_members(&first.target).await?;
     let prefix = etcd.spec.member_name_prefix.as_deref();
     let ordinal = |member: &Member| names::ordinal(&etcd.name_any(), prefix, &member.name);
-    if let Some(left) = listed
+    if let Some(leftover) = listed
         .iter()
         .find(|member| ordinal(member) >= Some(size) && !member.error.is_empty())
     {
-        return Ok(remove(ctx, etcd, &stewards, &left.name, "has no pod").await);
+        return Ok(remove(ctx, etcd, &stewards, &leftover.name, "has no pod").await);
     }
     match next_dismissal(etcd, dismissed, &listed) {
         Some(Dismissal::Remove(name)) => {
@@ -185,15 +208,17 @@ async fn remove(
     Progress::Preparing(note)
 }
 
-/// Has the clients of a member moved to the others. Returns the progress as long as its removal has to wait for that.
+/// Has a member drained, so that its clients use the others. Returns `Some` as long as its removal has to wait for
+/// that.
 pub(super) async fn drain(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32, name: &str) -> Option<Progress> {
-    // A steward that doesn't answer, or is too old, holds nothing up.
+    // A steward that doesn't answer, or is too old to drain, doesn't delay the removal.
     let state = ctx.stewards.drain(&locator::location(etcd, ordinal).target).await;
     matches!(state, Ok(DrainState::Draining))
         .then(|| Progress::Preparing(format!("the clients of member {name} move to the other members")))
 }
 
-/// Removes the last member of a cluster that is scaled in, and takes it out of `layout`. Done if it has left.
+/// Removes the member with the highest ordinal for a scale-in, and then takes its pod out of `layout`. Once the pod is
+/// gone, deletes its records, and its claim if `deletes_claim` is set. Returns `Done` if the member has left.
 pub(crate) async fn remove_last(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -219,7 +244,8 @@ pub(crate) async fn remove_last(
             events.normal(etcd, "Scale", "MemberRemoved", note).await;
         }
         Ok(false) => {}
-        // The other stewards restart for the shorter list of members. The call is repeated once the pod is gone.
+        // The member was removed before, and its pod terminates. The other stewards may be restarting for the shorter
+        // list of members, and the call is repeated once the pod is gone.
         Err(_) if has_pod && ordinal >= layout.replicas => {}
         Err(error) => {
             let consequence = format!("member {name} can't leave the cluster");

@@ -1,5 +1,18 @@
-//! Gives a member a new volume: it is removed from the cluster, and its claim and its pod are deleted. The StatefulSet
-//! creates both again, and the member joins.
+//! Gives a member a new volume: the member is removed from the cluster, and its claim and its pod are deleted. The
+//! StatefulSet creates both again, and the member joins as a learner. See docs/design/0028-lost-volumes.md.
+//!
+//! # Invariants
+//!
+//! - A claim is only deleted after its member was removed. The steward refuses the removal unless the other voters have
+//!   a quorum, so all committed writes are on their volumes.
+//! - A member whose outdated volume is replaced is ordered to leave before it is removed. Otherwise it could
+//!   join and vote again with a volume that is about to be deleted.
+//!
+//! # Example
+//!
+//! `storageClass` has changed, and the rollout has marked the claim of `main-1` as leaving. That member is drained, and
+//! the steward of `main-0` removes it. Then its claim and its pod are deleted. If `main-2` had failed just before, the
+//! removal would be refused, and `main-1` would keep its data.
 
 use api::{OrderChange, names, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -23,10 +36,10 @@ use crate::{
     observe::Observed,
 };
 
-/// Action of the Events.
+/// The `action` field of the Events about a replacement.
 pub(crate) const ACTION: &str = "ReplaceVolume";
 
-/// The removal comes first, because it fails unless the other members have a quorum, and with it all that was written.
+/// Removes a member from the cluster, and then deletes its claim and its pod. Deletes nothing if the removal fails.
 pub(crate) async fn replace_volume(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -44,15 +57,15 @@ pub(crate) async fn replace_volume(
     if let Some(claim) = claim {
         delete(ctx.client(), claim).await?;
     }
-    // Also if it has changed since: it must not go on with a claim that is being deleted.
+    // The pod is deleted even if it has changed since it was read: it must not go on with a claim that is being
+    // deleted.
     if let Some(pod) = pod_of(etcd, pods, ordinal) {
         delete(ctx.client(), pod).await?;
     }
     Ok(())
 }
 
-/// Replaces the volume of a member that was ordered to leave, after its clients have moved. To be repeated until the
-/// claim is gone.
+/// Drains a member that was ordered to leave, and replaces its volume. To be repeated until the claim is gone.
 pub(crate) async fn replace_outdated_volume(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -60,11 +73,11 @@ pub(crate) async fn replace_outdated_volume(
     ordinal: u32,
     claim: &PersistentVolumeClaim,
 ) -> Result<Progress, ReconcileError> {
-    let (name, is_new) = (
+    let (name, is_first_attempt) = (
         member_name(etcd, ordinal),
         claim.metadata.deletion_timestamp.is_none(),
     );
-    if is_new && let Some(draining) = drain(ctx, etcd, ordinal, &name).await {
+    if is_first_attempt && let Some(draining) = drain(ctx, etcd, ordinal, &name).await {
         return Ok(draining);
     }
     match replace_volume(ctx, etcd, pods, ordinal, Some(claim)).await {
@@ -86,7 +99,7 @@ pub(crate) async fn replace_outdated_volume(
     )
     .await?;
     let note = format!("{name} gets a new volume, as the spec wants it");
-    if is_new {
+    if is_first_attempt {
         info!(
             member = name,
             claim = claim.name_any(),
@@ -98,16 +111,17 @@ pub(crate) async fn replace_outdated_volume(
     Ok(Progress::Preparing(note))
 }
 
-/// Lets members that the Etcd wants join again while its spec isn't applied. Their replacement can't go on then, and a
-/// recovery waits for them. A pod that terminates must not join any more.
+/// Withdraws the orders to leave from members that the spec still wants. To be called while the spec isn't applied: the
+/// replacement of their volumes can't go on then, and a recovery would wait for them.
 pub(crate) async fn withdraw_orders(ctx: StepContext<'_>, seen: &Observed<'_>) -> Result<(), RequestError> {
     let etcd = seen.etcd;
     for ordinal in 0..etcd.spec.replicas.unsigned_abs() {
         let name = member_name(etcd, ordinal);
         if seen.is_ordered_to_leave(&name) {
             let pod: Option<Pod> = get(ctx.client(), etcd, &names::pod(&etcd.name_any(), ordinal)).await?;
+            // A terminating pod keeps the order, so that it doesn't join again just before it stops.
             if pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_none()) {
-                end_turn(ctx, etcd, ordinal).await?;
+                unmark_leaving_claim(ctx, etcd, ordinal).await?;
                 annotate_member(ctx, etcd, &name, &OrderChange::Stays, "let a member stay").await?;
             }
         }
@@ -115,8 +129,9 @@ pub(crate) async fn withdraw_orders(ctx: StepContext<'_>, seen: &Observed<'_>) -
     Ok(())
 }
 
-/// Has the rollout choose this member anew, once all serve: after a recovery, the others may be missing.
-async fn end_turn(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32) -> Result<(), RequestError> {
+/// Marks a leaving claim as outdated again, so that the rollout chooses its member anew once all members serve. The
+/// earlier choice is stale: after a recovery, the others may be missing.
+async fn unmark_leaving_claim(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32) -> Result<(), RequestError> {
     let name = names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal);
     let claim: Option<PersistentVolumeClaim> = get(ctx.client(), etcd, &name).await?;
     if let Some(claim) = claim

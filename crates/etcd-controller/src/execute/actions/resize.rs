@@ -1,5 +1,18 @@
-//! Brings the members' claims to the size in the spec. The StatefulSet has size and class too, for claims that it creates
-//! later, but in a field that can't be changed. So the StatefulSet is created again, and its pods keep running.
+//! Brings the members' claims to the size in the spec.
+//!
+//! The StatefulSet has the size and the class too, for claims that it creates later, but in an immutable field. So it
+//! is deleted and created again, while its pods keep running.
+//!
+//! # Invariants
+//!
+//! - The layout gets the new volumes only if no claim's resize was refused, and a dry run admits the new StatefulSet.
+//!   Otherwise the old one could be deleted without a successor.
+//! - A claim is only deleted here if it never got a volume. An optimistic lock covers the race with its binding.
+//!
+//! # Example
+//!
+//! `storageCapacity` goes from 10Gi to 20Gi. All three claims are patched, and the StatefulSet is created again with
+//! 20Gi. If the storage class allows no expansion, it keeps 10Gi, and the rest of the edit is still applied.
 
 use api::{labels::annotation, names, quantity, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -35,8 +48,9 @@ use crate::{
 
 const NOT_ENLARGED: &str = "VolumeNotEnlarged";
 
-/// Changes the claims that can follow the spec without a new volume. If that succeeds, and the StatefulSet could be created
-/// again, `layout` gets the volumes of the spec. Otherwise all other changes are applied.
+/// Changes the claims that can follow the spec without a new volume. If that succeeds, and the StatefulSet could be
+/// created again, `layout` gets the volumes of the spec. Otherwise it keeps the old ones, and all other changes of the
+/// spec can still be applied.
 pub(crate) async fn resize_volumes(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -47,6 +61,7 @@ pub(crate) async fn resize_volumes(
     let (volume, wanted) = (&cluster.volume, &cluster.volume.storage);
     let is_applied = layout.storage == *wanted;
     let is_edited = !is_applied || (cluster.applied.is_some() && !is_observed(etcd));
+    // `claims` has only the Etcd's own. If one is missing, check that its name doesn't belong to a foreign claim.
     for ordinal in (0..layout.replicas).filter(|ordinal| !is_applied && !claims.contains_key(ordinal)) {
         let name = names::volume_claim(&cluster.volume.claim_template, &cluster.name, ordinal);
         match own_claim(ctx.client(), etcd, &name).await {
@@ -72,7 +87,8 @@ pub(crate) async fn resize_volumes(
         return Ok(progress);
     }
     let applied = std::mem::replace(&mut layout.storage, wanted.clone());
-    // Policies and quotas may have changed since the StatefulSet was created. Its own name is taken.
+    // Policies and quotas may have changed since the StatefulSet was created, so try its creation in a dry run. That
+    // needs a generated name, because the real one is taken.
     let mut probe = stateful_set(cluster, layout);
     probe.metadata.generate_name = probe.metadata.name.take().map(|name| format!("{name}-"));
     if let Some(refusal) = try_create(&beside(ctx.client(), etcd), &probe, true).await? {
@@ -88,14 +104,14 @@ pub(crate) async fn resize_volumes(
     Ok(progress)
 }
 
-/// Sets the size that a claim requests. Blocked if the API server refuses it.
+/// Sets the size that a claim requests. Returns `Blocked` if the API server refuses it.
 async fn request(
     client: &Client,
     claim: &PersistentVolumeClaim,
     size: u64,
 ) -> Result<Progress, RequestError> {
     let (name, size) = (claim.name_any(), quantity::from_bytes(size).0);
-    // The UID keeps the patch from another claim that has got the name since.
+    // The UID is a precondition, in case another claim has got this name since.
     let patch = Patch::Merge(json!({
         "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: clock::now()}},
         "spec": {"resources": {"requests": {STORAGE: size}}},

@@ -1,4 +1,19 @@
-//! Has the stewards prepare the cluster for another minor version of etcd.
+//! Has the stewards prepare the cluster for another minor version of etcd. `plan/version/decision.rs` chooses the step.
+//! See docs/design/0025-versions-of-etcd.md.
+//!
+//! # Invariants
+//!
+//! - The pod template gets the new image only when the preparation is done. Any pod may be evicted at any time, and its
+//!   successor gets the template.
+//! - A full snapshot comes before an update or a downgrade, unless there is no store or the user skips it. If etcd
+//!   doesn't start on the converted data, that snapshot is the way back.
+//! - An update to 3.6 is refused if a steward finds data of the v2 API, on which 3.6 doesn't start.
+//!
+//! # Example
+//!
+//! The spec changes from etcd 3.5 to 3.6. The stewards search for v2 data and find none, and the backup owner stores a
+//! full snapshot. Only then does the layout get the image of 3.6, and the rollout begins. On the way back, the snapshot
+//! is followed by etcd's downgrade, and the image of 3.5 waits until all members have converted their data.
 
 use api::{
     Namespaced,
@@ -34,15 +49,15 @@ use crate::{
     },
 };
 
-/// The downgrade after which the members have stored snapshots of their raft logs.
-const BEFORE_RAFT_SNAPSHOTS: EtcdVersion = EtcdVersion {
+/// The target of the downgrade that [`store_raft_snapshots`] enables and cancels.
+const RAFT_SNAPSHOT_DOWNGRADE: EtcdVersion = EtcdVersion {
     major: 3,
     minor: 5,
     patch: None,
 };
 
 /// The first version that doesn't start on data of the v2 API. Members that have run it have none.
-const WITHOUT_V2: EtcdVersion = EtcdVersion {
+const FIRST_WITHOUT_V2: EtcdVersion = EtcdVersion {
     major: 3,
     minor: 6,
     patch: None,
@@ -92,15 +107,18 @@ pub(crate) async fn change_version(
     progress
 }
 
-/// The name of a pod, and what its steward has answered.
-type Search<'a> = (&'a str, Result<GetV2DataResponse, StewardError>);
+/// What the steward in a pod has answered about its search for v2 data.
+struct Search<'a> {
+    pod: &'a str,
+    answer: Result<GetV2DataResponse, StewardError>,
+}
 
-/// Done once it is known that the members have no data on which `wanted` wouldn't start.
+/// Returns `Done` once it is known that the members have no v2 data on which `wanted` wouldn't start.
 async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
-    if wanted.release() != WITHOUT_V2 {
+    if wanted.release() != FIRST_WITHOUT_V2 {
         return Progress::Done;
     }
-    // A member that joins gets the data of the others, and may not be able to start before this change.
+    // A joining member isn't searched: it gets the data of the others, and may be unable to start before this change.
     let mut members = decoded(ctx.caches.members_of(etcd));
     members.retain(|member| !member.orders().joins_as_learner);
     let stewards = locator::by_rank(etcd, &members);
@@ -109,11 +127,15 @@ async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersi
         .map(|steward| ctx.stewards.v2_data(&steward.target));
     let pods = stewards.iter().map(|steward| steward.pod.as_str());
     let answers = join_all(answers).await;
-    judge_searches(etcd, wanted, &pods.zip(answers).collect::<Vec<_>>())
+    let searches = pods.zip(answers).map(|(pod, answer)| Search { pod, answer });
+    judge_searches(etcd, wanted, &searches.collect::<Vec<_>>())
 }
 
-/// Each member that serves has to be searched, and a majority of all: after a wake-up, none serves yet. The others have the same
-/// log, and the new version may be their repair. Stewards of earlier releases can't search, and aren't waited for.
+/// Decides whether enough members were searched for v2 data, and none has any.
+///
+/// Each member that serves has to be searched. So has a majority of all, because none serves yet after a wake-up. The
+/// remaining members aren't waited for: they have the same Raft log, and the new version may be their repair. Stewards
+/// that are too old to search count as searched.
 fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> Progress {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let serves = |pod: &str| {
@@ -122,7 +144,7 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
         ready.any(|summary| names::ordinal(&name, prefix, &summary.name) == names::ordinal(&name, None, pod))
     };
     let (mut progress, mut unsearched) = (Progress::Done, Vec::new());
-    for (pod, answer) in searches {
+    for Search { pod, answer } in searches {
         progress = progress.and(match answer {
             Ok(answer) if !answer.found.is_empty() => {
                 return refused_for_v2_data(etcd, wanted, pod, &answer.found);
@@ -165,7 +187,7 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
     }
 }
 
-/// Starts or polls the full snapshot before a change of version. Done if it is stored, or none is required.
+/// Starts or polls the full snapshot before a change of version. Returns `Done` if it is stored, or none is required.
 async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     let not_changed = format!(
         "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
@@ -186,7 +208,7 @@ async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVer
     }
 }
 
-/// Enables etcd's downgrade to `wanted`. Done if the data of all members is converted.
+/// Enables etcd's downgrade to `wanted`. Returns `Done` once all members have converted their data.
 async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     let (members, change) = (ctx.caches.formed_members(etcd), "a conversion of etcd's data");
     if let Some(waiting) = capabilities::wait_for(etcd, &members, Capability::Downgrade, change) {
@@ -206,8 +228,8 @@ async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) ->
     }
 }
 
-/// Done once pods with the newest template can run on the members' data. Its version of etcd may be an earlier one, and
-/// etcd gives up a downgrade when a member joins.
+/// Returns `Done` once pods with the newest template can run on the members' data. If the template has an earlier
+/// version than a member, this enables the downgrade again, because etcd gives one up when a member joins.
 pub(crate) async fn prepare_data_for_template(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let wanted = ctx.caches.stateful_set(etcd).as_deref().and_then(template_image);
     let wanted = wanted.and_then(|image| EtcdVersion::of_image(&image));
@@ -220,7 +242,10 @@ pub(crate) async fn prepare_data_for_template(ctx: StepContext<'_>, etcd: &Etcd)
     }
 }
 
-/// Makes the members store snapshots of their raft logs. Never done: they convert their data again afterwards.
+/// Makes the members store Raft snapshots, so that etcd 3.7 needn't read log entries of 3.5, on which it panics.
+///
+/// etcd has no call for that, but stores them at a downgrade, so one is enabled and cancelled. This never returns
+/// `Done`: afterwards, the members have to convert their data back first.
 async fn store_raft_snapshots(
     ctx: StepContext<'_>,
     raft_snapshots: &RaftSnapshotProgress,
@@ -229,7 +254,7 @@ async fn store_raft_snapshots(
 ) -> Progress {
     let uid = etcd.uid().unwrap_or_default();
     raft_snapshots.set(&uid, RaftSnapshots::Begun);
-    let mut progress = convert_data(ctx, etcd, BEFORE_RAFT_SNAPSHOTS).await;
+    let mut progress = convert_data(ctx, etcd, RAFT_SNAPSHOT_DOWNGRADE).await;
     if progress == Progress::Done {
         progress = cancel_conversion(ctx, etcd).await;
     }
@@ -261,13 +286,15 @@ mod tests {
     #[test]
     fn members_that_do_not_serve_yet_are_searched_too() {
         let (searched, silent, old) = (None, Some(Code::Unavailable), Some(Code::Unimplemented));
+        let (skipped, required) = (true, false);
+        let (proceeds, waits) = (true, false);
         for (errors, is_skipped, goes_on) in [
-            (&[silent, silent, silent][..], false, false),
-            (&[silent], false, false),
-            (&[searched, silent, silent], false, false),
-            (&[searched, searched, silent], false, true),
-            (&[old, old, old], false, true),
-            (&[silent, silent, silent], true, true),
+            (&[silent, silent, silent][..], required, waits),
+            (&[silent], required, waits),
+            (&[searched, silent, silent], required, waits),
+            (&[searched, searched, silent], required, proceeds),
+            (&[old, old, old], required, proceeds),
+            (&[silent, silent, silent], skipped, proceeds),
         ] {
             let manifest = json!({"metadata": {"name": "main"}, "spec": {"replicas": errors.len()}});
             let mut etcd: Etcd = serde_json::from_value(manifest).unwrap();
@@ -284,8 +311,11 @@ mod tests {
                 }),
             };
             let pods = ["main-0", "main-1", "main-2"].into_iter();
-            let searches: Vec<_> = pods.zip(errors.iter().map(answer)).collect();
-            match judge_searches(&etcd, WITHOUT_V2, &searches) {
+            let searches: Vec<_> = pods
+                .zip(errors.iter().map(answer))
+                .map(|(pod, answer)| Search { pod, answer })
+                .collect();
+            match judge_searches(&etcd, FIRST_WITHOUT_V2, &searches) {
                 Progress::Done => assert!(goes_on, "{errors:?}"),
                 // A wake-up causes no error.
                 waiting => assert!(

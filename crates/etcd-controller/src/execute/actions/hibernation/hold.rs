@@ -1,4 +1,22 @@
-//! Has all stewards stop their etcd, and finds the database that has every acknowledged write.
+//! Has all stewards hold their etcd, and finds the database that has every acknowledged write.
+//!
+//! A member applies a write before it acknowledges it. So once all members that served have stopped cleanly, the
+//! database with the highest applied index has all such writes.
+//!
+//! # Invariants
+//!
+//! - No database is chosen while an etcd may still accept writes. A member whose node is lost isn't waited for.
+//! - No database is chosen if an etcd that has just served was killed. The others may have its last writes only in
+//!   their WAL.
+//! - A majority of the voters has to report a cleanly closed database of the same cluster.
+//! - Members that can't write to the store stop first. Otherwise one of them could end with the newest database, and
+//!   couldn't upload it.
+//!
+//! # Example
+//!
+//! `main-0` and `main-2` stop at the applied indexes 108 and 107, and the steward of `main-1` doesn't answer. If the
+//! kubelet reports a started etcd in that pod, the stop fails: it may have acknowledged entry 109. If no etcd runs
+//! there, two voters of three are enough, and `main-0` has the newest database.
 
 use std::time::Duration;
 
@@ -22,20 +40,21 @@ use crate::{
 /// How far the members are with stopping.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Hold {
-    /// An etcd runs, or may start.
+    /// An etcd still runs, or isn't held and may start.
     Running,
     /// All have stopped, and this member has the newest database.
     Stopped { ordinal: u32, applied_index: u64 },
     /// A pod is being replaced, or is so new that its steward doesn't answer yet. That is no failure.
     Starting,
-    /// A steward is too old to stop its etcd.
+    /// A steward is too old to hold its etcd.
     Unsupported,
     /// The members have been stopped for longer than this limit.
     TimedOut(Duration),
-    /// Holds the cause.
+    /// The members can't be stopped safely, for this reason.
     Failed(String),
 }
 
+/// A steward's response, with what Kubernetes knows about its pod.
 struct Answer {
     ordinal: u32,
     /// Whether clients may have reached an etcd in the pod.
@@ -44,8 +63,8 @@ struct Answer {
     has_served: bool,
     /// Whether the pod is so new that its steward may not be reachable yet.
     is_new: bool,
-    /// Whether the pod terminates, so that a new one is about to follow.
-    is_replaced: bool,
+    /// Whether the pod is being deleted, and isn't overdue with that. A new one is about to follow.
+    is_terminating: bool,
     response: Result<HoldEtcdResponse, StewardError>,
 }
 
@@ -57,7 +76,7 @@ pub(super) async fn change_hold(
 ) -> Result<Hold, RequestError> {
     let answers = ask(ctx, etcd, |_| action).await?;
     let is_starting = |answer: &Answer| {
-        answer.is_replaced
+        answer.is_terminating
             || (answer.is_new
                 && answer
                     .response
@@ -71,8 +90,9 @@ pub(super) async fn change_hold(
     })
 }
 
-/// Takes the next step towards [`Hold::Stopped`], or renews the holds. No member stops unless all can.
+/// Takes the next step towards [`Hold::Stopped`], or renews the holds.
 pub(super) async fn stop_members(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Hold, RequestError> {
+    // Ask without changing anything first, so that no member is stopped unless all can be.
     let answers = ask(ctx, etcd, |_| HoldAction::Unspecified).await?;
     if let Some(limit) = exceeded_limit(&answers) {
         return Ok(Hold::TimedOut(limit));
@@ -97,7 +117,8 @@ fn responses(answers: &[Answer]) -> impl Iterator<Item = (u32, &HoldEtcdResponse
         .filter_map(|answer| Some((answer.ordinal, answer.response.as_ref().ok()?)))
 }
 
-/// The stewards count the time, so that it outlasts a restart of this controller.
+/// Returns the time limit of the stop if a hold has exceeded it. The limit grows with the database. The stewards count
+/// the time, so a restart of this controller doesn't reset it.
 fn exceeded_limit(answers: &[Answer]) -> Option<Duration> {
     let size = responses(answers)
         .map(|(_, response)| response.db_size_bytes)
@@ -108,7 +129,7 @@ fn exceeded_limit(answers: &[Answer]) -> Option<Duration> {
     Some(stop_limit(size)).filter(|limit| Duration::from_secs(held) > *limit)
 }
 
-/// The members that can't write to the store, until all of them have stopped.
+/// The ordinals of the members that can't write to the store. Empty once all of those have stopped.
 fn first_to_stop(answers: &[Answer]) -> Vec<u32> {
     let without_store = || responses(answers).filter(|(_, response)| !response.store_obstacle.is_empty());
     if without_store().all(|(_, response)| response.stopped) {
@@ -135,7 +156,7 @@ async fn ask(
                 ordinal,
                 may_serve: may_serve(&pod),
                 is_new: is_recent(pod.metadata.creation_timestamp.as_ref()),
-                is_replaced: is_recent(pod.metadata.deletion_timestamp.as_ref()),
+                is_terminating: is_recent(pod.metadata.deletion_timestamp.as_ref()),
                 has_served: running_container(&pod, names::ETCD_CONTAINER).is_some_and(|etcd| etcd.ready),
                 response: ctx.stewards.hold_etcd(&steward.target, action).await,
             }
@@ -148,12 +169,13 @@ fn is_recent(time: Option<&Time>) -> bool {
     time.is_some_and(|time| clock::now() < time.0 + FAULT_PATIENCE)
 }
 
+/// Whether the kubelet reports a started etcd. The pod of a lost node doesn't count, since its status is stale.
 fn may_serve(pod: &Pod) -> bool {
     is_node_reporting(pod)
         && running_container(pod, names::ETCD_CONTAINER).is_some_and(|etcd| etcd.started == Some(true))
 }
 
-/// A member applies a write before it acknowledges it, so the database with the highest index has all of them.
+/// Decides whether the members have stopped safely, and which one has the newest database.
 fn assess(answers: &[Answer]) -> Hold {
     let errors = || {
         answers
@@ -169,7 +191,7 @@ fn assess(answers: &[Answer]) -> Hold {
             error_chain(error)
         ));
     }
-    // The others may have its last writes only in their logs, until they run again.
+    // A killed etcd reports no database. The others may have its last writes only in their WAL, until they run again.
     let was_killed = |answer: &Answer| {
         let response = answer.response.as_ref();
         answer.has_served && response.is_ok_and(|response| response.stopped && response.database.is_none())
@@ -185,12 +207,14 @@ fn assess(answers: &[Answer]) -> Hold {
     let has_store = |ordinal| {
         responses(answers).any(|(other, response)| other == ordinal && response.store_obstacle.is_empty())
     };
-    // A member that is down may have the data of another cluster.
-    let has_majority = |database: &ClosedDatabase| {
+    // A member that was down may have the data of another cluster, whose indexes aren't comparable. So only databases
+    // with the cluster ID of the majority count.
+    let is_of_majority_cluster = |database: &ClosedDatabase| {
         let of_cluster = databases().filter(|(_, other)| other.cluster_id == database.cluster_id);
         2 * of_cluster.count() > databases().count()
     };
-    let of_cluster = || databases().filter(|(_, database)| has_majority(database));
+    let of_cluster = || databases().filter(|(_, database)| is_of_majority_cluster(database));
+    // Among equally new databases, prefer one whose steward can write to the store.
     match of_cluster()
         .max_by_key(|(ordinal, database)| (database.applied_index, has_store(*ordinal), *ordinal))
     {
@@ -223,7 +247,7 @@ mod tests {
             may_serve: true,
             has_served: false,
             is_new: false,
-            is_replaced: false,
+            is_terminating: false,
             response: Ok(HoldEtcdResponse {
                 stopped: true,
                 database,
@@ -232,14 +256,14 @@ mod tests {
         }
     }
 
-    fn silent(may_serve: bool) -> Answer {
+    fn unreachable_steward(may_serve: bool) -> Answer {
         let status = Box::new(Status::unavailable("no route"));
         Answer {
             ordinal: 0,
             may_serve,
             has_served: false,
             is_new: false,
-            is_replaced: false,
+            is_terminating: false,
             response: Err(StewardError::Call {
                 address: String::new(),
                 status,
@@ -262,12 +286,12 @@ mod tests {
             ("all", [stopped(1, 8), stopped(1, 9), stopped(1, 7)], Some(9)),
             (
                 "one is down",
-                [stopped(1, 8), silent(false), stopped(1, 7)],
+                [stopped(1, 8), unreachable_steward(false), stopped(1, 7)],
                 Some(8),
             ),
             (
                 "one may serve",
-                [stopped(1, 8), silent(true), stopped(1, 7)],
+                [stopped(1, 8), unreachable_steward(true), stopped(1, 7)],
                 None,
             ),
             (
